@@ -210,7 +210,7 @@ impl Residency {
     /// Listeners of the members within a residency that are up, those of the home's region first.
     /// If none is up, the others may be again before this node hears of it.
     fn endpoints(&self, home: &HomeSpec) -> Vec<String> {
-        let is_up = |member: &Member| member.state == MemberState::Up && !member.is_silent;
+        let is_up = |member: &Member| member.state == MemberState::Up && !member.presumed_dead;
         let mut members: Vec<&Member> = self.topology.active().filter(|member| home.allows(&member.region)).collect();
         if members.iter().any(|member| is_up(member)) {
             members.retain(|member| is_up(member));
@@ -296,7 +296,7 @@ mod tests {
         };
         assert_eq!(endpoints(topology()), ["https://de:80", "https://ie:80", "quic://de:90", "quic://ie:90"]);
         let mut degraded = topology();
-        degraded.members[2].is_silent = true;
+        degraded.members[2].presumed_dead = true;
         assert_eq!(endpoints(degraded), ["https://ie:80", "quic://ie:90"]);
     }
 

@@ -48,7 +48,7 @@ impl TaskSupervisor {
         for reply in join_all(topology.active().map(|member| self.ask(member.node, Request::List))).await {
             match reply {
                 Ok(tasks) => list.tasks.extend(tasks),
-                Err(why) => list.missing.push(why),
+                Err(why) => list.errors.push(why),
             }
         }
         list

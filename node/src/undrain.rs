@@ -61,11 +61,11 @@ mod tests {
             node: NodeId(2),
             region: "eu-west-1".into(),
             zone: String::new(),
-            is_silent: false,
+            presumed_dead: false,
             state,
             addresses: Addresses::default(),
         };
-        let view = MemberView { member, present: true, replicas: 4, leaving: vec![] };
+        let view = MemberView { member, reachable: true, replicas: 4, pending_deletions: vec![] };
         Ok(MemberList {
             cluster_id: String::new(),
             keyring_id: String::new(),

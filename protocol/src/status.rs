@@ -21,7 +21,7 @@ pub struct NodeStatus {
     /// Its availability zone. Empty if unknown.
     pub zone: String,
     /// True if it has not answered for so long that other nodes take its replicas.
-    pub silent: bool,
+    pub presumed_dead: bool,
     /// Its state as a member. All of them take part: none is invited, lost or left.
     pub state: MemberState,
     /// Address of its HTTP API.
@@ -34,7 +34,7 @@ pub struct NodeStatus {
     pub started_ms: Option<u64>,
     /// Time in milliseconds since 1970 since when no other node has heard from it, if it did not
     /// answer. Nobody knows more than since its own start.
-    pub gone_since_ms: Option<u64>,
+    pub unreachable_since_ms: Option<u64>,
     /// True if it can take a decision now.
     pub ready: bool,
     /// The partitions that it leads, as a quorum of each has confirmed.
@@ -95,12 +95,12 @@ pub struct PartitionStatus {
     /// Name of its home. Empty for the meta and control groups.
     pub home: String,
     /// Number of replicas that it should have.
-    pub copies: u32,
+    pub replication_factor: u32,
     /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
     pub leader: Option<u64>,
     /// Reason why the leader decides nothing now. Absent if it decides, and without a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refuses: Option<String>,
+    pub unavailable_reason: Option<String>,
     /// Raft's term.
     pub term: u64,
     /// Last Raft index applied by the replica that reports.
@@ -110,13 +110,13 @@ pub struct PartitionStatus {
     /// Nodes of the partition's voters.
     pub replicas: Vec<u64>,
     /// Those of them whose replica answered.
-    pub reached: Vec<u64>,
+    pub reachable_replicas: Vec<u64>,
 }
 
 impl PartitionStatus {
     /// True if the partition has a leader that decides now.
     pub fn decides(&self) -> bool {
-        self.leader.is_some() && self.refuses.is_none()
+        self.leader.is_some() && self.unavailable_reason.is_none()
     }
 }
 
@@ -162,11 +162,11 @@ pub struct Diagnosis {
     /// The degradation level.
     pub level: Level,
     /// Says if agents are being governed.
-    pub sentence: String,
+    pub summary: String,
     /// Everything that is not as it should be, the most urgent first.
     pub details: Vec<String>,
     /// The next command, after the name of the machine if it matters. Null if all is well.
-    pub next: Option<String>,
+    pub next_command: Option<String>,
 }
 
 /// Status of the cluster, as printed by `nethical status`.
@@ -176,9 +176,9 @@ pub struct ClusterStatus {
     #[serde(flatten)]
     pub diagnosis: Diagnosis,
     /// The node that asked the others. What it cannot reach is missing here.
-    pub by: u64,
+    pub reported_by: u64,
     /// Number of replicas that a partition should have, if its residency allows enough nodes.
-    pub copies: u32,
+    pub replication_factor: u32,
     /// Number of partitions that are on their way to other nodes.
     pub moves: u32,
     /// The failures that all agents survive now, in words. Empty before the bootstrap.

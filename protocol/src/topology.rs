@@ -101,8 +101,7 @@ pub struct Member {
     /// Its state: `draining` leads no partition, `leaving` hands its replicas over.
     pub state: MemberState,
     /// True if it has not answered for so long that other nodes take its replicas.
-    #[serde(rename = "silent")]
-    pub is_silent: bool,
+    pub presumed_dead: bool,
     /// Its addresses.
     pub addresses: Addresses,
 }
@@ -111,7 +110,7 @@ impl Member {
     /// A member whose addresses are not known yet.
     pub fn new(node: &RingNode, state: MemberState) -> Self {
         let RingNode { node, region, zone } = node.clone();
-        Self { node, region, zone, state, is_silent: false, addresses: Addresses::default() }
+        Self { node, region, zone, state, presumed_dead: false, addresses: Addresses::default() }
     }
 }
 
@@ -259,11 +258,11 @@ pub enum Change {
         with: NodeId,
     },
     /// A member has not answered for long, or answers again.
-    Silent {
+    PresumedDead {
         /// The node.
         node: NodeId,
         /// False if it answers again.
-        is_silent: bool,
+        presumed_dead: bool,
     },
     /// A node has measured the round trips from its region to others.
     Measured {
@@ -321,8 +320,8 @@ impl Topology {
         at.ok().map(|at| &self.members[at])
     }
 
-    fn is_silent(&self, node: NodeId) -> bool {
-        self.member(node).is_some_and(|member| member.is_silent)
+    fn is_presumed_dead(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(|member| member.presumed_dead)
     }
 
     /// Members that take part and are not leaving.
@@ -348,7 +347,7 @@ impl Topology {
     /// Number of partitions whose new voters are not confirmed yet. One that may have lost its
     /// quorum does not count: it copies nothing, and would keep all others from being repaired.
     fn moving_count(&self) -> usize {
-        let is_dead = |node: &NodeId| self.is_silent(*node) || self.state(*node) == Some(MemberState::Lost);
+        let is_dead = |node: &NodeId| self.is_presumed_dead(*node) || self.state(*node) == Some(MemberState::Lost);
         let has_quorum = |one: &&Placement| one.holders().filter(is_dead).count() * 2 < one.wanted.len();
         self.groups.iter().filter(|placement| !placement.is_settled).filter(has_quorum).count()
     }
@@ -417,7 +416,7 @@ impl Topology {
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
             Change::Unpinned { group } => Ok(self.expect_placement(*group)?.is_pinned),
             Change::Replaced { node, with } => self.check_replaced(*node, *with),
-            Change::Silent { node, is_silent } => Ok(self.expect_member(*node)?.is_silent != *is_silent),
+            Change::PresumedDead { node, presumed_dead } => Ok(self.expect_member(*node)?.presumed_dead != *presumed_dead),
             Change::Measured { node, round_trips_ms } => {
                 let from = &self.expect_member(*node)?.region;
                 Ok(round_trips_ms.iter().any(|(to, ms)| self.round_trip_ms(from, to) != Some(*ms)))
@@ -535,7 +534,7 @@ impl Topology {
                     }
                 });
             }
-            Change::Silent { node, is_silent } => self.with_member(*node, |member| member.is_silent = *is_silent),
+            Change::PresumedDead { node, presumed_dead } => self.with_member(*node, |member| member.presumed_dead = *presumed_dead),
             Change::Measured { node, round_trips_ms } => {
                 self.round_trips.entry(self.region(*node).to_owned()).or_default().extend(round_trips_ms.clone());
             }
@@ -575,7 +574,7 @@ impl Topology {
     /// Drops nodes whose disks are destroyed from the former nodes of all partitions.
     fn prune_lost(&mut self) {
         let is_lost = |member: &&Member| {
-            member.state == MemberState::Lost || (member.is_silent && probe::planted("silent-node-forgotten"))
+            member.state == MemberState::Lost || (member.presumed_dead && probe::planted("silent-node-forgotten"))
         };
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {

@@ -11,11 +11,11 @@ use nethical_protocol::topology::MemberState;
 /// Judges the status that a node has collected.
 pub fn of(status: &ClusterStatus) -> Diagnosis {
     let seen = Triage::new(status);
-    let sentence = match (seen.loss(), seen.governed()) {
+    let summary = match (seen.loss(), seen.governed()) {
         (Some(loss), governed) => format!("{loss}: {governed}"),
         (None, governed) => capitalised(&governed),
     };
-    Diagnosis { condition: seen.condition(), level: seen.level(), sentence, details: seen.details(), next: seen.next() }
+    Diagnosis { condition: seen.condition(), level: seen.level(), summary, details: seen.details(), next_command: seen.next() }
 }
 
 /// A status, sorted by what matters.
@@ -81,7 +81,7 @@ impl<'a> Triage<'a> {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
         let needed = self.status.groups.iter().filter(|group| GroupId(group.id) != GroupId::META);
-        let spare = needed.map(|group| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
+        let spare = needed.map(|group| group.reachable_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),
@@ -116,12 +116,12 @@ impl<'a> Triage<'a> {
 
     fn details(&self) -> Vec<String> {
         let gone = self.gone.iter().map(|node| {
-            let NodeStatus { id, region, http, state, gone_since_ms, .. } = node;
-            let since = gone_since_ms.map(|since_ms| rfc3339((since_ms / 1_000).saturating_mul(1_000_000_000)));
+            let NodeStatus { id, region, http, state, unreachable_since_ms, .. } = node;
+            let since = unreachable_since_ms.map(|since_ms| rfc3339((since_ms / 1_000).saturating_mul(1_000_000_000)));
             let since = since.map(|since| format!(": nobody has heard from it since {since}")).unwrap_or_default();
-            format!("node {id} ({region}, {http}, {}) does not answer node {}{since}", state.as_str(), self.status.by)
+            format!("node {id} ({region}, {http}, {}) does not answer node {}{since}", state.as_str(), self.status.reported_by)
         });
-        let silent = self.gone.iter().filter(|node| node.silent).map(|NodeStatus { id, .. }| {
+        let silent = self.gone.iter().filter(|node| node.presumed_dead).map(|NodeStatus { id, .. }| {
             format!(
                 "node {id} is silent, so other nodes take its replicas where they can; if it never returns, destroy \
                  its disk and run `nethical node forget {id}`"
@@ -151,7 +151,7 @@ impl<'a> Triage<'a> {
     fn unavailable_partitions(&self) -> Vec<String> {
         let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
         for group in self.headless.iter().chain(&self.standing) {
-            let why = group.refuses.as_deref().filter(|_| group.leader.is_some()).unwrap_or("no leader");
+            let why = group.unavailable_reason.as_deref().filter(|_| group.leader.is_some()).unwrap_or("no leader");
             match reasons.iter_mut().find(|(known, _)| *known == why) {
                 Some((_, groups)) => groups.push(group.id.to_string()),
                 None => reasons.push((why, vec![group.id.to_string()])),
@@ -166,9 +166,9 @@ impl<'a> Triage<'a> {
 
     /// Says how many partitions have fewer copies than they should, and how to get more.
     fn under_replicated(&self) -> Option<String> {
-        let thin = || self.status.groups.iter().filter(|group| group.reached.len() < group.copies as usize);
-        let (fewest, copies) = thin().map(|group| (group.reached.len(), group.copies)).min()?;
-        let more = match (self.status.copies as usize).saturating_sub(self.status.nodes.len()) {
+        let thin = || self.status.groups.iter().filter(|group| group.reachable_replicas.len() < group.replication_factor as usize);
+        let (fewest, copies) = thin().map(|group| (group.reachable_replicas.len(), group.replication_factor)).min()?;
+        let more = match (self.status.replication_factor as usize).saturating_sub(self.status.nodes.len()) {
             0 => String::new(),
             1 => "; add 1 node".to_owned(),
             more => format!("; add {more} nodes"),
@@ -192,7 +192,7 @@ impl<'a> Triage<'a> {
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
             // An election takes a few seconds.
             None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
-            None if status.nodes.len() < status.copies as usize => {
+            None if status.nodes.len() < status.replication_factor as usize => {
                 Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join".to_owned())
             }
             None if status.moves > 0 => Some("nethical node list".to_owned()),

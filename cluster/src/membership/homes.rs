@@ -30,7 +30,7 @@ pub fn list(membership: &Membership) -> HomeList {
 /// is then true now, and not only once the cluster has given those members up.
 pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) -> Topology {
     let mut reached = topology.clone();
-    reached.members.iter_mut().for_each(|member| member.is_silent = !answers(member.node));
+    reached.members.iter_mut().for_each(|member| member.presumed_dead = !answers(member.node));
     reached
 }
 

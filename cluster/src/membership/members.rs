@@ -30,9 +30,9 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
     let present = present(membership);
     let view = |member: &Member| MemberView {
         member: member.clone(),
-        present: present.contains(&member.node),
+        reachable: present.contains(&member.node),
         replicas: topology.load(member.node),
-        leaving: topology.groups.iter().filter(|one| one.former.contains(&member.node)).map(|one| one.group).collect(),
+        pending_deletions: topology.groups.iter().filter(|one| one.former.contains(&member.node)).map(|one| one.group).collect(),
     };
     let cluster_id = membership.cluster_id.get().map(hex::encode).unwrap_or_default();
     let keyring_id = hex::encode(membership.keyring.id);

@@ -91,8 +91,8 @@ impl Reports {
     /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
     /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
     fn check_quorum_without(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
-        let PartitionView { group, voters, wanted, behind, .. } = self.view(placement, &BTreeSet::new());
-        let voters = if voters.is_empty() { wanted } else { voters };
+        let PartitionView { group, voters, desired_nodes, behind, .. } = self.view(placement, &BTreeSet::new());
+        let voters = if voters.is_empty() { desired_nodes } else { voters };
         let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
             Some(_) if drained.contains(voter) => Some(format!("node {voter} is drained")),
             Some((_, replica)) if replica.waits.is_empty() => {
@@ -118,7 +118,7 @@ impl Reports {
         PartitionView {
             group,
             home: placement.home.clone(),
-            wanted: placement.wanted.clone(),
+            desired_nodes: placement.wanted.clone(),
             voters: best.map(|(_, replica)| replica.voters.clone()).unwrap_or_default(),
             leader: leader.map(|(node, _)| node),
             behind: behind.map(|(node, entries)| BehindView { node: *node, entries: *entries }).collect(),
@@ -128,7 +128,7 @@ impl Reports {
     }
 
     fn open_move(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> MoveView {
-        let (step, waits) = match placement.is_settled {
+        let (step, waiting_for) = match placement.is_settled {
             true if placement.is_open => (MoveStep::Delete, deletion(placement, present)),
             false if placement.is_open => self.reached(placement, present),
             true => (MoveStep::Open, "the new partition loads the cluster's rules".to_owned()),
@@ -136,7 +136,7 @@ impl Reports {
         };
         let from = placement.former.clone();
         let to = placement.wanted.clone();
-        MoveView { group: placement.group, from, to, step, waits }
+        MoveView { group: placement.group, from, to, step, waiting_for }
     }
 
     /// Step that an unsettled group has reached, and the reason why it is not complete.
@@ -212,9 +212,9 @@ pub(super) fn planned(membership: &Membership, topology: &Topology, change: &Cha
         .collect()
 }
 
-fn plan(before: &Placement, to: Vec<NodeId>, waits: String) -> MoveView {
+fn plan(before: &Placement, to: Vec<NodeId>, waiting_for: String) -> MoveView {
     let from = before.wanted.iter().copied().filter(|node| !to.contains(node)).collect();
-    MoveView { group: before.group, from, to, step: MoveStep::Planned, waits }
+    MoveView { group: before.group, from, to, step: MoveStep::Planned, waiting_for }
 }
 
 /// Moves and changes of leaders that the balance needs, and that have not begun.
@@ -266,11 +266,11 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 }
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
-    let waits = format!(
+    let waiting_for = format!(
         "partition {from} hands over up to {} slots; those with open reservations or approvals stay",
         slots.len()
     );
-    MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waits }
+    MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
 }
 
 /// All groups, or the one of an agent.
@@ -390,10 +390,10 @@ mod tests {
             (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirms the new voters"),
         ] {
             let view = reports_given.open_move(&moving, &all);
-            assert!(view.step == step && view.waits.contains(words), "{view:?} instead of {words}");
+            assert!(view.step == step && view.waiting_for.contains(words), "{view:?} instead of {words}");
         }
         let without_four = (1..=3).map(NodeId).collect();
-        assert_eq!(reports(vec![]).open_move(&moving, &without_four).waits, "node 4 cannot be reached");
+        assert_eq!(reports(vec![]).open_move(&moving, &without_four).waiting_for, "node 4 cannot be reached");
         let view = reports(vec![]).open_move(&placement(&[1, 2, 4], &[3], true), &all);
         assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
     }
@@ -408,7 +408,7 @@ mod tests {
         let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
         let group = now.next_group;
         let at_rest = now.clone().at_rest(&all, &BTreeSet::new());
-        let waits = |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waits).collect::<Vec<_>>();
+        let waits = |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waiting_for).collect::<Vec<_>>();
         assert_eq!(waits(&now), ["its turn to be added to home a"]);
         now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });
         assert_eq!(waits(&now), ["its turn to get slots"]);

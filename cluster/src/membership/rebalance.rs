@@ -55,11 +55,11 @@ impl Absences {
         let absent = topology.active().filter(|member| !present.contains(&member.node));
         self.0 = absent.map(|member| (member.node, self.0.get(&member.node).copied().unwrap_or(now))).collect();
         topology.active().find_map(|member| {
-            let is_silent = match self.0.get(&member.node) {
-                Some(since) => member.is_silent || (!limit.is_zero() && *since + limit <= now),
+            let presumed_dead = match self.0.get(&member.node) {
+                Some(since) => member.presumed_dead || (!limit.is_zero() && *since + limit <= now),
                 None => false,
             };
-            (is_silent != member.is_silent).then_some(Change::Silent { node: member.node, is_silent })
+            (presumed_dead != member.presumed_dead).then_some(Change::PresumedDead { node: member.node, presumed_dead })
         })
     }
 }
@@ -169,7 +169,7 @@ mod tests {
             let present = (1..=1 + u64::from(answers)).map(NodeId).collect();
             let change = absences.change(&topology, &present, Duration::from_secs(300), Duration::from_secs(now_s));
             change.iter().for_each(|change| topology.fold(change));
-            topology.members[1].is_silent
+            topology.members[1].presumed_dead
         });
         assert_eq!((silent, topology.epoch), ([false, false, false, false, true, true, false], 2));
     }

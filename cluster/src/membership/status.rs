@@ -27,8 +27,8 @@ pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Res
     if caller.check_in(Verb::Read, None).is_ok() {
         return Ok(status);
     }
-    let diagnosis = Diagnosis { details: Vec::new(), next: None, ..status.diagnosis };
-    Ok(ClusterStatus { diagnosis, by: status.by, ..ClusterStatus::default() })
+    let diagnosis = Diagnosis { details: Vec::new(), next_command: None, ..status.diagnosis };
+    Ok(ClusterStatus { diagnosis, reported_by: status.reported_by, ..ClusterStatus::default() })
 }
 
 /// Status of nodes and groups, according to all nodes that answer.
@@ -38,7 +38,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let now_ms = membership.env.clock.wall_ns() / 1_000_000;
     let status_of = |group| PartitionStatus {
         home: topology.placement(group).map(|placement| placement.home.clone()).unwrap_or_default(),
-        copies: topology.replication_target(group) as u32,
+        replication_factor: topology.replication_target(group) as u32,
         ..group_status(group, &membership.topology.placed(group), &reports)
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
@@ -50,8 +50,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let outages = reports.iter().flat_map(|report| &report.outages);
     let status = ClusterStatus {
         diagnosis: Diagnosis::default(),
-        by: membership.options.node.0,
-        copies: topology.replicas,
+        reported_by: membership.options.node.0,
+        replication_factor: topology.replicas,
         moves: topology.changes_in_progress() as u32,
         survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
         warnings: warnings.into_iter().collect(),
@@ -71,13 +71,13 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
         id,
         region: member.region.clone(),
         zone: member.zone.clone(),
-        silent: member.is_silent,
+        presumed_dead: member.presumed_dead,
         state: member.state,
         http: member.addresses.http.clone(),
         quic: member.addresses.quic.clone(),
         pid: report.map(|report| report.pid),
         started_ms: report.map(|report| report.started_ms),
-        gone_since_ms: silence(id, reports)
+        unreachable_since_ms: silence(id, reports)
             .filter(|_| report.is_none())
             .map(|silent_ms| now_ms.saturating_sub(silent_ms)),
         ready: report.is_some_and(|report| report.ready),
@@ -111,11 +111,11 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
     PartitionStatus {
         id: group.0,
         leader: best.leads.then_some(*node),
-        refuses: best.refuses.clone(),
+        unavailable_reason: best.refuses.clone(),
         term: best.term,
         applied: best.applied,
         leaves: best.leaves,
-        reached: replicas.iter().copied().filter(|voter| seen.iter().any(|(node, _)| node == voter)).collect(),
+        reachable_replicas: replicas.iter().copied().filter(|voter| seen.iter().any(|(node, _)| node == voter)).collect(),
         replicas,
         ..PartitionStatus::default()
     }
@@ -157,9 +157,9 @@ mod tests {
     #[test]
     fn only_a_leader_that_answers_is_shown() {
         let found = status(&[report(1, false, 3), report(2, true, 3)]);
-        assert_eq!((found.leader, found.reached), (Some(2), vec![1, 2]));
+        assert_eq!((found.leader, found.reachable_replicas), (Some(2), vec![1, 2]));
         let dead = status(&[report(1, false, 3)]);
-        assert_eq!((dead.leader, dead.reached, dead.applied), (None, vec![1], 7));
+        assert_eq!((dead.leader, dead.reachable_replicas, dead.applied), (None, vec![1], 7));
         assert_eq!(status(&[report(1, true, 3), report(2, true, 4)]).leader, Some(2), "the later term counts");
     }
 
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn a_group_of_which_nobody_answers_is_shown() {
         let found = status(&[]);
-        assert_eq!((found.leader, found.replicas, found.reached), (None, vec![1, 2, 3], vec![]));
+        assert_eq!((found.leader, found.replicas, found.reachable_replicas), (None, vec![1, 2, 3], vec![]));
     }
 
     #[test]

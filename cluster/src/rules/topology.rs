@@ -39,8 +39,8 @@ impl TopologyChangeV1 {
             Change::Pinned { group, wanted } => format!("partition {group} pinned to nodes {}", list(wanted)),
             Change::Unpinned { group } => format!("partition {group} unpinned"),
             Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
-            Change::Silent { node, is_silent: true } => format!("node {node} fell silent"),
-            Change::Silent { node, is_silent: false } => format!("node {node} answers again"),
+            Change::PresumedDead { node, presumed_dead: true } => format!("node {node} fell silent"),
+            Change::PresumedDead { node, presumed_dead: false } => format!("node {node} answers again"),
             Change::Measured { node, .. } => format!("round trips from node {node} measured"),
             Change::HomeCreated(spec) => format!("home {} created in {} {}", spec.name, spec.region, residency(spec)),
             Change::HomeChanged { spec, .. } => format!("home {} changed {}", spec.name, residency(spec)),
@@ -136,7 +136,7 @@ mod tests {
         let mut whole = Topology::initial(&nodes, 3);
         let mut lagging = None;
         for turn in 0..101 {
-            let change = Change::Silent { node: NodeId(2), is_silent: turn % 2 == 0 };
+            let change = Change::PresumedDead { node: NodeId(2), presumed_dead: turn % 2 == 0 };
             let request = TopologyChangeV1 { bootstrapped: Some(whole.clone()), change: change.clone() };
             let entry = ChangeV1 { now_ns: 1, by: String::new(), change: ControlCommandV1::Topology(request) };
             assert!(matches!(state.apply(&entry, EventPosition::default()), ChangeResult::Revision(_)));

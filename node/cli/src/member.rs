@@ -149,21 +149,21 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
 fn missing(found: &MemberList) -> Vec<String> {
     let takes_part =
         |view: &&MemberView| !matches!(view.member.state, MemberState::Invited | MemberState::Lost | MemberState::Left);
-    let missing = found.members.iter().filter(takes_part).filter(|view| !view.present);
+    let missing = found.members.iter().filter(takes_part).filter(|view| !view.reachable);
     missing.map(|view| format!("node {}", view.member.node)).collect()
 }
 
 fn print(found: &MemberList) -> anyhow::Result<()> {
-    let mut table = output::table(&["NODE", "REGION", "ZONE", "STATE", "PRESENT", "REPLICAS", "HTTP"]);
-    for MemberView { member, present, replicas, .. } in &found.members {
-        let present = match (present, member.state) {
+    let mut table = output::table(&["NODE", "REGION", "ZONE", "STATE", "REACHABLE", "REPLICAS", "HTTP"]);
+    for MemberView { member, reachable, replicas, .. } in &found.members {
+        let reachable = match (reachable, member.state) {
             (true, _) => "yes",
             (false, MemberState::Invited | MemberState::Lost | MemberState::Left) => "-",
-            (false, _) if member.is_silent => "SILENT",
+            (false, _) if member.presumed_dead => "PRESUMED DEAD",
             (false, _) => "NO",
         };
         let [zone, address] = [&member.zone, &member.addresses.http].map(|text| output::text_or_dash(text));
-        table.add_row(row![member.node, member.region, zone, member.state.as_str(), present, replicas, address]);
+        table.add_row(row![member.node, member.region, zone, member.state.as_str(), reachable, replicas, address]);
     }
     output::print_table(&table, "no members")?;
     if found.moves.is_empty() {
@@ -175,8 +175,8 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
 
 fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {
     let mut table = output::table(&["PARTITION", "FROM", "TO", "STEP", "WAITS FOR"]);
-    for MoveView { group, from, to, step, waits } in moves {
-        table.add_row(row![group, numbers(from), numbers(to), step.as_str(), waits]);
+    for MoveView { group, from, to, step, waiting_for } in moves {
+        table.add_row(row![group, numbers(from), numbers(to), step.as_str(), waiting_for]);
     }
     output::print_table(&table, "no partition moves")
 }
@@ -269,7 +269,7 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
 
 /// Returns why no order can be carried out, if this is the control group and it cannot elect.
 fn no_majority(group: &PartitionStatus) -> Option<String> {
-    let reached = group.reached.len();
+    let reached = group.reachable_replicas.len();
     let all = group.replicas.len();
     let why = format!("only {reached} of the control group's {all} nodes answer: start the others (nethical status)");
     (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)

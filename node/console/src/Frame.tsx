@@ -160,7 +160,7 @@ function Outage() {
   if (!data || data.condition === "healthy") return null;
   return (
     <Notice tone={data.condition === "degraded" ? "warn" : "bad"}>
-      <strong>{sentence(data.sentence)}</strong> {link}
+      <strong>{sentence(data.summary)}</strong> {link}
     </Notice>
   );
 }

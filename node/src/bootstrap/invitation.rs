@@ -140,7 +140,7 @@ mod tests {
             node: NodeId(node),
             region: "eu-west-1".into(),
             zone: String::new(),
-            is_silent: false,
+            presumed_dead: false,
             state: MemberState::Up,
             addresses,
         }

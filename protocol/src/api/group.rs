@@ -59,7 +59,7 @@ pub struct PartitionView {
     /// Name of its home. Empty for the meta and control groups.
     pub home: String,
     /// Nodes that should have a replica, the preferred leader first.
-    pub wanted: Vec<NodeId>,
+    pub desired_nodes: Vec<NodeId>,
     /// Nodes whose replicas vote now. Empty if no replica answers.
     pub voters: Vec<NodeId>,
     /// Node of the leader. Given only if it answered and a quorum has just confirmed it.

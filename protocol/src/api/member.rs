@@ -95,12 +95,12 @@ pub struct MemberView {
     #[serde(flatten)]
     pub member: Member,
     /// True if the asked node can reach it.
-    pub present: bool,
+    pub reachable: bool,
     /// Number of partitions that should have a replica here.
     pub replicas: usize,
     /// Partitions whose data is still to be deleted here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub leaving: Vec<GroupId>,
+    pub pending_deletions: Vec<GroupId>,
 }
 
 word_enum! {
@@ -136,7 +136,7 @@ pub struct MoveView {
     /// Step that the move has reached. `planned` is the result of a dry run.
     pub step: MoveStep,
     /// Reason why this step is not complete yet.
-    pub waits: String,
+    pub waiting_for: String,
 }
 
 /// Members of the cluster, and all unfinished moves.
@@ -222,5 +222,5 @@ pub struct TaskList {
     /// The tasks, ordered by node and name.
     pub tasks: Vec<TaskView>,
     /// One sentence for each member that is not listed, with the reason.
-    pub missing: Vec<String>,
+    pub errors: Vec<String>,
 }

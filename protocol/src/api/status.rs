@@ -10,7 +10,7 @@ operations! {
 
     /// Say if agents are being governed, and show the state of all nodes and partitions.
     ///
-    /// Every credential gets `condition` and `sentence`. The rest is for those that may read the
+    /// Every credential gets `condition` and `summary`. The rest is for those that may read the
     /// whole cluster. A node without a quorum answers too, and takes credentials as it knew them last.
     GetStatus: GET "/v1/status" -> ClusterStatus, Open in any;
 

@@ -132,7 +132,7 @@ impl Topology {
         let repaired = movable.find_map(|placement| self.repaired(placement, present, takers));
         repaired.or_else(|| self.emptied()).or_else(|| self.grown(present, takers)).or_else(|| {
             // A node that was only just missed may be restarting.
-            let is_missed = |node: &NodeId| !present.contains(node) && !self.is_silent(*node);
+            let is_missed = |node: &NodeId| !present.contains(node) && !self.is_presumed_dead(*node);
             let is_calm = !self.groups.iter().any(|placement| placement.wanted.iter().any(is_missed));
             if is_calm { self.balanced(takers) } else { None }
         })
@@ -142,7 +142,7 @@ impl Topology {
     fn unstuck(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let is_lost = |node: &NodeId| match self.state(*node) {
             Some(MemberState::Leaving) => !present.contains(node),
-            state => state == Some(MemberState::Lost) || self.is_silent(*node),
+            state => state == Some(MemberState::Lost) || self.is_presumed_dead(*node),
         };
         let mut stuck = self.groups.iter().filter(|one| !one.may_move() && one.wanted.iter().any(is_lost));
         stuck.find_map(|placement| match placement.is_open {
@@ -158,7 +158,7 @@ impl Topology {
         let home = &placement.home;
         let stays = |node: &NodeId| self.state(*node).is_some_and(|state| !state.is_departing());
         let (silent, mut wanted): (Vec<NodeId>, Vec<NodeId>) =
-            placement.wanted.iter().copied().filter(stays).partition(|node| self.is_silent(*node));
+            placement.wanted.iter().copied().filter(stays).partition(|node| self.is_presumed_dead(*node));
         let is_free = |node: &NodeId| !wanted.contains(node) && self.may_hold(home, *node);
         let mut free: Vec<NodeId> = takers.iter().copied().filter(is_free).collect();
         let is_heir =
@@ -226,7 +226,7 @@ impl Topology {
         candidates.sort_by_cached_key(|node| self.load(*node));
         let wanted = self.first_voters(&spec.name, vec![leader], &candidates);
         // It waits for nodes that are away, rather than begin with fewer copies than it could have.
-        let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.is_silent).count();
+        let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.presumed_dead).count();
         // Agents will move here from the home's other partitions, and must not lose copies by that.
         let others = own.iter().map(|one| one.wanted.len()).max().unwrap_or(0);
         (wanted.len() >= voters_max(allowed, self.replicas as usize).max(others)).then(|| Change::PartitionAdded {
@@ -255,7 +255,7 @@ impl Topology {
 
     /// Members that may get new replicas.
     pub(super) fn hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let is_host = |member: &&Member| member.state == MemberState::Up && !member.is_silent;
+        let is_host = |member: &&Member| member.state == MemberState::Up && !member.presumed_dead;
         self.members.iter().filter(is_host).map(|member| member.node)
     }
 
@@ -333,7 +333,7 @@ impl Balancer<'_> {
         let may_move = placement.may_move()
             && !placement.is_pinned
             && !topology.is_single_for_now(placement.wanted.len())
-            && !placement.wanted.iter().any(|node| topology.is_silent(*node));
+            && !placement.wanted.iter().any(|node| topology.is_presumed_dead(*node));
         let may_take = self.takers.contains(&to) && !placement.wanted.contains(&to) && topology.may_hold(home, to);
         let wanted = (may_move && may_take).then(|| with_swapped(&placement.wanted, from, to))?;
         (topology.penalty(home, &wanted) <= topology.penalty(home, &placement.wanted)).then_some(wanted)

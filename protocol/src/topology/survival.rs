@@ -32,7 +32,7 @@ impl Topology {
         };
         let needed: Vec<&Placement> = self.groups.iter().filter(is_needed).collect();
         let stops = |fails: &dyn Fn(&Member) -> bool| {
-            let lost = self.active().filter(|member| member.is_silent || fails(member));
+            let lost = self.active().filter(|member| member.presumed_dead || fails(member));
             self.stops_without(&needed, &lost.map(|member| member.node).collect())
         };
         let regions: BTreeSet<&String> = self.active().map(|member| &member.region).collect();

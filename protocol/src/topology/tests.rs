@@ -43,7 +43,7 @@ fn join(topology: &mut Topology, place: &str) -> NodeId {
 /// Lets everything happen that the topology wants. Returns the number of replicas that moved, and
 /// the nodes that received them.
 fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
-    let present: BTreeSet<NodeId> = topology.active().filter(|one| !one.is_silent).map(|one| one.node).collect();
+    let present: BTreeSet<NodeId> = topology.active().filter(|one| !one.presumed_dead).map(|one| one.node).collect();
     let mut moved = 0;
     let mut receivers = BTreeSet::new();
     for _ in 0..10_000 {

@@ -73,7 +73,7 @@ fn within<'a>(members: &[&'a Member], region: &str) -> Vec<&'a Member> {
 }
 
 fn is_up(member: &Member) -> bool {
-    member.state == MemberState::Up && !member.is_silent
+    member.state == MemberState::Up && !member.presumed_dead
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl Workload {
 /// a member. It tells that for one more node than those that are silent.
 fn survives(topology: &Topology, home: &str, lost: &[NodeId]) -> bool {
     let mut during = topology.clone();
-    during.members.iter_mut().for_each(|member| member.is_silent |= lost.contains(&member.node));
+    during.members.iter_mut().for_each(|member| member.presumed_dead |= lost.contains(&member.node));
     let one = topology.active().find(|member| lost.contains(&member.node));
     one.is_some_and(|one| !during.survival(Some(home)).nodes.contains(&one.node))
 }

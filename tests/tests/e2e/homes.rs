@@ -46,7 +46,7 @@ fn decided_by(cluster: &Cluster, agent: &str) -> Option<u64> {
 fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
     let listed = cluster.get(1, "/v1/partitions").expect("the partitions");
     let own = listed["partitions"].as_array().into_iter().flatten().filter(|partition| partition["home"] == home);
-    own.map(|partition| partition["wanted"].clone()).collect()
+    own.map(|partition| partition["desired_nodes"].clone()).collect()
 }
 
 #[test]
@@ -150,15 +150,15 @@ fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
     cluster.kill(4).expect("it ends");
     until("three copies of everything on the other nodes", || {
         let status = run(&cluster, "status").1;
-        let is_whole = |partition: &Value| partition["reached"][2].is_u64();
+        let is_whole = |partition: &Value| partition["reachable_replicas"][2].is_u64();
         let all_are_whole = status["partitions"].as_array().is_some_and(|all| all.iter().all(is_whole));
         all_are_whole && status["details"].to_string().contains("node 4 is silent")
     });
-    assert_eq!((&member(&cluster)["silent"], &member(&cluster)["replicas"]), (&json!(true), &json!(0)));
+    assert_eq!((&member(&cluster)["presumed_dead"], &member(&cluster)["replicas"]), (&json!(true), &json!(0)));
     until("a decision", || decided_by(&cluster, "clerk").is_some());
 
     cluster.restart(4).expect("it starts");
-    until("its share", || member(&cluster)["silent"] == false && member(&cluster)["replicas"].as_u64() > Some(0));
+    until("its share", || member(&cluster)["presumed_dead"] == false && member(&cluster)["replicas"].as_u64() > Some(0));
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
         status = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.success()
     });
-    assert_eq!(status["sentence"], "All agents are being governed, but 7 homes have only 1 copy");
+    assert_eq!(status["summary"], "All agents are being governed, but 7 homes have only 1 copy");
     assert_eq!(status["warnings"], json!([]));
     let ireland = &status["homes"][1];
     let canada = &status["homes"][4];

@@ -115,12 +115,12 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     assert_eq!(code, 0, "a node verifies the partitions that it does not have: {printed}");
 
     let all = groups();
-    let without = |group: &&Value| group["wanted"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));
+    let without = |group: &&Value| group["desired_nodes"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));
     let free = all.as_array().and_then(|all| all.iter().find(without)).expect("a partition that node 4 does not have");
     let number = free["partition"].to_string();
     let (code, printed) =
         cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "4", "--wait=3m"]).expect("it runs");
-    let nodes = printed["wanted"].as_array().cloned().unwrap_or_default();
+    let nodes = printed["desired_nodes"].as_array().cloned().unwrap_or_default();
     assert_eq!((code, nodes.contains(&json!(4)), &printed["pinned"]), (0, true, &json!(true)), "{printed}");
     let (code, _) = cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "9"]).expect("it runs");
     assert_eq!(code, 3, "there is no such node");
@@ -263,7 +263,7 @@ fn a_task_supervisor_restarts_tasks_and_names_the_nodes_that_it_does_not_reach()
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");
     let missing =
-        |cluster: &Cluster| cluster.get(1, "/v1/tasks").expect("it answers")["missing"].as_array().map(Vec::len);
+        |cluster: &Cluster| cluster.get(1, "/v1/tasks").expect("it answers")["errors"].as_array().map(Vec::len);
     assert_eq!(restart(&cluster, "1", "rebalance").1["restarts"], 1);
     for (node, task) in [("1", "scrub"), ("1", "rebalanse"), ("9", "rebalance")] {
         assert_eq!(restart(&cluster, node, task).0, 3, "{task} of node {node}");

@@ -177,16 +177,16 @@ fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_s
 }
 
 /// Asks node 1 until `nethical status` says this sentence. Returns the rest of its output.
-fn awaited_status(cluster: &Cluster, exit: i32, sentence: &str) -> Value {
+fn awaited_status(cluster: &Cluster, exit: i32, summary: &str) -> Value {
     let mut last = (0, Value::Null);
     for _ in 0..60 {
         last = cluster.cli(1, &["status"]).expect("it runs");
-        if last.0 == exit && last.1["sentence"] == sentence {
+        if last.0 == exit && last.1["summary"] == summary {
             return last.1;
         }
         pause(Duration::from_millis(500));
     }
-    panic!("status never said {sentence:?} with exit code {exit}: {last:?}");
+    panic!("status never said {summary:?} with exit code {exit}: {last:?}");
 }
 
 #[test]

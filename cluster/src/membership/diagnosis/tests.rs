@@ -10,36 +10,36 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     let voters = if nodes < 3 { 1 } else { 3 };
     let group = |id: u32| {
         let replicas: Vec<u64> = (0..voters).map(|at| (u64::from(id) + at) % nodes + 1).collect();
-        let reached: Vec<u64> = replicas.iter().copied().filter(|node| !gone.contains(node)).collect();
-        let leader = reached.first().copied().filter(|_| reached.len() > replicas.len() / 2);
-        PartitionStatus { id, copies: 3, leader, replicas, reached, ..PartitionStatus::default() }
+        let reachable_replicas: Vec<u64> = replicas.iter().copied().filter(|node| !gone.contains(node)).collect();
+        let leader = reachable_replicas.first().copied().filter(|_| reachable_replicas.len() > replicas.len() / 2);
+        PartitionStatus { id, replication_factor: 3, leader, replicas, reachable_replicas, ..PartitionStatus::default() }
     };
     let groups: Vec<PartitionStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
     let node = |id: u64| NodeStatus {
         id,
         region: "eu-west-1".into(),
         zone: String::new(),
-        silent: false,
+        presumed_dead: false,
         state: MemberState::Up,
         http: format!("n{id}.example.org:8000"),
         quic: format!("n{id}.example.org:9000"),
         pid: Some(7).filter(|_| !gone.contains(&id)),
         started_ms: Some(1).filter(|_| !gone.contains(&id)),
-        gone_since_ms: Some(1_798_000_000_000).filter(|_| gone.contains(&id)),
+        unreachable_since_ms: Some(1_798_000_000_000).filter(|_| gone.contains(&id)),
         ready: !gone.contains(&id),
         leader_of: groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
     };
     let nodes = (1..=nodes).map(node).collect();
-    ClusterStatus { by: 1, copies: 3, nodes, groups, ..ClusterStatus::default() }
+    ClusterStatus { reported_by: 1, replication_factor: 3, nodes, groups, ..ClusterStatus::default() }
 }
 
 /// Checks sentence, next command and condition.
 #[track_caller]
-fn expect(status: &ClusterStatus, sentence: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
+fn expect(status: &ClusterStatus, summary: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
     let diagnosis = of(status);
     assert_eq!(
-        (diagnosis.sentence.as_str(), diagnosis.next.as_deref(), diagnosis.condition),
-        (sentence, next, condition)
+        (diagnosis.summary.as_str(), diagnosis.next_command.as_deref(), diagnosis.condition),
+        (summary, next, condition)
     );
     diagnosis.details
 }
@@ -86,7 +86,7 @@ fn without_the_control_groups_majority_everything_stops_soon() {
         id: 2,
         leader: Some(5),
         replicas: voters.clone(),
-        reached: voters,
+        reachable_replicas: voters,
         ..PartitionStatus::default()
     };
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
@@ -96,7 +96,7 @@ fn without_the_control_groups_majority_everything_stops_soon() {
         next,
         Unavailable,
     );
-    status.groups[2].refuses = Some("the control group has not been reached for too long".into());
+    status.groups[2].unavailable_reason = Some("the control group has not been reached for too long".into());
     let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, Unavailable);
     assert!(details.contains(&"partition 2: the control group has not been reached for too long".to_owned()));
 }
@@ -133,9 +133,9 @@ fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
     let mut status = cluster(3, 3, &[]);
     let confined = &mut status.groups[3];
     confined.home = "ca".into();
-    confined.copies = 1;
+    confined.replication_factor = 1;
     confined.replicas = vec![1];
-    confined.reached = vec![1];
+    confined.reachable_replicas = vec![1];
     let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
@@ -144,9 +144,9 @@ fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
 fn a_control_group_of_five_lacks_copies_with_four() {
     let mut status = cluster(5, 1, &[5]);
     let control = &mut status.groups[1];
-    control.copies = 5;
+    control.replication_factor = 5;
     control.replicas = vec![1, 2, 3, 4, 5];
-    control.reached = vec![1, 2, 3, 4];
+    control.reachable_replicas = vec![1, 2, 3, 4];
     status.groups.truncate(2);
     assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: the worst has 4 of 5");
 }
@@ -154,7 +154,7 @@ fn a_control_group_of_five_lacks_copies_with_four() {
 #[test]
 fn a_silent_node_and_the_warnings_of_nodes_are_told() {
     let mut status = cluster(4, 1, &[4]);
-    status.nodes[3].silent = true;
+    status.nodes[3].presumed_dead = true;
     status.warnings.push("region b has no home yet".into());
     let details = of(&status).details;
     assert!(details[1].starts_with("node 4 is silent") && details[1].contains("node forget 4"), "{details:?}");

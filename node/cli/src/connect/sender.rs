@@ -277,12 +277,12 @@ mod tests {
         let state = MemberState::Up;
         let pid = None;
         let started_ms = None;
-        let gone_since_ms = None;
+        let unreachable_since_ms = None;
         let zone = String::new();
-        let silent = false;
+        let presumed_dead = false;
         let ready = true;
         let leader_of = Vec::new();
-        NodeStatus { id, region, zone, silent, state, http, quic, pid, started_ms, gone_since_ms, ready, leader_of }
+        NodeStatus { id, region, zone, presumed_dead, state, http, quic, pid, started_ms, unreachable_since_ms, ready, leader_of }
     }
 
     #[test]

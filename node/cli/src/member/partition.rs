@@ -103,11 +103,11 @@ async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) ->
     let rows = found.groups.iter().map(|view| {
         let by_hand = if view.pinned { " (by hand)" } else { "" };
         let behind = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect_vec();
-        let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waits));
+        let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waiting_for));
         row![
             view.group,
             output::text_or_dash(&view.home),
-            format!("{}{by_hand}", numbers(&view.wanted)),
+            format!("{}{by_hand}", numbers(&view.desired_nodes)),
             numbers(&view.voters),
             view.leader.map_or("none".to_owned(), |leader| leader.to_string()),
             numbers(&behind),
@@ -140,12 +140,12 @@ async fn order<O: Operation<Response = PartitionView>>(
 /// Returns the reason why a partition has not moved yet.
 fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
     let moving = found.groups.iter().find(|view| view.group == group)?.moving.as_ref()?;
-    Some(format!("{}: {}", moving.step.as_str(), moving.waits))
+    Some(format!("{}: {}", moving.step.as_str(), moving.waiting_for))
 }
 
 /// Returns the sentence about a partition after an order.
 fn describe_partition(view: &PartitionView) -> String {
-    let PartitionView { group, wanted, pinned, moving, .. } = view;
+    let PartitionView { group, desired_nodes, pinned, moving, .. } = view;
     let stays = if *pinned { ", and balancing leaves it there" } else { "" };
     match moving {
         Some(planned) if planned.step == MoveStep::Planned => {
@@ -153,8 +153,8 @@ fn describe_partition(view: &PartitionView) -> String {
             let to = numbers(&planned.to);
             format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
-        Some(moving) => format!("partition {group} moves to nodes {}{stays}. {}", numbers(wanted), moving.waits),
-        None => format!("partition {group} is on nodes {}{stays}", numbers(wanted)),
+        Some(moving) => format!("partition {group} moves to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for),
+        None => format!("partition {group} is on nodes {}{stays}", numbers(desired_nodes)),
     }
 }
 
@@ -165,17 +165,17 @@ mod tests {
     use super::*;
 
     fn view(step: Option<MoveStep>, pinned: bool) -> PartitionView {
-        let wanted = [1, 2, 4].map(NodeId).to_vec();
+        let desired_nodes = [1, 2, 4].map(NodeId).to_vec();
         let moving = step.map(|step| MoveView {
             group: GroupId(7),
             from: vec![NodeId(3)],
-            to: wanted.clone(),
+            to: desired_nodes.clone(),
             step,
-            waits: "node 4 fetches the log".to_owned(),
+            waiting_for: "node 4 fetches the log".to_owned(),
         });
         let group = GroupId(7);
         let home = "eu".to_owned();
-        PartitionView { group, home, voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
+        PartitionView { group, home, voters: vec![], desired_nodes, leader: None, behind: vec![], pinned, moving }
     }
 
     #[test]

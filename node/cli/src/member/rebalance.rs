@@ -29,7 +29,7 @@ pub async fn until_settled(admin: &Admin, timeout: Duration) -> anyhow::Result<(
 /// Returns the summary of a cluster that is not healthy.
 fn health_problem(status: &ClusterStatus) -> Option<String> {
     let diagnosis = &status.diagnosis;
-    (diagnosis.condition != Condition::Healthy).then(|| diagnosis.sentence.clone())
+    (diagnosis.condition != Condition::Healthy).then(|| diagnosis.summary.clone())
 }
 
 /// Returns the reason why replicas are not in their places yet. Old copies on dead nodes are none.
@@ -40,10 +40,10 @@ fn pending_move(found: &MemberList) -> Option<String> {
             view.member.node
         ));
     }
-    let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.present);
+    let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.reachable);
     let is_open = |one: &&MoveView| one.step != MoveStep::Delete || one.from.iter().any(is_present);
     let open: Vec<&MoveView> = found.moves.iter().filter(is_open).collect();
-    open.first().map(|first| format!("{} to go; partition {}: {}", open.len(), first.group, first.waits))
+    open.first().map(|first| format!("{} to go; partition {}: {}", open.len(), first.group, first.waiting_for))
 }
 
 /// Names a partition that its preferred node does not lead yet.
@@ -51,8 +51,8 @@ fn pending_leader(groups: &PartitionList, found: &MemberList) -> Option<String> 
     let is_up = |node: &&NodeId| {
         found.members.iter().any(|view| view.member.node == **node && view.member.state == MemberState::Up)
     };
-    groups.groups.iter().find_map(|PartitionView { group, wanted, leader, .. }| {
-        let preferred = wanted.iter().find(is_up).filter(|preferred| *leader != Some(**preferred))?;
+    groups.groups.iter().find_map(|PartitionView { group, desired_nodes, leader, .. }| {
+        let preferred = desired_nodes.iter().find(is_up).filter(|preferred| *leader != Some(**preferred))?;
         Some(format!("node {preferred} does not lead partition {group} yet"))
     })
 }

@@ -13,7 +13,7 @@ pub struct ServerPool {
 impl ServerPool {
     /// Begins with the listener that has answered. The others are those of the other members.
     pub fn new(first: Admin, found: &MemberList) -> Self {
-        let addresses = found.members.iter().filter(|view| view.present).map(|view| &view.member.addresses.http);
+        let addresses = found.members.iter().filter(|view| view.reachable).map(|view| &view.member.addresses.http);
         let others = addresses.filter(|address| !address.is_empty() && **address != first.address());
         let others: Vec<Admin> = others.map(|address| first.of_other(address)).collect();
         Self { all: [first].into_iter().chain(others).collect(), now: 0 }

@@ -26,7 +26,7 @@ pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()>
         table.add_row(row![node, name, restarts, reason.as_deref().unwrap_or("-")]);
     }
     output::print_table(&table, "no tasks")?;
-    found.missing.iter().for_each(|why| output::remark(why));
+    found.errors.iter().for_each(|why| output::remark(why));
     Ok(())
 }
 

@@ -8,29 +8,29 @@ use nethical_protocol::topology::{Addresses, Member};
 use super::*;
 use crate::output::exit_code;
 
-fn view(node: u64, state: MemberState, present: bool) -> MemberView {
+fn view(node: u64, state: MemberState, reachable: bool) -> MemberView {
     let member = Member {
         node: NodeId(node),
         region: "eu-west-1".into(),
         zone: String::new(),
-        is_silent: false,
+        presumed_dead: false,
         state,
         addresses: Addresses::default(),
     };
-    MemberView { member, present, replicas: 3, leaving: vec![GroupId(7)] }
+    MemberView { member, reachable, replicas: 3, pending_deletions: vec![GroupId(7)] }
 }
 
 fn members(views: Vec<MemberView>) -> MemberList {
     let from = vec![NodeId(2)];
     let to = vec![NodeId(1), NodeId(4)];
     let step = MoveStep::Copy;
-    let waits = "node 4 has not started its replica".to_owned();
+    let waiting_for = "node 4 has not started its replica".to_owned();
     MemberList {
         cluster_id: String::new(),
         keyring_id: String::new(),
         epoch: 3,
         members: views,
-        moves: vec![MoveView { group: GroupId(5), from, to, step, waits }],
+        moves: vec![MoveView { group: GroupId(5), from, to, step, waiting_for }],
     }
 }
 

@@ -71,16 +71,16 @@ pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
 pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     let view = found.members.iter().find(|view| view.member.node == node)?;
     let is_copied = |one: &MoveView| !one.from.contains(&node) || one.step == MoveStep::Delete;
-    let is_replaced = view.replicas == 0 && !view.leaving.is_empty() && found.moves.iter().all(is_copied);
-    if view.member.state == MemberState::Left || (is_replaced && !view.present) {
+    let is_replaced = view.replicas == 0 && !view.pending_deletions.is_empty() && found.moves.iter().all(is_copied);
+    if view.member.state == MemberState::Left || (is_replaced && !view.reachable) {
         return None;
     }
-    let left = view.replicas + view.leaving.len();
+    let left = view.replicas + view.pending_deletions.len();
     if left == 0 {
         return Some(format!("node {node} holds no partition any more, and is about to leave"));
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why =
-        own.map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waits));
+        own.map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
     Some(format!("node {node} still holds {left} partitions; {why}"))
 }

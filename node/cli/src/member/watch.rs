@@ -139,9 +139,9 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
         let step = one.step.as_str();
         let description = match known {
             Some(old) if old.to == one.to && old.step == one.step => continue,
-            Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waits),
-            _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waits),
-            _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waits),
+            Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waiting_for),
+            _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waiting_for),
+            _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waiting_for),
         };
         found.push(event(format!("partition {group}"), description));
     }
@@ -163,34 +163,34 @@ mod tests {
         let view = |(node, state, _): &(u64, MemberState, Option<u64>)| MemberView {
             member: Member {
                 zone: String::new(),
-                is_silent: false,
+                presumed_dead: false,
                 node: NodeId(*node),
                 region: "eu-west-1".into(),
                 state: *state,
                 addresses: Addresses::default(),
             },
-            present: true,
+            reachable: true,
             replicas: 0,
-            leaving: vec![],
+            pending_deletions: vec![],
         };
         let status = |(id, state, started_ms): &(u64, MemberState, Option<u64>)| NodeStatus {
             id: *id,
             region: String::new(),
             zone: String::new(),
-            silent: false,
+            presumed_dead: false,
             state: *state,
             http: String::new(),
             quic: String::new(),
             pid: started_ms.map(|_| 1),
             started_ms: *started_ms,
-            gone_since_ms: None,
+            unreachable_since_ms: None,
             ready: started_ms.is_some(),
             leader_of: vec![],
         };
         let group = GroupId(5);
         let from = vec![NodeId(3)];
         let to = vec![NodeId(1), NodeId(4)];
-        let moves = step.map(|step| MoveView { group, from, to, step, waits: "soon".into() }).into_iter().collect();
+        let moves = step.map(|step| MoveView { group, from, to, step, waiting_for: "soon".into() }).into_iter().collect();
         ClusterView {
             tasks: TaskList::default(),
             members: MemberList {

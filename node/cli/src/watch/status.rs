@@ -69,13 +69,13 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
 
     let mut status = widest(first, &client).await;
     // Nodes report their addresses without a scheme. All have TLS if one has.
-    if let Some(next) = status.diagnosis.next.as_mut().filter(|_| client.origin().starts_with("https://")) {
+    if let Some(next) = status.diagnosis.next_command.as_mut().filter(|_| client.origin().starts_with("https://")) {
         *next = next.replace("curl 'http://", "curl --cacert CA_FILE 'https://");
     }
     let is_healthy = status.diagnosis.condition == Condition::Healthy;
     let exit = if is_healthy { 0 } else { Exit::Unhealthy as u8 };
     format.print(&StatusOutput { exit, status: &status }, || print(&status))?;
-    if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.sentence)) }
+    if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.summary)) }
 }
 
 /// Asks the listed listeners in turn, until one answers. Returns that listener and its answer.
@@ -127,10 +127,10 @@ fn decided(status: &ClusterStatus) -> usize {
 
 fn print(status: &ClusterStatus) -> anyhow::Result<()> {
     let diagnosis = &status.diagnosis;
-    let next = diagnosis.next.as_ref().map(|next| format!("next: {next}"));
+    let next = diagnosis.next_command.as_ref().map(|next| format!("next: {next}"));
     let details = diagnosis.details.iter().map(|detail| format!("- {detail}"));
     let survival = Some(status.survival.clone()).filter(|survival| !survival.is_empty());
-    let head = [diagnosis.sentence.clone()].into_iter().chain(survival).chain(next);
+    let head = [diagnosis.summary.clone()].into_iter().chain(survival).chain(next);
     let level = (diagnosis.level != Level::L0).then(|| format!("degradation level {}", diagnosis.level.as_str()));
     for line in head.chain(details).chain(level).chain(homes(status)) {
         let line = output::sanitize(&line);
@@ -183,7 +183,7 @@ fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
 fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
     let rows = status.groups.iter().map(|group| {
         let leader = group.leader.map_or("none".to_owned(), |leader| leader.to_string());
-        let reached = format!("{} of {}", group.reached.len(), group.replicas.len());
+        let reached = format!("{} of {}", group.reachable_replicas.len(), group.replicas.len());
         row![
             group.id,
             text_or_dash(&group.home),

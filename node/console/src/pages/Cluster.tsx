@@ -20,7 +20,7 @@ export function Cluster() {
           <>
             {status.condition === "healthy" && (
               <Notice tone="good">
-                <strong>{sentence(status.sentence)}</strong> {status.survival && `The cluster ${status.survival}.`}
+                <strong>{sentence(status.summary)}</strong> {status.survival && `The cluster ${status.survival}.`}
               </Notice>
             )}
             {tenant ? (
@@ -42,10 +42,10 @@ function Details({ status }: { status: Status }) {
   const regions = [...new Set(status.nodes.map((node) => node.region))];
   return (
     <>
-      {(status.details.length > 0 || status.next) && (
+      {(status.details.length > 0 || status.next_command) && (
         <Card title="What to do now" actions={<a href="/docs/runbook.html">Runbook</a>}>
           <p className="muted">The cluster is at degradation level {status.level}.</p>
-          {status.next && <Snippet label="The next command">{status.next}</Snippet>}
+          {status.next_command && <Snippet label="The next command">{status.next_command}</Snippet>}
           <ul className="list">
             {status.details.map((detail) => (
               <li key={detail}>{sentence(detail)}</li>
@@ -59,7 +59,7 @@ function Details({ status }: { status: Status }) {
             {status.nodes
               .filter((node) => node.region === region)
               .map((node) => (
-                <Node key={node.id} node={node} isAsked={node.id === status.by} />
+                <Node key={node.id} node={node} isAsked={node.id === status.reported_by} />
               ))}
           </Card>
         ))}
@@ -88,11 +88,11 @@ function Details({ status }: { status: Status }) {
             { title: "Partition", cell: ({ id, home }) => `${id} · ${home || (id === 0 ? "bootstrap" : "rules")}` },
             {
               title: "Leader",
-              cell: ({ leader, refuses }) =>
+              cell: ({ leader, unavailable_reason }) =>
                 leader ? (
                   <>
                     node {leader}
-                    {refuses && <small>{refuses}</small>}
+                    {unavailable_reason && <small>{unavailable_reason}</small>}
                   </>
                 ) : (
                   <Badge tone="bad">no leader</Badge>
@@ -100,19 +100,19 @@ function Details({ status }: { status: Status }) {
             },
             {
               title: "Copies",
-              cell: ({ reached, replicas }) => (
+              cell: ({ reachable_replicas, replicas }) => (
                 <Badge
                   tone={
-                    reached.length === replicas.length ? "good" : 2 * reached.length > replicas.length ? "warn" : "bad"
+                    reachable_replicas.length === replicas.length ? "good" : 2 * reachable_replicas.length > replicas.length ? "warn" : "bad"
                   }
-                >{`${reached.length} of ${replicas.length}`}</Badge>
+                >{`${reachable_replicas.length} of ${replicas.length}`}</Badge>
               ),
             },
             { title: "On nodes", cell: ({ replicas }) => replicas.join(", ") },
             {
               title: "Entries",
               kind: "number",
-              cell: ({ leaves, reached }) => (reached.length > 0 ? number(leaves) : "?"),
+              cell: ({ leaves, reachable_replicas }) => (reachable_replicas.length > 0 ? number(leaves) : "?"),
             },
           ]}
         />
@@ -140,9 +140,9 @@ function Node({ node, isAsked }: { node: Schemas["NodeStatus"]; isAsked: boolean
             Leads {count(node.leader_of.length, "partition")}, started <Relative at={node.started_ms * 1e6} />
           </>
         )}
-        {node.gone_since_ms && (
+        {node.unreachable_since_ms && (
           <>
-            Last heard <Relative at={node.gone_since_ms * 1e6} />
+            Last heard <Relative at={node.unreachable_since_ms * 1e6} />
           </>
         )}
       </p>
@@ -208,7 +208,7 @@ function Moves() {
               { title: "Partition", kind: "tight", cell: (move) => move.partition },
               { title: "Nodes", cell: (move) => `${move.from.join(", ") || "new"} → ${move.to.join(", ")}` },
               { title: "Step", kind: "tight", cell: (move) => <Badge>{move.step}</Badge> },
-              { title: "Waits for", cell: (move) => move.waits },
+              { title: "Waits for", cell: (move) => move.waiting_for },
             ]}
           />
         )}

@@ -38,7 +38,7 @@ export function Overview() {
     <Page title="Overview" actions={<PeriodPicker period={period} />}>
       {status.data?.condition === "healthy" && !status.error && (
         <Notice tone="good">
-          <strong>{sentence(status.data.sentence)}</strong>{" "}
+          <strong>{sentence(status.data.summary)}</strong>{" "}
           {status.data.survival && `The cluster ${status.data.survival}.`}
         </Notice>
       )}

@@ -112,7 +112,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
 
 /// Refuses ports (HTTP, QUIC, peers) that a running member has on this host.
 fn refuse_taken(found: &MemberList, host: &str, ports: [Option<u16>; 3]) -> anyhow::Result<()> {
-    for member in found.members.iter().filter(|view| view.present).map(|view| &view.member) {
+    for member in found.members.iter().filter(|view| view.reachable).map(|view| &view.member) {
         let mut own = [&member.addresses.http, &member.addresses.quic, &member.addresses.peer].into_iter().zip(ports);
         if let Some((taken, _)) = own.find(|(own, port)| port.is_some_and(|port| **own == host::with_port(host, port)))
         {
@@ -197,11 +197,11 @@ mod tests {
                 node: NodeId(1),
                 region: "eu-west-1".into(),
                 zone: String::new(),
-                is_silent: false,
+                presumed_dead: false,
                 state: MemberState::Up,
                 addresses,
             };
-            MemberView { member, present: true, replicas: 0, leaving: vec![] }
+            MemberView { member, reachable: true, replicas: 0, pending_deletions: vec![] }
         };
         MemberList {
             cluster_id: String::new(),

@@ -112,7 +112,7 @@ fn views() -> Vec<Box<dyn Any>> {
         "risk": 10, "tier": "low", "actions": 3, "denied": 1, "violations": 0
     });
     let group = GroupId(4);
-    let wanted = vec![NodeId(1)];
+    let desired_nodes = vec![NodeId(1)];
     let voters = vec![NodeId(1)];
     vec![
         Box::new(vec![TenantSpec::named("airline")]),
@@ -125,7 +125,7 @@ fn views() -> Vec<Box<dyn Any>> {
         Box::new(PartitionView {
             group,
             home: String::new(),
-            wanted,
+            desired_nodes,
             voters,
             leader: None,
             behind: vec![],

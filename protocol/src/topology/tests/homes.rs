@@ -132,7 +132,7 @@ fn a_cluster_grows_to_twenty_nodes_that_each_lead_a_share_of_the_slots() {
 
 #[test]
 fn a_silent_node_is_replaced_only_where_there_is_capacity() {
-    let silent = |is_silent| Change::Silent { node: NodeId(1), is_silent };
+    let silent = |presumed_dead| Change::PresumedDead { node: NodeId(1), presumed_dead };
     let mut topology = default_cluster(&ZONES);
     make(&mut topology, &silent(true));
     assert_eq!(settle(&mut topology).0, 0);
@@ -149,10 +149,10 @@ fn a_silent_node_is_replaced_only_where_there_is_capacity() {
 fn no_partition_is_added_with_fewer_copies_than_the_others_of_its_home() {
     let mut topology = bootstrapped(3, 1, 1);
     topology.homes[0].grows = true;
-    make(&mut topology, &Change::Silent { node: NodeId(3), is_silent: true });
+    make(&mut topology, &Change::PresumedDead { node: NodeId(3), presumed_dead: true });
     settle(&mut topology);
     assert_eq!(topology.partitions().count(), 1);
-    make(&mut topology, &Change::Silent { node: NodeId(3), is_silent: false });
+    make(&mut topology, &Change::PresumedDead { node: NodeId(3), presumed_dead: false });
     settle(&mut topology);
     assert_eq!(topology.partitions().map(|group| wanted(&topology, group).len()).collect::<Vec<_>>(), [3; 3]);
 }
@@ -166,7 +166,7 @@ fn moves_in_a_dead_region_keep_no_other_home_from_being_repaired() {
         let wanted = wanted(&topology, group).into_iter().map(other_of_zone).collect();
         make(&mut topology, &Change::Placed { group, wanted });
     }
-    (1..=5).for_each(|node| make(&mut topology, &Change::Silent { node: NodeId(node), is_silent: true }));
+    (1..=5).for_each(|node| make(&mut topology, &Change::PresumedDead { node: NodeId(node), presumed_dead: true }));
     let next = topology.next(&(6..=11).map(NodeId).collect(), NONE);
     assert!(matches!(next, Some(Change::Placed { .. })), "{next:?}");
 }
@@ -180,10 +180,10 @@ fn no_replica_leaves_its_residency_until_an_order_widens_it() {
     assert!(refused.contains("leave the residency of home de"), "{refused}");
     assert!(topology.check(&Change::Placed { group, wanted: [1, 2, 4].map(NodeId).into() }).is_err());
     assert!(topology.check_leave(NodeId(2)).expect_err("no spare").ends_with("add a node in de or ie first"));
-    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: true });
+    make(&mut topology, &Change::PresumedDead { node: NodeId(2), presumed_dead: true });
     settle(&mut topology);
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
-    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: false });
+    make(&mut topology, &Change::PresumedDead { node: NodeId(2), presumed_dead: false });
 
     let before = Box::new(topology.home("de").expect("a home").spec.clone());
     let changed = |regions: &[&str]| Change::HomeChanged {
@@ -222,7 +222,7 @@ fn a_new_partition_that_loses_a_node_begins_again_under_another_id() {
     let first = topology.next_group;
     let added = topology.next(&all(&topology), NONE).expect("it has no partition");
     make(&mut topology, &added);
-    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: true });
+    make(&mut topology, &Change::PresumedDead { node: NodeId(2), presumed_dead: true });
     settle(&mut topology);
     assert_eq!(topology.placement(first), None);
     assert_eq!(regions_of(&topology, "new"), [["a", "c", "d"]]);
