@@ -62,7 +62,7 @@ words! {
     PromotionCheck { FalsePositives, TruePositives, GraySamples }
     Scorer { Heuristic, Client, Blended }
     SettlementState { Committed, Released, Late }
-    SigningKeyState { Turning, Current, Overlapping, Retiring, Retired }
+    SigningKeyState { Distributing, Current, Overlapping, Retiring, Retired }
     SortOrder { Desc, Asc }
     StorageTier { Hot, Warm, Cold, Archive }
     SubjectKind { Agent, Person, Tenant }

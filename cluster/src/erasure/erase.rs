@@ -427,8 +427,8 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
         (false, _) => "pending",
         (true, None) => {
             let group = GroupId::CONTROL.0;
-            let what = "all agents with records to be found".to_owned();
-            awaiting.push(ErasureAwaits { group, what, nodes: Vec::new() });
+            let step = "all agents with records to be found".to_owned();
+            awaiting.push(ErasureAwaits { group, step, nodes: Vec::new() });
             "erasing"
         }
         (true, Some(last)) => {
@@ -472,7 +472,7 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
 /// Unfinished parts of an erasure, one for each group in which it is not complete.
 pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
     let awaits = |(group, report): (&u32, &Option<GroupErasureV1>)| {
-        let what = match report {
+        let step = match report {
             None => "its leader's answer",
             Some(report) if report.state.is_complete(revision) => return None,
             Some(report) if report.state.control_rev < revision => "to hear of it",
@@ -480,14 +480,14 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Erasu
             Some(_) => DESTROYING,
         };
         let nodes = report.as_ref().map(|report| report.awaiting.clone()).unwrap_or_default();
-        Some(ErasureAwaits { group: *group, what: what.to_owned(), nodes })
+        Some(ErasureAwaits { group: *group, step: step.to_owned(), nodes })
     };
     reports.iter().filter_map(awaits).collect()
 }
 
 /// True if the group may not have heard of the erasure, so that its data may still be read.
 fn is_pending(awaits: &ErasureAwaits) -> bool {
-    ![DESTROYING, FORGETTING].contains(&awaits.what.as_str())
+    ![DESTROYING, FORGETTING].contains(&awaits.step.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {

@@ -52,7 +52,7 @@ pub struct ErasureAwaits {
     #[serde(rename = "partition")]
     pub group: u32,
     /// The step that is not done.
-    pub what: String,
+    pub step: String,
     /// Nodes that still hold a key that must be destroyed, or that do not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<u64>,

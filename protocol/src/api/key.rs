@@ -48,11 +48,11 @@ pub struct VerifierKeys {
 pub struct ClusterKeyView {
     /// From 1.
     pub generation: u32,
-    /// `turning`, `current`, `overlapping`, `retiring` (signs nothing, but some node still has its
+    /// `distributing`, `current`, `overlapping`, `retiring` (signs nothing, but some node still has its
     /// seed) or `retired`.
     #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
-    /// The Ed25519 public key of all logs, hex; empty while it is `turning`.
+    /// The Ed25519 public key of all logs, hex; empty while it is `distributing`.
     pub public: String,
     /// Time from which it signs, nanoseconds since 1970; 0 for the initial key.
     pub since_ns: u64,

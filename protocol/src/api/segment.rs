@@ -47,11 +47,11 @@ pub struct FsckNode {
     /// The node.
     pub node: u64,
     /// Checks of all closed segments that began since the node started.
-    pub begun: u64,
+    pub scans_started: u64,
     /// Checks that ended.
-    pub done: u64,
+    pub scans_completed: u64,
     /// Number of the check to wait for. Its end answers the request that asked for a check.
-    pub wanted: u64,
+    pub scan_requested: u64,
     /// Closed segments.
     pub segments: u64,
     /// Segments read by the running check. Equals `segments` if none runs.
@@ -61,7 +61,7 @@ pub struct FsckNode {
     /// Damaged segments.
     pub damage: Vec<FsckDamage>,
     /// Number of damaged segments that `damage` leaves out.
-    pub more: u64,
+    pub damage_omitted: u64,
     /// Entries that the node's snapshots cover but that the node has not fetched yet.
     pub gaps: Vec<FsckGap>,
 }
@@ -83,10 +83,10 @@ pub struct FsckDamage {
     /// The last one.
     pub last: u64,
     /// Description of the damage.
-    pub why: String,
+    pub reason: String,
     /// Reason why the last repair failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub tried: String,
+    pub repair_error: String,
 }
 
 /// Entries that a node has not fetched yet.
@@ -106,7 +106,7 @@ pub struct FsckGap {
 impl FsckNode {
     /// True if no entry is known to be damaged or missing.
     pub fn is_whole(&self) -> bool {
-        self.damage.is_empty() && self.more == 0 && self.gaps.is_empty()
+        self.damage.is_empty() && self.damage_omitted == 0 && self.gaps.is_empty()
     }
 }
 

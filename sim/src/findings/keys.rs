@@ -43,7 +43,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
 }
 
 fn left(keys: &VerifierKeys) -> Vec<String> {
-    let is_open = |state: &str| ["turning", "overlapping", "retiring"].contains(&state);
+    let is_open = |state: &str| ["distributing", "overlapping", "retiring"].contains(&state);
     let open = keys.signing.iter().filter(|view| is_open(&view.state));
     open.map(|view| format!("generation {} is {} and awaits {:?}", view.generation, view.state, view.awaiting_nodes)).collect()
 }

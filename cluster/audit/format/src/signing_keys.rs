@@ -90,7 +90,7 @@ pub fn generations_of(keys: &VerifierKeys) -> Generations {
     Generations(keys.signing.iter().filter_map(generation_of).collect())
 }
 
-/// Reads one generation of the cluster's key. `None` while it is `turning`.
+/// Reads one generation of the cluster's key. `None` while it is `distributing`.
 pub fn generation_of(view: &ClusterKeyView) -> Option<Generation> {
     let public = hex::decode(&view.public).ok()?.try_into().ok()?;
     let ClusterKeyView { generation: number, since_leaf, until_leaf, .. } = *view;

@@ -11,12 +11,12 @@ pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaiting_node
     let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
     if let Some(asked) = signing.asked() {
         let next = Generation { number: signing.newest() + 1, ..*newest };
-        let turning = bare(next, "turning");
+        let distributing = bare(next, "distributing");
         let reason = asked.reason.clone();
         let awaiting_nodes = awaiting_nodes.to_vec();
         let public = String::new();
         let since_ns = asked.at_ns;
-        views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaiting_nodes, ..turning });
+        views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaiting_nodes, ..distributing });
     }
     views
 }

@@ -147,19 +147,19 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
             segment: found.segment,
             first: found.first,
             last: found.last,
-            why: found.why,
-            tried: found.tried,
+            reason: found.why,
+            repair_error: found.tried,
         }));
     }
     let shown = page_len::<FsckDamage>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
-    let more = (damage.len() - shown) as u64;
+    let damage_omitted = (damage.len() - shown) as u64;
     damage.truncate(shown);
-    let begun = fsck.begun.load(Ordering::SeqCst);
-    let done = fsck.done.load(Ordering::SeqCst);
-    let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
-    let wanted = fsck.wanted.load(Ordering::SeqCst);
+    let scans_started = fsck.begun.load(Ordering::SeqCst);
+    let scans_completed = fsck.done.load(Ordering::SeqCst);
+    let read = if scans_started == scans_completed { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
+    let scan_requested = fsck.wanted.load(Ordering::SeqCst);
     let repaired = fsck.repaired.load(Ordering::SeqCst);
-    FsckNode { node: storage.options.node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
+    FsckNode { node: storage.options.node.0, scans_started, scans_completed, scan_requested, segments, read, repaired, damage, damage_omitted, gaps }
 }
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.

@@ -103,8 +103,8 @@ fn print(found: &[ErasureView]) -> anyhow::Result<()> {
 
 fn awaited(view: &ErasureView) -> String {
     let mut steps = view.awaiting.iter().map(|awaits| match awaits.nodes.as_slice() {
-        [] => format!("partition {}: {}", awaits.group, awaits.what),
-        nodes => format!("partition {}: {} on nodes {nodes:?}", awaits.group, awaits.what),
+        [] => format!("partition {}: {}", awaits.group, awaits.step),
+        nodes => format!("partition {}: {} on nodes {nodes:?}", awaits.group, awaits.step),
     });
     steps.join("; ")
 }

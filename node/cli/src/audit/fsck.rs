@@ -68,20 +68,20 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
 /// Asks all nodes for a pass, and waits until it ends on those that answered.
 async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
     let asked = admin.call(BeginFsck {}).await?;
-    let wanted: BTreeMap<u64, u64> = asked.nodes.iter().map(|node| (node.node, node.wanted)).collect();
+    let wanted: BTreeMap<u64, u64> = asked.nodes.iter().map(|node| (node.node, node.scan_requested)).collect();
     let segments = asked.nodes.iter().map(|node| node.segments).sum();
     let bar = output::bar(segments, "reading segments");
     for _ in 0..wait.as_millis() / POLL_INTERVAL.as_millis() {
         let found = admin.call(GetFsck {}).await?;
-        let has_ended = |node: &FsckNode| wanted.get(&node.node).is_none_or(|pass| node.done >= *pass);
+        let has_ended = |node: &FsckNode| wanted.get(&node.node).is_none_or(|pass| node.scans_completed >= *pass);
         // A node that restarted has forgotten the request. Its answer holds its present results.
-        let is_new = |node: &FsckNode| wanted.get(&node.node).is_some_and(|pass| node.wanted < *pass);
+        let is_new = |node: &FsckNode| wanted.get(&node.node).is_some_and(|pass| node.scan_requested < *pass);
         if found.nodes.iter().all(|node| has_ended(node) || is_new(node)) {
             bar.finish_and_clear();
             return Ok(found);
         }
         bar.set_position(
-            found.nodes.iter().filter(|node| node.begun > node.done || has_ended(node)).map(|n| n.read).sum(),
+            found.nodes.iter().filter(|node| node.scans_started > node.scans_completed || has_ended(node)).map(|n| n.read).sum(),
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -92,17 +92,17 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
 fn print(found: &FsckList) -> anyhow::Result<()> {
     let header = ["NODE", "SEGMENTS", "READ", "PASSES", "REPAIRED ENTRIES", "DAMAGED SEGMENTS", "WHOLE"];
     let rows = found.nodes.iter().map(|node| {
-        let damaged = node.damage.len() as u64 + node.more;
+        let damaged = node.damage.len() as u64 + node.damage_omitted;
         let whole = if node.is_whole() { "yes" } else { "NO" };
-        row![node.node, node.segments, node.read, node.done, node.repaired, damaged, whole]
+        row![node.node, node.segments, node.read, node.scans_completed, node.repaired, damaged, whole]
     });
     output::print_rows(&header, rows, "no nodes")?;
     let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "WHAT", "WHY NOT REPAIRED"]);
     for node in &found.nodes {
         for damage in &node.damage {
             let entries = format!("{}..{}", damage.first, damage.last);
-            let tried = if damage.tried.is_empty() { "not tried yet" } else { &damage.tried };
-            table.add_row(row![node.node, damage.group, damage.segment, entries, damage.why, tried]);
+            let repair_error = if damage.repair_error.is_empty() { "not tried yet" } else { &damage.repair_error };
+            table.add_row(row![node.node, damage.group, damage.segment, entries, damage.reason, repair_error]);
         }
         for gap in &node.gaps {
             let entries = format!("{}..{}", gap.first, gap.last);

@@ -197,7 +197,7 @@ fn pending(view: &ClusterKeyView) -> Option<String> {
     let nodes = view.awaiting_nodes.iter().join(", ");
     let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
     let step = match view.state.as_str() {
-        "turning" => format!("is turning: nodes are given it{waits}"),
+        "distributing" => format!("is being distributed: nodes are given it{waits}"),
         "overlapping" => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", time(until_ns)));
             format!("signs beside the newest{until}; --now ends that")

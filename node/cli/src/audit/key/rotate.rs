@@ -78,7 +78,7 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
 /// Returns the generation that still has to become active, or with `now` to be destroyed.
 fn open(keys: &VerifierKeys, now: bool) -> Option<&ClusterKeyView> {
     let is_open = |view: &&ClusterKeyView| match view.state.as_str() {
-        "turning" => true,
+        "distributing" => true,
         "overlapping" | "retiring" => now,
         _ => false,
     };

@@ -101,9 +101,9 @@ function Progress({ state, awaiting = [] }: Schemas["ErasureView"]) {
       {awaiting.length > 0 && (
         <details>
           <summary>Waits for {count(awaiting.length, "partition")}</summary>
-          {awaiting.map(({ partition, what, nodes }) => (
-            <small key={partition + what}>
-              Partition {partition}: <Text>{what}</Text>
+          {awaiting.map(({ partition, step, nodes }) => (
+            <small key={partition + step}>
+              Partition {partition}: <Text>{step}</Text>
               {!!nodes?.length && `, on nodes ${nodes.join(", ")}`}
             </small>
           ))}
