@@ -33,11 +33,11 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
         .on(
             |approvals,
              caller,
-             ApproveAction { decision_id: approval, body: ApproveRequest { approver, reason, reach } }| {
+             ApproveAction { decision_id: approval, body: ApproveRequest { approver, reason, scope } }| {
                 review::decide(
                     approvals,
                     caller,
-                    ResolveApprovalRequestV1 { approval, approves: true, approver, reason, reach },
+                    ResolveApprovalRequestV1 { approval, approves: true, approver, reason, scope },
                 )
             },
         )
@@ -45,7 +45,7 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
             review::decide(
                 approvals,
                 caller,
-                ResolveApprovalRequestV1 { approval, approves: false, approver, reason, reach: Reach::default() },
+                ResolveApprovalRequestV1 { approval, approves: false, approver, reason, scope: Reach::default() },
             )
         });
 }

@@ -80,7 +80,7 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
 
 async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
-    let remark = seen::check(&holds, &spec).await?;
+    let warning = seen::check(&holds, &spec).await?;
     // In an open cluster, a hold may come before its tenant's first action.
     let is_new = |name: &&str| holds.options.open_tenants && holds.rules.view().tenant(name).is_none();
     if let Some(name) = spec.scope.tenant().filter(is_new) {
@@ -88,10 +88,10 @@ async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result
         commit(holds.control.clone(), caller.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
     }
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
-        return Ok(HoldView { remark, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
+        return Ok(HoldView { warning, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
     }
     let ack = commit(holds.control.clone(), caller, ControlCommandV1::PlaceHold(spec.clone())).await?;
-    Ok(HoldView { missing: missing(&holds, &spec), hold: spec, ack, decision_id: None, remark })
+    Ok(HoldView { approvals_needed: missing(&holds, &spec), hold: spec, ack, decision_id: None, warning })
 }
 
 /// Lifts a hold. If there is none, the problem names similar ones.
@@ -101,9 +101,9 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
             return on_agent(&holds, (tenant, agent), &spec, true).await;
         }
-        let (ack, remark) = listing::lift_all(&holds, &caller.credential, &spec).await?;
+        let (ack, warning) = listing::lift_all(&holds, &caller.credential, &spec).await?;
         await_revision(&holds.control, ack.revision).await;
-        Ok(HoldView { missing: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, remark })
+        Ok(HoldView { approvals_needed: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, warning })
     };
     match lifted.await {
         Err(problem) if problem.code == Code::NotHeld => Err(listing::not_held(holds, &spec.scope, problem).await),
@@ -127,10 +127,10 @@ async fn on_agent(
         request_id: format!("hold-{}", hex::encode(random)),
         issued_at_ms,
     };
-    let (decision_id, missing) = call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
+    let (decision_id, approvals_needed) = call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
     let ack =
         ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], awaiting_nodes: vec![] };
-    Ok(HoldView { hold: request.spec, ack, missing, decision_id: Some(decision_id), remark: None })
+    Ok(HoldView { hold: request.spec, ack, approvals_needed, decision_id: Some(decision_id), warning: None })
 }
 
 /// Number of further persons needed to release a scope, as far as this node knows. 0 if one person

@@ -289,7 +289,7 @@ pub struct HoldSpec {
     pub by: String,
     /// Places the hold even if it matches nobody yet.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub unseen: bool,
+    pub allow_unmatched: bool,
     /// Authority of the caller who places or lifts it. It comes from the credential, never from the
     /// request. Of a hold that a cluster-wide caller placed, a tenant can lift or weaken nothing.
     #[serde(skip)]
@@ -299,8 +299,8 @@ pub struct HoldSpec {
 impl HoldSpec {
     /// A blocking order on this scope without an end.
     pub fn new(scope: HoldScope) -> Self {
-        let (effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, authority) = Default::default();
-        Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, authority }
+        let (effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority) = Default::default();
+        Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority }
     }
 
     /// True if the release needs a named approver, or more than one.

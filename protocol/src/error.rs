@@ -141,7 +141,7 @@ codes! {
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409, "Erase it once the hold that the detail names is lifted: `nethical audit legal-hold list`.";
     /// The hold matches nobody.
-    HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the hold for what may come, with `--unseen` or `\"unseen\": true`.";
+    HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the hold for what may come, with `--allow-unmatched` or `\"allow_unmatched\": true`.";
     /// The release matches no hold.
     NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
     /// The disks of most of the partition's nodes are nearly full.

@@ -73,10 +73,10 @@ async fn reach_of(
     escalated: &DecisionLeaf,
     request: &ResolveApprovalRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
-    let Reach { uses, ttl_s, for_session, any } = &request.reach;
+    let Reach { uses, ttl_s, for_session, variable_args } = &request.scope;
     let exact =
         ApprovalScopeV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ApprovalScopeV1::default() };
-    if !request.reach.is_wide() {
+    if !request.scope.is_wide() {
         return Ok(exact);
     }
     let refuse = |why: &str| Problem::new(Code::InvalidControl, format!("this approval cannot be widened: {why}"));
@@ -87,16 +87,16 @@ async fn reach_of(
         return Err(refuse("the action names no session"));
     }
     let is_redacted = request_key(tenant, &action).0.content != escalated.request_content;
-    if !any.is_empty() && is_redacted {
+    if !variable_args.is_empty() && is_redacted {
         return Err(refuse("the tenant keeps the action redacted, so nobody can compare the other arguments"));
     }
     let args = JsonFields::of("args", &action.args_json)?;
     let known: Vec<&str> = args.left().iter().map(|(name, _)| name.as_ref()).collect();
-    if let Some(name) = any.iter().find(|name| !known.contains(&name.as_str())) {
+    if let Some(name) = variable_args.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(Problem { code: Code::NotFound, ..unknown("argument", name, "the action", &known) });
     }
     let mut open = [KeyedId::NONE; APPROVAL_ANY_MAX];
-    open.iter_mut().zip(any).for_each(|(slot, name)| *slot = argument_id(tenant, name));
+    open.iter_mut().zip(variable_args).for_each(|(slot, name)| *slot = argument_id(tenant, name));
     let common = ApprovalPatternV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
     Ok(ApprovalScopeV1 { common, ..exact })
 }
@@ -123,10 +123,10 @@ fn review_command(
     request: &ResolveApprovalRequestV1,
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
-    let widened = Some(request.reach.clone()).filter(|widened| request.approves && *widened != Reach::default());
+    let widened = Some(request.scope.clone()).filter(|widened| request.approves && *widened != Reach::default());
     let approver = request.approver.clone();
     let reason = request.reason.clone();
-    let words = ApprovalBodyV1 { approves: request.approves, approver, reason, reach: widened };
+    let words = ApprovalBodyV1 { approves: request.approves, approver, reason, scope: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
     let sealed = BodyEncryptor::default().seal(leader_state, &actor, None, &plaintext)?;

@@ -20,7 +20,7 @@ message! {
         /// The person's reason.
         pub reason: String,
         /// Reach of an approval.
-        pub reach: Reach,
+        pub scope: Reach,
     }
 
     /// Asks for approvals.

@@ -81,7 +81,7 @@ pub async fn decide(
     check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
     request.approver = caller.person("approver", request.approver)?;
     check_name("approver", &request.approver)?;
-    request.reach.check()?;
+    request.scope.check()?;
     let id = request.approval;
     check_group(&approvals, id)?;
     check_approver(&approvals, &caller, id).await?;
@@ -125,7 +125,7 @@ pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Pro
     check_group(approvals, id)?;
     let approver = String::new();
     let reason = "the hook reports that the agent's user has dealt with it".to_owned();
-    let request = ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, reach: Reach::default() };
+    let request = ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: Reach::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(())
 }
@@ -156,7 +156,7 @@ async fn approval_view(
     let mut view = ApprovalView {
         id,
         state: approval.state.as_str().to_owned(),
-        void: approval.state.is_open() && approval.policy_rev != policy,
+        invalidated: approval.state.is_open() && approval.policy_rev != policy,
         tenant: None,
         agent: None,
         action: None,
@@ -167,7 +167,7 @@ async fn approval_view(
         ended_in: at(approval.end_leaf),
         approver: None,
         reason: None,
-        reach: None,
+        scope: None,
         uses_left: (approval.state == ApprovalState::Approved).then_some(approval.uses_left),
         replayed: false,
     };
@@ -184,7 +184,7 @@ async fn approval_view(
     {
         view.approver = Some(words.approver);
         view.reason = Some(words.reason);
-        view.reach = words.reach;
+        view.scope = words.scope;
     }
     view
 }

@@ -54,8 +54,8 @@ const ALIKE: f64 = 0.8;
 /// # Errors
 /// `hold-matches-nobody`, with the most similar names.
 pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>, Problem> {
-    let HoldSpec { scope, unseen, .. } = spec;
-    if *unseen || *scope == HoldScope::All {
+    let HoldSpec { scope, allow_unmatched, .. } = spec;
+    if *allow_unmatched || *scope == HoldScope::All {
         return Ok(None);
     }
     let tenant = match scope.tenant() {

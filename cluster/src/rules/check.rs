@@ -185,7 +185,7 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
         0 => 0,
         seconds => state.now_ns().saturating_add(seconds.saturating_mul(1_000_000_000)),
     };
-    let spec = HoldSpec { approver: String::new(), unseen: false, ..spec.clone() };
+    let spec = HoldSpec { approver: String::new(), allow_unmatched: false, ..spec.clone() };
     Ok(Some(EventV1::Hold { spec, at_ns: state.now_ns(), until_ns }))
 }
 

@@ -40,7 +40,7 @@ pub enum AgentCommand {
     /// Block or restrict all actions of an agent until it is released.
     #[command(after_help = "Once the quarantine is acknowledged, no node allows an action that the agent submits \
         afterwards.\n\n\
-        If no such agent has ever acted, the command places nothing and exits with 5. --unseen \
+        If no such agent has ever acted, the command places nothing and exits with 5. --allow-unmatched \
         places the quarantine anyway. Exits with 4 while the quarantine is pending.\n\n\
         Examples:\n  nethical agent quarantine airline bot-7 --reason 'sends cards abroad'\n  \
         nethical agent quarantine airline bot-7 --effect restrict --ttl 1h\n  \
@@ -87,7 +87,7 @@ pub struct HoldArgs {
     pub by: String,
     /// Place the hold even if no agent in its scope has acted yet.
     #[arg(long)]
-    pub unseen: bool,
+    pub allow_unmatched: bool,
     /// Time until the hold ends by itself, such as 90s, 30m or 7d; 0 for never.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
@@ -112,9 +112,9 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
         AgentCommand::Show(args) => show(args, format).await,
         AgentCommand::Quarantine { agent: AgentArgs { tenant, agent, endpoint }, hold } => {
             let what = format!("quarantine of {tenant}/{agent}");
-            let HoldArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = hold;
+            let HoldArgs { reason, by, allow_unmatched, ttl_s, effect, approvers, approver_names } = hold;
             let approver = String::new();
-            let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen };
+            let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched };
             report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
         }
         AgentCommand::Release { agent: AgentArgs { tenant, agent, endpoint }, approver } => {
@@ -164,7 +164,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
 fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
     format.line(view, &format!("{what}: {}{record}", state_of(&view.ack)))?;
-    print_remark(view);
+    print_warning(view);
     require_acknowledged(&view.ack)
 }
 
@@ -174,18 +174,18 @@ pub fn state_of(ack: &ControlAck) -> &'static str {
 }
 
 /// Prints the node's remark on a hold that was placed, if it has one.
-pub fn print_remark(view: &HoldView) {
-    if let Some(remark) = &view.remark {
-        output::remark(&format!("it was placed, and may stop nobody: {remark}"));
+pub fn print_warning(view: &HoldView) {
+    if let Some(warning) = &view.warning {
+        output::remark(&format!("it was placed, and may stop nobody: {warning}"));
     }
 }
 
 /// Fails if the release still needs more approvers: nothing is lifted then.
 pub fn require_lifted(view: &HoldView) -> anyhow::Result<()> {
-    match view.missing {
+    match view.approvals_needed {
         0 => Ok(()),
         missing => {
-            let remains = view.remark.as_ref().map(|why| format!("another hold stays in force: {why}"));
+            let remains = view.warning.as_ref().map(|why| format!("another hold stays in force: {why}"));
             let waits = || format!("nothing is released yet: {missing} more approvers must ask");
             Err(stop(Exit::Refused, remains.unwrap_or_else(waits)))
         }

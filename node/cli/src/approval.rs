@@ -33,11 +33,11 @@ pub enum ApprovalCommand {
     },
     /// Approve an action: the agent may do exactly this action once, before the approval expires.
     #[command(after_help = "The agent must then submit the same action again and name the approval.\n\n\
-        With --any or --for-session, the approval also covers similar actions. The agent need not name it for them. \
+        With --variable-arg or --for-session, the approval also covers similar actions. The agent need not name it for them. \
         It counts only while the same rules of the same policy ask for a person.\n\n\
         The first answer counts. The same answer again returns its record.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
-        nethical approval approve 3.1.42 --approver ann --any message --uses 10\n  \
+        nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10\n  \
         nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]
     Approve {
         #[command(flatten)]
@@ -50,11 +50,11 @@ pub enum ApprovalCommand {
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
         ttl: Option<u64>,
         /// Also cover all other calls of this tool by the agent in its session, with any arguments.
-        #[arg(long, conflicts_with = "any")]
+        #[arg(long, conflicts_with = "variable_args")]
         for_session: bool,
         /// Also cover the same call with any other value of this argument; may be repeated.
-        #[arg(long, value_name = "ARG")]
-        any: Vec<String>,
+        #[arg(long = "variable-arg", value_name = "ARG")]
+        variable_args: Vec<String>,
     },
     /// Deny an action.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
@@ -89,9 +89,9 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
     match command {
         ApprovalCommand::List(args) => list(args, format).await,
         ApprovalCommand::Show { id, endpoint } => show(&endpoint.call(GetApproval { decision_id: id }).await?, format),
-        ApprovalCommand::Approve { answer: args, uses, ttl, for_session, any } => {
-            let reach = Reach { uses, ttl_s: ttl.unwrap_or(0), for_session, any };
-            let body = ApproveRequest { approver: args.approver, reason: args.reason, reach };
+        ApprovalCommand::Approve { answer: args, uses, ttl, for_session, variable_args } => {
+            let scope = Reach { uses, ttl_s: ttl.unwrap_or(0), for_session, variable_args };
+            let body = ApproveRequest { approver: args.approver, reason: args.reason, scope };
             report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
         }
         ApprovalCommand::Deny(args) => {
@@ -115,9 +115,9 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 
 /// Returns the state, with what a widened approval may still let through.
 fn state_of(view: &ApprovalView) -> String {
-    match (view.void, &view.reach, view.uses_left) {
-        (true, ..) => format!("{} (void)", view.state),
-        (false, Some(reach), Some(left)) => format!("{} ({left} of {} left)", view.state, reach.uses),
+    match (view.invalidated, &view.scope, view.uses_left) {
+        (true, ..) => format!("{} (invalidated)", view.state),
+        (false, Some(scope), Some(left)) => format!("{} ({left} of {} left)", view.state, scope.uses),
         _ => view.state.clone(),
     }
 }
@@ -136,13 +136,13 @@ fn row(view: &ApprovalView) -> [String; 7] {
     ]
 }
 
-fn describe_reach(reach: &Reach) -> String {
-    let what = match (reach.for_session, reach.any.as_slice()) {
+fn describe_scope(scope: &Reach) -> String {
+    let what = match (scope.for_session, scope.variable_args.as_slice()) {
         (true, _) => "calls of this tool in this session".to_owned(),
         (false, []) => "calls like this one".to_owned(),
         (false, any) => format!("calls like this one with any {}", any.join(" and any ")),
     };
-    format!("{} {what}", reach.uses)
+    format!("{} {what}", scope.uses)
 }
 
 fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
@@ -161,8 +161,8 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
             table.add_row(row![name, value]);
         }
     }
-    if let Some(reach) = &view.reach {
-        table.add_row(row!["covers", describe_reach(reach)]);
+    if let Some(scope) = &view.scope {
+        table.add_row(row!["covers", describe_scope(scope)]);
     }
     for (name, id) in [("decided in", view.decided_in), ("ended in", view.ended_in)] {
         if let Some(id) = id {
@@ -187,10 +187,10 @@ fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()>
     let before = if view.replayed { " before" } else { "" };
     let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;
-    if let Some(reach) = &view.reach {
-        output::remark(&format!("it covers {}", describe_reach(reach)));
+    if let Some(scope) = &view.scope {
+        output::remark(&format!("it covers {}", describe_scope(scope)));
     }
-    if view.void {
+    if view.invalidated {
         output::remark("the policy has changed since it was opened: the action will not be let through");
     }
     Ok(())

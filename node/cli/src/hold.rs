@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
-use super::agent::{HoldArgs, print_remark, require_lifted, state_of};
+use super::agent::{HoldArgs, print_warning, require_lifted, state_of};
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
@@ -20,7 +20,7 @@ pub enum HoldCommand {
         afterwards. A hold on a region holds actions that name the region. It also holds \
         actions that name none, if their agent's leader is there.\n\n\
         If nobody has ever acted in the scope, the command places nothing and exits with 5. \
-        --unseen places the hold anyway. Exits with 4 while the hold is pending.\n\n\
+        --allow-unmatched places the hold anyway. Exits with 4 while the hold is pending.\n\n\
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
@@ -79,11 +79,11 @@ pub struct ScopeArgs {
 pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
         HoldCommand::Place { scope, hold, endpoint } => {
-            let HoldArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = hold;
+            let HoldArgs { reason, by, allow_unmatched, ttl_s, effect, approvers, approver_names } = hold;
             let body = HoldSpec {
                 reason,
                 by,
-                unseen,
+                allow_unmatched,
                 ttl_s,
                 effect,
                 approvers,
@@ -92,7 +92,7 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
             };
             let view = endpoint.call(PlaceHold { body }).await?;
             print(&view, "placed", format)?;
-            print_remark(&view);
+            print_warning(&view);
             require_acknowledged(&view.ack)
         }
         HoldCommand::Lift { scope, approver, endpoint } => {

@@ -237,7 +237,7 @@ impl Demo<'_> {
 
         let approver = "ann".to_owned();
         let reason = "matches the contract".to_owned();
-        let body = ApproveRequest { approver, reason, reach: Reach::default() };
+        let body = ApproveRequest { approver, reason, scope: Reach::default() };
         let approval = self.admin(2)?.call(ApproveAction { decision_id, body }).await.context("approving")?;
         self.story.say(&format!("Ann approves {}. The agent asks again, and names the approval.", approval.id))?;
         let payment = Action { approval: decision_id.to_string(), ..payment };

@@ -193,7 +193,7 @@ impl Sample {
         for _ in 0..POLLS_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
             match self.call(GetApproval { decision_id }).await {
-                Some(approval) if approval.void => return false,
+                Some(approval) if approval.invalidated => return false,
                 Some(approval) if approval.state != "pending" => return approval.state == "approved",
                 Some(_) | None => {}
             }

@@ -202,7 +202,7 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
     ApprovalView {
         id,
         state: state.to_owned(),
-        void: false,
+        invalidated: false,
         tenant: Some("airline".into()),
         agent: Some("agent-1".into()),
         action: Some(Json::of(&json!({ "name": "pay", "resource": { "type": "bill", "id": "7" } }))),
@@ -213,7 +213,7 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
         ended_in: None,
         approver: None,
         reason: None,
-        reach: None,
+        scope: None,
         uses_left: None,
         replayed: false,
     }

@@ -41,7 +41,7 @@ pub struct ApproveRequest {
     pub reason: String,
     /// What the approval covers.
     #[serde(flatten)]
-    pub reach: Reach,
+    pub scope: Reach,
 }
 
 /// A person's denial of an action.
@@ -99,7 +99,7 @@ pub struct ApprovalView {
     pub state: String,
     /// True if the policy has changed since. Approving it would not allow the action.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub void: bool,
+    pub invalidated: bool,
     /// The agent's tenant; absent if this node cannot open the body.
     pub tenant: Option<String>,
     /// The agent that asks.
@@ -122,7 +122,7 @@ pub struct ApprovalView {
     /// The approver's reason.
     pub reason: Option<String>,
     /// Reach that the approver gave it. Absent if it covers one exact action once.
-    pub reach: Option<Reach>,
+    pub scope: Option<Reach>,
     /// Actions that it may still let through. Absent unless it is approved.
     pub uses_left: Option<u32>,
     /// True if the same answer was given before. `decided_in` is then its record.
@@ -149,19 +149,19 @@ pub struct Reach {
     /// Names of arguments that may have any value. Everything else stays as it was approved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 4)]
-    pub any: Vec<String>,
+    pub variable_args: Vec<String>,
 }
 
 impl Default for Reach {
     fn default() -> Self {
-        Self { uses: 1, ttl_s: 0, for_session: false, any: Vec::new() }
+        Self { uses: 1, ttl_s: 0, for_session: false, variable_args: Vec::new() }
     }
 }
 
 impl Reach {
     /// True if it covers other actions than the approved one.
     pub fn is_wide(&self) -> bool {
-        self.for_session || !self.any.is_empty()
+        self.for_session || !self.variable_args.is_empty()
     }
 
     /// Checks the bounds.
@@ -174,10 +174,10 @@ impl Reach {
             format!("uses is {}; it must be from 1 to {APPROVAL_USES_MAX}", self.uses)
         } else if self.ttl_s > APPROVAL_TTL_S_MAX {
             format!("ttl_s is {}; an approval lives for {APPROVAL_TTL_S_MAX} s at most", self.ttl_s)
-        } else if self.for_session && !self.any.is_empty() {
-            "for_session covers any arguments: leave out `any`".to_owned()
-        } else if self.any.len() > APPROVAL_ANY_MAX || !self.any.iter().all(is_named) {
-            format!("any takes the names of up to {APPROVAL_ANY_MAX} arguments")
+        } else if self.for_session && !self.variable_args.is_empty() {
+            "for_session covers any arguments: leave out `variable_args`".to_owned()
+        } else if self.variable_args.len() > APPROVAL_ANY_MAX || !self.variable_args.iter().all(is_named) {
+            format!("variable_args takes the names of up to {APPROVAL_ANY_MAX} arguments")
         } else {
             return Ok(());
         };

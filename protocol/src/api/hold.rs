@@ -21,7 +21,7 @@ operations! {
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
     /// Place a hold. If nobody has ever acted in its scope, it is refused with 404
-    /// `hold-matches-nobody`, unless `unseen` is true.
+    /// `hold-matches-nobody`, unless `allow_unmatched` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
@@ -30,7 +30,7 @@ operations! {
         Hold in (body.scope), pending if HoldView::awaits_release;
 
     /// Quarantine an agent. If it has never acted, this is refused with 404 `hold-matches-nobody`,
-    /// unless `unseen` is true.
+    /// unless `allow_unmatched` is true.
     QuarantineAgent: POST "/v1/agents/{tenant}/{agent}/quarantine" (tenant: String, agent: String)
         body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending();
 
@@ -74,15 +74,15 @@ pub struct AgentHoldRequest {
     /// The person who places the hold.
     pub by: String,
     /// True to hold an agent that has never acted.
-    pub unseen: bool,
+    pub allow_unmatched: bool,
 }
 
 impl AgentHoldRequest {
     /// Returns the hold on this agent.
     pub fn on(self, tenant: String, agent: String) -> HoldSpec {
-        let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen } = self;
+        let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched } = self;
         let scope = HoldScope::Agent { tenant, agent };
-        HoldSpec { effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, ..HoldSpec::new(scope) }
+        HoldSpec { effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, ..HoldSpec::new(scope) }
     }
 }
 
@@ -97,18 +97,18 @@ pub struct HoldView {
     /// Number of approvers still needed for the release. Absent if none is needed or nothing is
     /// held.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub missing: u8,
+    pub approvals_needed: u8,
     /// Record of the hold in the audit trail. Only for agent scope.
     pub decision_id: Option<DecisionId>,
     /// After placing: set if the node could not find out whether the hold matches anybody. It is in
     /// force all the same. After lifting: the reason why another hold of the scope stays.
-    pub remark: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl HoldView {
     /// True if a release is not in force yet, or needs further approvers.
     pub fn awaits_release(&self) -> bool {
-        self.missing > 0 || self.ack.is_pending()
+        self.approvals_needed > 0 || self.ack.is_pending()
     }
 }
 
@@ -167,7 +167,7 @@ pub struct HeldView {
     pub until_ns: Option<u64>,
     /// Number of approvers still needed for the release. Absent if anybody can release it alone.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub missing: u8,
+    pub approvals_needed: u8,
     /// Control revision that placed it. Absent for a hold on one agent.
     pub revision: Option<u64>,
     /// Record that placed it. Only for a hold on one agent.

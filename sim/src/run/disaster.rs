@@ -143,7 +143,7 @@ impl Run {
         let workload = self.workload.clone();
         let scope_of_work = Scope::new(rng::seed_of(self.workload.seed, "work"));
         let agent = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: HELD.to_owned() };
-        let hold = HoldSpec { reason: "before the disaster".to_owned(), unseen: true, ..HoldSpec::new(agent) };
+        let hold = HoldSpec { reason: "before the disaster".to_owned(), allow_unmatched: true, ..HoldSpec::new(agent) };
         let placed =
             workload.administer(&mut self.rng, move |service| service.execute(PlaceHold { body: hold.clone() }));
         placed.await.map_err(|problem| format!("an agent is not held: {problem}"))?;

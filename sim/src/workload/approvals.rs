@@ -121,14 +121,14 @@ impl Workload {
                 let decision_id = id;
                 let approver = approver.clone();
                 let reason = reason.clone();
-                let reach = Reach::default();
+                let scope = Reach::default();
                 async move {
                     match approves {
                         true => {
                             service
                                 .execute(ApproveAction {
                                     decision_id,
-                                    body: ApproveRequest { approver, reason, reach },
+                                    body: ApproveRequest { approver, reason, scope },
                                 })
                                 .await
                         }

@@ -135,7 +135,7 @@ impl Workload {
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
                 self.history.contradicted(format!("a hold on {agent:?} was refused, and {request} falls under it"));
             }
-            placed = self.place(HoldSpec { unseen: true, ..spec.clone() }, rng).await;
+            placed = self.place(HoldSpec { allow_unmatched: true, ..spec.clone() }, rng).await;
         }
         self.note_hold("hold", &agent, &placed);
         let lapses = (spec.ttl_s > 0).then(|| (begun + Duration::from_secs(spec.ttl_s)).saturating_sub(CLOCK_ERROR));

@@ -32,7 +32,7 @@ fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
     let us = act(cluster, tenant, "us-1");
     let eu = act(cluster, tenant, "eu-1");
     assert_ne!(us, eu);
-    assert_eq!(run(cluster, "agent quarantine growing held-1 --unseen").0, 0);
+    assert_eq!(run(cluster, "agent quarantine growing held-1 --allow-unmatched").0, 0);
     for (pattern, agent) in [("us-*", "us-1"), ("eu-1*", "eu-1"), ("held-*", "held-1")] {
         let (status, refused) = add_rule(cluster, tenant, pattern, "ap-south-1");
         assert!(status == 422 && refused["detail"].as_str().is_some_and(|why| why.contains(agent)), "{refused}");

@@ -151,7 +151,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/policy/check" => json!({ "text": POLICY }),
         "/v1/policy/shadow" => json!({ "digest": null }),
         "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),
-        "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "unseen": true }),
+        "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "allow_unmatched": true }),
         "/v1/prices" => {
             json!({ "set": { "oracle": { "unit": "usd_micros", "per_million": { "input": 1, "output": 1 } } } })
         }

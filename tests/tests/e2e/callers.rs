@@ -41,7 +41,7 @@ fn a_tenant_neither_lifts_a_cluster_wide_hold_nor_keeps_keys_that_a_revoked_one_
         ("agent quarantine unruly bot", "agent release unruly bot"),
     ] {
         for names in ["", " --approver-names zoe"] {
-            succeed(cluster, None, &format!("{place} --unseen{names}"));
+            succeed(cluster, None, &format!("{place} --allow-unmatched{names}"));
             assert!([&admin, &twin].into_iter().all(|key| run(cluster, Some(key), lift).0 != 0), "{lift}{names}");
             succeed(cluster, None, &format!("{lift} --approver zoe"));
         }

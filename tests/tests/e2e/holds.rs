@@ -57,7 +57,7 @@ fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
         assert_eq!((status, &refused["code"]), (409, &json!("not-held")), "{meant}: {refused}");
         let (status, placed) = cluster.post(3, "/v1/holds", meant.to_string().as_bytes()).expect("an answer");
         assert_eq!((status, &placed["ack"]["state"]), (200, &json!("acknowledged")), "{meant}: {placed}");
-        assert_eq!(placed["remark"], Value::Null, "{placed}");
+        assert_eq!(placed["warning"], Value::Null, "{placed}");
         if typo["scope"] != "tenant" {
             let (_, refused) = cluster.send("DELETE", 1, "/v1/holds", typo.to_string().as_bytes()).expect("an answer");
             assert!(refused["detail"].as_str().is_some_and(|why| why.contains(nearest)), "{typo}: {refused}");
@@ -81,7 +81,7 @@ fn an_order_for_what_may_come_holds_it_when_it_comes() {
     assert!(output.to_string().contains("ever used a tool `wire`"), "{output}");
     assert_eq!(act(&cluster, "booking-bot", "wire")["allowed"], false);
     // In a cluster without an admin token, an order creates a missing tenant.
-    let stranger = ["agent", "quarantine", "hotel", "desk", "--unseen"];
+    let stranger = ["agent", "quarantine", "hotel", "desk", "--allow-unmatched"];
     assert_eq!(cluster.cli(3, &stranger).expect("it runs").0, 0);
     assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, 0);
     assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, NOBODY);
@@ -103,7 +103,7 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
     say(&cluster, "rogue-bot", "shell", "rm -rf / --no-preserve-root");
     ran(&["agent", "quarantine", "airline", "booking-bot", "--reason", "odd", "--by", "ann", "--ttl", "3600"]);
     ran(&["hold", "place", "--tenant", "airline", "--session", "trip-17", "--reason", "wild", "--by", "ben"]);
-    ran(&["hold", "place", "--tenant", "bank", "--unseen", "--reason", "drill"]);
+    ran(&["hold", "place", "--tenant", "bank", "--allow-unmatched", "--reason", "drill"]);
     let all = ran(&["hold", "list"]);
     assert_eq!((&all["missing_partitions"], all["holds"].as_array().map(Vec::len)), (&json!([]), Some(4)), "{all}");
     let held = ran(&["hold", "list", "--tenant", "airline"]);
@@ -141,7 +141,7 @@ fn an_alias_is_held_with_its_tool_and_a_result_steers_its_session() {
     for (held, called) in [("search", "mcp__web__Find"), ("seats", "list_seats")] {
         assert_eq!(act(&cluster, held, called)["allowed"], true);
         let (status, response) =
-            post("/v1/holds", json!({ "scope": "tool", "tenant": "airline", "tool": held, "unseen": true }));
+            post("/v1/holds", json!({ "scope": "tool", "tenant": "airline", "tool": held, "allow_unmatched": true }));
         assert_eq!((status, &act(&cluster, held, called)["allowed"]), (200, &json!(false)), "{response}");
     }
 

@@ -80,7 +80,7 @@ fn change_rules(cluster: &Cluster, turn: usize) {
     let key = json!({ "name": "gate", "role": "gateway", "tenant": "bank", "agents": names("k", 64) });
     let made = change("POST", "/v1/keys", key);
     change("DELETE", &format!("/v1/keys/{}", made["credential"]["id"].as_str().expect("an id")), Value::Null);
-    let hold = json!({ "scope": "tenant", "tenant": "bank", "reason": "r".repeat(2_048), "unseen": true });
+    let hold = json!({ "scope": "tenant", "tenant": "bank", "reason": "r".repeat(2_048), "allow_unmatched": true });
     change("POST", "/v1/holds", hold.clone());
     change("DELETE", "/v1/holds", hold);
 }

@@ -73,7 +73,7 @@ pub struct ApprovalBodyV1 {
     pub reason: String,
     /// Reach of the approval. `None` if it covers one exact action once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reach: Option<Reach>,
+    pub scope: Option<Reach>,
 }
 
 /// Facts that policy saw beside the action: the agent, its limits, the time, and what the action

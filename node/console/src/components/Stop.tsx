@@ -47,14 +47,14 @@ export function HoldFields() {
 
 /** Places a hold with the values of {@link HoldFields}, and says what came of it. */
 export async function placeHold(scope: Scope, values: Values, by: string): Promise<ReactNode> {
-  const { ack, remark } = await ok(
+  const { ack, warning } = await ok(
     api.POST("/v1/holds", { body: { ...scope, by, reason: values("reason"), ttl_s: Number(values("ttl_s")) } }),
   );
   return (
     unacknowledged(ack) ?? (
       <Notice tone="good">
         Stopped, and acknowledged by the cluster: no node allows anything that is submitted from now on.{" "}
-        {remark && sentence(remark)}
+        {warning && sentence(warning)}
       </Notice>
     )
   );
@@ -82,16 +82,16 @@ export function ReleaseButton({ scope, className }: { scope: Scope; className?: 
   const { name } = useCaller();
   if (!useMay("hold")) return null;
   async function release(values: Values) {
-    const { ack, missing, remark } = await ok(
+    const { ack, approvals_needed, warning } = await ok(
       api.DELETE("/v1/holds", { body: { ...scope, approver: name, reason: values("reason") } }),
     );
-    if (missing)
+    if (approvals_needed)
       return (
-        <Notice tone="warn">Your agreement is recorded. The release needs {count(missing, "more approver")}.</Notice>
+        <Notice tone="warn">Your agreement is recorded. The release needs {count(approvals_needed, "more approver")}.</Notice>
       );
     return (
       unacknowledged(ack) ??
-      (remark ? <Notice tone="warn">{sentence(remark)}</Notice> : <Notice tone="good">Released.</Notice>)
+      (warning ? <Notice tone="warn">{sentence(warning)}</Notice> : <Notice tone="good">Released.</Notice>)
     );
   }
   return (

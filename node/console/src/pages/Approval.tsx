@@ -80,7 +80,7 @@ function Answer({ approval, action }: { approval: View; action: Action | undefin
           ["Reason", approval.reason && <Text>{approval.reason}</Text>],
         ]}
       </Facts>
-      {approval.void && (
+      {approval.invalidated && (
         <Notice tone="warn">
           The policy has changed since, so an approval would allow nothing. The agent has to ask again.
         </Notice>
@@ -113,7 +113,7 @@ function Answer({ approval, action }: { approval: View; action: Action | undefin
             <button type="submit" name="answer" value="deny">
               Deny
             </button>
-            <button type="submit" name="answer" value="approve" className="primary" disabled={approval.void}>
+            <button type="submit" name="answer" value="approve" className="primary" disabled={approval.invalidated}>
               Approve
             </button>
           </div>

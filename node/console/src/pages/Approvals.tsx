@@ -71,7 +71,7 @@ export function Approvals() {
                     title: "Expires",
                     kind: "tight",
                     cell: (approval) =>
-                      approval.void ? <Badge>void</Badge> : <Relative at={approval.expires_at_ns} />,
+                      approval.invalidated ? <Badge>invalidated</Badge> : <Relative at={approval.expires_at_ns} />,
                   },
                   !isPending && {
                     title: "Asked",

@@ -104,11 +104,11 @@ export function Holds() {
   );
 }
 
-function Reason({ reason, body_state, missing, awaiting }: Held) {
+function Reason({ reason, body_state, approvals_needed, awaiting }: Held) {
   return (
     <>
       <Text>{reason || (body_state ? `(${body_state})` : "–")}</Text>
-      {!!missing && <small>The release needs {count(missing, "approver")}.</small>}
+      {!!approvals_needed && <small>The release needs {count(approvals_needed, "approver")}.</small>}
       {!!awaiting?.length && <Notice tone="warn">Not confirmed by partitions {awaiting.join(", ")}.</Notice>}
     </>
   );

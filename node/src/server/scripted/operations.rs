@@ -94,7 +94,7 @@ impl Scripted {
         };
         vec![
             Box::new(self.ack()),
-            Box::new(HoldView { hold, ack: self.ack(), missing: 0, decision_id, remark: None }),
+            Box::new(HoldView { hold, ack: self.ack(), approvals_needed: 0, decision_id, warning: None }),
             Box::new(Activation { ack: self.ack(), replay: ReplaySummary::default() }),
             Box::new(StoredPolicy { digest: "d".into(), ack: self.ack() }),
             Box::new(NewKey { key: None, credential: key.clone(), ack: self.ack() }),

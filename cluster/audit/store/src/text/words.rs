@@ -174,7 +174,7 @@ mod tests {
             approves: true,
             approver: "maria".to_owned(),
             reason: reason.to_owned(),
-            reach: None,
+            scope: None,
         })
     }
 

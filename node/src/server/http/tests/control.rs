@@ -46,14 +46,14 @@ async fn every_control_route_makes_its_call() {
         (
             "POST",
             "/v1/agents/t/a/quarantine",
-            json!({ "reason": "odd", "ttl_s": 5, "effect": "restrict", "approvers": 2, "by": "ben", "unseen": true }),
-            "QuarantineAgent reason: \"odd\", ttl_s: 5, effect: Restrict, approvers: 2, approver_names: [], approver: \"\", by: \"ben\", unseen: true",
+            json!({ "reason": "odd", "ttl_s": 5, "effect": "restrict", "approvers": 2, "by": "ben", "allow_unmatched": true }),
+            "QuarantineAgent reason: \"odd\", ttl_s: 5, effect: Restrict, approvers: 2, approver_names: [], approver: \"\", by: \"ben\", allow_unmatched: true",
         ),
         (
             "POST",
             "/v1/agents/t/a/release",
             json!({ "approver": "ann" }),
-            "ReleaseAgent approver: \"ann\", by: \"\", unseen: false",
+            "ReleaseAgent approver: \"ann\", by: \"\", allow_unmatched: false",
         ),
         (
             "GET",
@@ -223,13 +223,13 @@ async fn every_hold_and_every_word_makes_its_call() {
             "POST",
             "/v1/approvals/2.1.42/approve",
             json!({ "approver": "ann", "reason": "known" }),
-            "ApproveAction approver: \"ann\", reason: \"known\", reach: Reach { uses: 1, ttl_s: 0, for_session: false, any: [] } }",
+            "ApproveAction approver: \"ann\", reason: \"known\", scope: Reach { uses: 1, ttl_s: 0, for_session: false, variable_args: [] } }",
         ),
         (
             "POST",
             "/v1/approvals/2.1.42/approve",
-            json!({ "approver": "ann", "uses": 10, "ttl_s": 60, "any": ["message"] }),
-            "ApproveAction approver: \"ann\", reason: \"\", reach: Reach { uses: 10, ttl_s: 60, for_session: false, any: [\"message\"] } }",
+            json!({ "approver": "ann", "uses": 10, "ttl_s": 60, "variable_args": ["message"] }),
+            "ApproveAction approver: \"ann\", reason: \"\", scope: Reach { uses: 10, ttl_s: 60, for_session: false, variable_args: [\"message\"] } }",
         ),
         ("POST", "/v1/approvals/2.1.42/deny", json!({ "approver": "ann" }), "DenyAction approver: \"ann\""),
     ];
