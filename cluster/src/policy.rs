@@ -171,7 +171,7 @@ async fn stored_text(policy: &Policies, tenant: Option<&str>, digest: &str) -> R
 }
 
 fn forced() -> ReplaySummary {
-    ReplaySummary { remark: "forced, so nothing was replayed".to_owned(), ..ReplaySummary::default() }
+    ReplaySummary { message: "forced, so nothing was replayed".to_owned(), ..ReplaySummary::default() }
 }
 
 /// Validates a bundle, and checks it against recent decisions.

@@ -93,23 +93,23 @@ impl Reverts {
     ) -> Vec<RevertStep> {
         let mut taken: Vec<RevertStep> = Vec::new();
         let steps = plan::steps(&self.control.rules.view(), record, at_ns);
-        for Step { rule, from, to, change, remark } in steps {
+        for Step { rule, from, to, change, message } in steps {
             // A canary and a shadow were chosen for the bundle that they stood beside.
             let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
             let lacks_policy = matches!(record.before, PreviousValueV1::ClusterPolicy { .. })
                 && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
-            let (state, remark) = match change {
-                None => (RevertState::Refused, remark),
+            let (state, message) = match change {
+                None => (RevertState::Refused, message),
                 Some(_) if lacks_policy => (RevertState::Refused, "the policy beside it was not reverted".to_owned()),
                 Some(change) => match self.take(caller, request, change).await {
-                    Ok(None) => (RevertState::Planned, remark),
-                    Ok(Some(ack)) if ack.is_pending() => (RevertState::Pending, remark),
-                    Ok(Some(_)) => (RevertState::Reverted, remark),
+                    Ok(None) => (RevertState::Planned, message),
+                    Ok(Some(ack)) if ack.is_pending() => (RevertState::Pending, message),
+                    Ok(Some(_)) => (RevertState::Reverted, message),
                     Err(problem) if problem.code.class() == Class::Unknown => (RevertState::Unknown, problem.detail),
                     Err(problem) => (RevertState::Refused, problem.detail),
                 },
             };
-            taken.push(RevertStep { tenant: record.tenant.clone(), rule, from, to, state, remark });
+            taken.push(RevertStep { tenant: record.tenant.clone(), rule, from, to, state, message });
         }
         taken
     }

@@ -207,9 +207,9 @@ impl Page {
         {
             self.out.decisions += 1;
             match self.judge(&leaf, found, opened) {
-                Ok(Some(flip)) => self.out.flips.push(flip),
-                Ok(None) => self.out.same += 1,
-                Err(why) => self.out.lacking.push(Lacking { decision_id: id_of(&leaf), why }),
+                Ok(Some(flip)) => self.out.changed.push(flip),
+                Ok(None) => self.out.unchanged += 1,
+                Err(reason) => self.out.skipped.push(Lacking { decision_id: id_of(&leaf), reason }),
             }
         }
         true

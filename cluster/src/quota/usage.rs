@@ -63,7 +63,7 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
         };
         usage
             .iter_mut()
-            .for_each(|usage| usage.counted = counted(&usage.limit, last.is_some(), action.as_ref(), &request.user));
+            .for_each(|usage| usage.key = counted(&usage.limit, last.is_some(), action.as_ref(), &request.user));
     }
     Ok(usage)
 }
@@ -101,9 +101,9 @@ fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent
         more: false,
         remaining: cap.saturating_sub(used).saturating_sub(unknown),
         reset_s: reset_ns.div_ceil(1_000_000_000),
-        unknown,
+        unconfirmed: unknown,
         missing_partitions: if known.lease.is_some() { silent.to_vec() } else { Vec::new() },
-        counted: BTreeMap::new(),
+        key: BTreeMap::new(),
     }
 }
 

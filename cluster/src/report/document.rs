@@ -98,8 +98,8 @@ fn listed(title: &str, columns: &[(&str, &str)], list: &List) -> Markup {
 }
 
 fn refusals(title: &str, heading: &str, view: &StatsView) -> Markup {
-    let cells = |row: &StatsRow| vec![label(row), number(row.counts.refused), number(row.counts.decisions)];
-    let rows: Vec<Vec<String>> = view.rows.iter().filter(|row| row.counts.refused > 0).map(cells).collect();
+    let cells = |row: &StatsRow| vec![label(row), number(row.counts.blocked), number(row.counts.decisions)];
+    let rows: Vec<Vec<String>> = view.rows.iter().filter(|row| row.counts.blocked > 0).map(cells).collect();
     html! {
         (table(title, &[(heading, "text"), ("Refused", "number"), ("Decisions", "number")], &rows))
         @if view.more && rows.len() == view.rows.len() {
@@ -111,7 +111,7 @@ fn refusals(title: &str, heading: &str, view: &StatsView) -> Markup {
 /// The cells of a row of findings. A category or OWASP id without a row had no findings.
 fn finding_cells(name: String, row: Option<&StatsRow>) -> Vec<String> {
     let counts = row.map(|row| row.counts.clone()).unwrap_or_default();
-    vec![name, number(counts.decisions), number(counts.allowed), number(counts.escalated), number(counts.refused)]
+    vec![name, number(counts.decisions), number(counts.allowed), number(counts.escalated), number(counts.blocked)]
 }
 
 fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> Markup {
@@ -222,18 +222,18 @@ impl Document {
             ("Decisions", total.decisions),
             ("Allowed", total.allowed),
             ("Escalated", total.escalated),
-            ("Refused", total.refused),
+            ("Refused", total.blocked),
             ("Approvals asked for", total.approvals),
             ("Approvals granted", total.approved),
-            ("Approvals denied", total.denied),
-            ("Approvals expired", total.expired),
+            ("Approvals denied", total.approvals_denied),
+            ("Approvals expired", total.approvals_expired),
         ];
         html! {
             div class="tiles" {
                 @for (name, count) in tiles { div { b { (number(count)) } span { (name) } } }
             }
             (plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number))
-            (plot("Refusals by day", "refused", &self.daily(|counts| counts.refused), number))
+            (plot("Refusals by day", "refused", &self.daily(|counts| counts.blocked), number))
         }
     }
 
@@ -373,7 +373,7 @@ mod tests {
 
     #[test]
     fn findings_are_listed_for_every_category_and_owasp_id() {
-        let counts = StatsCounts { decisions: 1_234, refused: 1_234, ..Default::default() };
+        let counts = StatsCounts { decisions: 1_234, blocked: 1_234, ..Default::default() };
         let row = StatsRow { owasp: Some("LLM01".to_owned()), counts, ..Default::default() };
         let owasp_ids = StatsView { rows: vec![row], ..Default::default() };
         let document = Document { counts: Counts { owasp_ids, ..Default::default() }, ..Default::default() };

@@ -30,30 +30,30 @@ pub struct Step {
     pub rule: String,
     pub from: String,
     pub to: String,
-    /// The change that removes the difference. `None` if there is none, and `remark` says why.
+    /// The change that removes the difference. `None` if there is none, and `message` says why.
     pub change: Option<ChangeRulesV1>,
-    pub remark: String,
+    pub message: String,
 }
 
 impl Step {
     fn new(rule: &str, (from, to): (String, String), change: impl Into<ChangeRulesV1>) -> Self {
-        Self { rule: rule.to_owned(), from, to, change: Some(change.into()), remark: String::new() }
+        Self { rule: rule.to_owned(), from, to, change: Some(change.into()), message: String::new() }
     }
 
-    fn remark_if(self, applies: bool, remark: &str) -> Self {
-        if applies { Self { remark: remark.to_owned(), ..self } } else { self }
+    fn message_if(self, applies: bool, message: &str) -> Self {
+        if applies { Self { message: message.to_owned(), ..self } } else { self }
     }
 
     fn refuse_if(self, applies: bool, why: &str) -> Self {
-        if applies { Self { change: None, remark: why.to_owned(), ..self } } else { self }
+        if applies { Self { change: None, message: why.to_owned(), ..self } } else { self }
     }
 }
 
 /// The steps back to a rule's value at `at_ns`, given the record of its first change after that.
 pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
     let UndoV1 { tenant, from_ns, before, .. } = record;
-    let whole = |remark: String| {
-        vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, remark }]
+    let whole = |message: String| {
+        vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, message }]
     };
     let steps = match before {
         PreviousValueV1::Created => return whole("the tenant was created later, and stays as it is".to_owned()),
@@ -105,7 +105,7 @@ fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -
             (now.as_ref().map_or(NONE.to_owned(), amount), then.map_or(NONE.to_owned(), amount))
         }
     };
-    Some(Step::new(&format!("limit {id}"), values, change).remark_if(now.is_none(), "its counters start at zero"))
+    Some(Step::new(&format!("limit {id}"), values, change).message_if(now.is_none(), "its counters start at zero"))
 }
 
 fn quarantine(view: &ControlView, tenant: &str, then: &[QuarantineRule]) -> Option<Step> {
@@ -204,8 +204,8 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
     steps.extend(tier_step(&unchanged, now.tier_ages.unwrap_or_default(), tier_ages.unwrap_or_default()));
     if now.agent_homes != agent_homes {
         let (from, to) = shown(&now.agent_homes, &agent_homes);
-        let remark = "an agent's home never changes".to_owned();
-        steps.push(Step { rule: "agent_homes".to_owned(), from, to, change: None, remark });
+        let message = "an agent's home never changes".to_owned();
+        steps.push(Step { rule: "agent_homes".to_owned(), from, to, change: None, message });
     }
     steps
 }
@@ -222,7 +222,7 @@ fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSp
         } = Some(to);
         let change = ChangeRulesV1::PutTenant(TenantSpec { retention: Some(ages), ..unchanged.clone() });
         let step = Step::new(&format!("retention.{}", class.as_str()), shown(&from, &to), change)
-            .remark_if(to > from, "bodies that have expired stay expired")
+            .message_if(to > from, "bodies that have expired stay expired")
             .refuse_if(to < from, "a shorter time destroys bodies; if you want that, use `nethical tenant put`");
         (from != to).then_some(step)
     })
@@ -231,7 +231,7 @@ fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSp
 fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<Step> {
     let change = ChangeRulesV1::PutTenant(TenantSpec { tier_ages: Some(then), ..unchanged.clone() });
     let step = Step::new("tier_ages", shown(&now, &then), change)
-        .remark_if(true, "records that have moved stay in their tier")
+        .message_if(true, "records that have moved stay in their tier")
         .refuse_if(then.or(now) != then, "an age cannot be unset; set one with `nethical tenant put`");
     (now != then).then_some(step)
 }

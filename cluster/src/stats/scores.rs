@@ -77,7 +77,7 @@ fn scorer_view(scorer: &str, tally: &Tally) -> ScorerView {
         baseline: confusion_view(tally.baseline),
         calibration: (0..).step_by(200).zip(&tally.bins).map(bin).collect(),
         calibration_error_permille: tally.calibration_error_permille(),
-        promotion: PromotionView { passes: checks.iter().all(|check| check.holds), checks },
+        promotion: PromotionView { passes: checks.iter().all(|check| check.passed), checks },
     }
 }
 
@@ -92,7 +92,7 @@ fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
         "true-positives" => format!("{found}, the rules' score {bound}; more are needed"),
         _ => format!("{found} in the gray zone; {bound} are needed"),
     };
-    CheckView { name: name.to_owned(), holds, detail }
+    CheckView { name: name.to_owned(), passed: holds, detail }
 }
 
 #[cfg(test)]
@@ -108,7 +108,7 @@ mod tests {
             tally.note(900, 0, ScoreReference { rule: 500, refused: true });
         }
         let view = scorer_view("client", &tally);
-        let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.holds)).collect();
+        let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.passed)).collect();
         assert_eq!(rows, [("false-positives", true), ("true-positives", true), ("gray-samples", false)]);
         assert!(!view.promotion.passes && view.confidence.is_none());
         assert_eq!(view.promotion.checks[2].detail, "3 in the gray zone; 100 are needed");

@@ -308,7 +308,7 @@ fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
 fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
         let counted: String =
-            entry.counted.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
+            entry.key.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
         let doubt = if entry.missing_partitions.is_empty() { "" } else { " (?)" };
         let written = |amount: u64| money::written(&entry.limit.unit, amount).0 + doubt;
         row![
@@ -338,8 +338,8 @@ fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
     let Some(first) = usage.iter().find(|entry| !entry.missing_partitions.is_empty()) else { return Ok(()) };
     let unknown: String = usage
         .iter()
-        .filter(|entry| entry.unknown > 0)
-        .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unknown))
+        .filter(|entry| entry.unconfirmed > 0)
+        .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unconfirmed))
         .collect();
     let message = format!("partitions {:?} did not answer{unknown}", first.missing_partitions);
     Err(stop(Exit::Unhealthy, message))

@@ -69,7 +69,7 @@ pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
 fn print(all: &RevertPage, request: &RevertRequest) -> anyhow::Result<()> {
     let rows = all.steps.iter().map(|step| {
         let tenant = if step.tenant.is_empty() { "(cluster)" } else { &step.tenant };
-        row![tenant, step.rule, text_or_dash(&step.from), text_or_dash(&step.to), step.state.as_str(), step.remark]
+        row![tenant, step.rule, text_or_dash(&step.from), text_or_dash(&step.to), step.state.as_str(), step.message]
     });
     let same = format!("Policies, limits and tenants' settings are as they were at {}.", request.to);
     output::print_rows(&["TENANT", "RULE", "FROM", "TO", "STATE", "REMARK"], rows, &same)?;

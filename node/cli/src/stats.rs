@@ -26,7 +26,7 @@ pub mod sla;
     args_conflicts_with_subcommands = true,
     after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
     Exits with 10 if a partition's entries are missing, and with 3 if an export with --epsilon is denied.\n\n\
-    Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort refusals\n  \
+    Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort blocked\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
     nethical stats --tenant shop --since 30d --step day\n  \
@@ -146,9 +146,9 @@ fn print(view: &StatsView) -> anyhow::Result<()> {
     let is_shown = |unit: &&String| !price::UNITS.contains(&unit.as_str()) || *unit == price::TOKENS;
     let units: BTreeSet<&String> = view.total.spend.keys().filter(is_shown).collect();
     let numbers = |counts: &StatsCounts| {
-        let StatsCounts { decisions, refused, approvals, approved, .. } = counts;
+        let StatsCounts { decisions, blocked, approvals, approved, .. } = counts;
         let spent = units.iter().map(|unit| money::format_signed(unit, counts.spend.get(*unit).copied().unwrap_or(0)));
-        [decisions, refused, approvals, approved].map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
+        [decisions, blocked, approvals, approved].map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
     };
     let named: Vec<&str> =
         view.rows.first().map_or_else(|| vec![""], |row| labels(row).into_iter().map(|(heading, _)| heading).collect());
@@ -156,7 +156,7 @@ fn print(view: &StatsView) -> anyhow::Result<()> {
         units.iter().map(|unit| output::sanitize(money::written(unit, 0).1).to_uppercase()).collect();
     let header = [
         &named[..],
-        &["DECISIONS", "REFUSED", "APPROVALS", "APPROVED"],
+        &["DECISIONS", "BLOCKED", "APPROVALS", "APPROVED"],
         &of_units.iter().map(String::as_str).collect::<Vec<_>>(),
     ]
     .concat();

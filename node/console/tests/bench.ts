@@ -91,7 +91,7 @@ test("the console with a large trail and many readers", async ({ page }) => {
       console.log(`${decided} decisions`);
     }
     await firstPage(page, cluster);
-    const ranking = () => cluster.call<Schemas["StatsView"]>("/v1/stats?by=agent&sort=refusals");
+    const ranking = () => cluster.call<Schemas["StatsView"]>("/v1/stats?by=agent&sort=blocked");
     await timed("ranking of agents", async () => expect((await ranking()).missing_partitions).toBeUndefined());
     const from = new Date(Date.now() - 30 * 86_400_000).toISOString();
     await timed("a month's report", () => cluster.call("/v1/reports", { tenant: "bench", from }));

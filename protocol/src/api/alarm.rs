@@ -50,9 +50,9 @@ pub struct AlarmView {
     /// Names of some of these agents. Without a known name: the keyed id, as in audit leaves.
     pub sample: Vec<String>,
     /// Usual number of such agents in a window.
-    pub usual: u64,
+    pub baseline: u64,
     /// Number of agents that raises the alarm.
-    pub needed: u64,
+    pub threshold: u64,
     /// Log time of the alarm, nanoseconds since 1970.
     pub first_ns: u64,
     /// Log time of the latest action that belongs to the alarm, nanoseconds since 1970.

@@ -75,7 +75,7 @@ pub struct LimitUsage {
     pub reset_s: u64,
     /// Units held by partitions that do not answer. They may be used or free.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub unknown: u64,
+    pub unconfirmed: u64,
     /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
     /// last known ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -83,7 +83,7 @@ pub struct LimitUsage {
     /// The values by which the counter counts, by part of the limit's key. If the query names an
     /// agent, they are those of its last action, and the agent is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub counted: BTreeMap<String, String>,
+    pub key: BTreeMap<String, String>,
 }
 
 /// A limit as callers write it: it may name a plan instead of its kind, and amounts of money may

@@ -201,7 +201,7 @@ pub struct ReplaySummary {
     /// Those of them that the bundle would block.
     pub blocked: u64,
     /// The same in words, with the rule that blocks most, and with what could not be replayed.
-    pub remark: String,
+    pub message: String,
 }
 
 /// The policy in force.
@@ -357,11 +357,11 @@ pub struct ReplayPage {
     /// Decisions among these leaves.
     pub decisions: u64,
     /// Decisions with an unchanged policy verdict.
-    pub same: u64,
+    pub unchanged: u64,
     /// Decisions with a changed policy verdict.
-    pub flips: Vec<Flip>,
+    pub changed: Vec<Flip>,
     /// Decisions that could not be judged again.
-    pub lacking: Vec<Lacking>,
+    pub skipped: Vec<Lacking>,
     /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end. A
     /// page ends before a partition that the node may not read, and the next one is redirected.
     pub cursor: Option<String>,
@@ -407,7 +407,7 @@ pub struct Explanation {
     /// The rules that determined policy's verdict.
     pub rules: Vec<ExplainedRule>,
     /// Reason why the rules or their facts are missing. Absent if they are complete.
-    pub lacking: Option<String>,
+    pub incomplete_reason: Option<String>,
 }
 
 /// A rule with what it read in the action.
@@ -441,5 +441,5 @@ pub struct Lacking {
     /// Id of the decision.
     pub decision_id: DecisionId,
     /// The part that its body lacks.
-    pub why: String,
+    pub reason: String,
 }

@@ -59,7 +59,7 @@ pub struct RevertStep {
     pub state: RevertState,
     /// Why the step was not taken, or what it does not bring back.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub remark: String,
+    pub message: String,
 }
 
 word_enum! {

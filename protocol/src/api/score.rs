@@ -111,7 +111,7 @@ pub struct CheckView {
     #[schema(value_type = schema::PromotionCheck)]
     pub name: String,
     /// True if the condition holds.
-    pub holds: bool,
+    pub passed: bool,
     /// Explanation with the numbers.
     pub detail: String,
 }

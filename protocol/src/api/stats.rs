@@ -64,7 +64,7 @@ word_enum! {
         #[default]
         Decisions = "decisions",
         /// Refusals.
-        Refusals = "refusals",
+        Blocked = "blocked",
         /// Approvals that were asked for.
         Approvals = "approvals",
         /// Money.
@@ -180,15 +180,15 @@ pub struct StatsCounts {
     /// Those with the verdict `escalate`.
     pub escalated: u64,
     /// Those with the verdict `block` or `terminate`.
-    pub refused: u64,
+    pub blocked: u64,
     /// Approvals that were asked for.
     pub approvals: u64,
     /// Approvals that were granted.
     pub approved: u64,
     /// Approvals that were denied.
-    pub denied: u64,
+    pub approvals_denied: u64,
     /// Approvals that expired.
-    pub expired: u64,
+    pub approvals_expired: u64,
     /// Amounts charged, by unit, such as `usd_micros` and `tokens`.
     pub spend: BTreeMap<String, i64>,
 }

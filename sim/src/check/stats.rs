@@ -18,7 +18,7 @@ pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     let counted = (verdicts[0] + verdicts[1], verdicts[2], approvals);
     // Refusals also have the denials that were repeated from memory, which are recorded late.
     let fits =
-        (total.allowed, total.escalated, total.approvals) == counted && total.refused >= verdicts[3] + verdicts[4];
+        (total.allowed, total.escalated, total.approvals) == counted && total.blocked >= verdicts[3] + verdicts[4];
     let is_complete = stats.missing_partitions.is_empty() && stats.remote_homes.is_empty();
     (is_complete && !fits).then(|| format!("the logs have {verdicts:?} and {approvals} approvals; stats say {total:?}"))
 }

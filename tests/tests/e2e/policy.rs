@@ -81,8 +81,8 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
 
     // Replayed over the recorded decisions, it would change every refund.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
-    assert_eq!((status, &page["decisions"], &page["same"], &page["lacking"]), (200, &json!(4), &json!(1), &json!([])));
-    let flips = page["flips"].as_array().expect("flips");
+    assert_eq!((status, &page["decisions"], &page["unchanged"], &page["skipped"]), (200, &json!(4), &json!(1), &json!([])));
+    let flips = page["changed"].as_array().expect("flips");
     assert_eq!(flips.len(), 3);
     assert!(flips.iter().all(|flip| flip["action"] == "refund" && flip["rules"] == json!(["no-refunds"])), "{page}");
 
@@ -122,7 +122,7 @@ async fn a_tenants_bundle_binds_only_that_tenant_and_lifts_no_forbid_of_the_clus
     let explained = ok(&cluster, &["policy", "explain", wire["decision_id"].as_str().expect("an id")]);
     assert_eq!(explained["rules"][0]["rule"], "tenant:no-wires", "{explained}");
     let (_, page) = cluster.post(1, "/v1/policy/replay?tenant=t", ALLOWS.as_bytes()).expect("an answer");
-    let flips = page["flips"].as_array().expect("flips");
+    let flips = page["changed"].as_array().expect("flips");
     assert_eq!((flips.len(), &flips[0]["decision_id"]), (1, &wire["decision_id"]), "{page}");
 }
 
@@ -131,7 +131,7 @@ async fn a_bundle_that_blocks_most_of_what_was_allowed_needs_force_and_a_rollbac
     let cluster = Cluster::start().expect("a cluster");
     let put = |target: &str, text: &str| cluster.send("PUT", 1, target, text.as_bytes()).expect("an answer");
     let (_, first) = put("/v1/policy", ALLOWS);
-    assert!(first["replay"]["remark"].as_str().is_some_and(|remark| remark.contains("not checked")), "{first}");
+    assert!(first["replay"]["message"].as_str().is_some_and(|message| message.contains("not checked")), "{first}");
     for agent in 0..30 {
         assert_eq!(decide_for(&cluster, 1, &format!("agent-{agent}"), "refund")["verdict"], "allow");
     }
@@ -198,9 +198,9 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
 
     // A replay compares each decision with the candidate, whichever bundle made the decision.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
-    assert_eq!((status, &page["same"], &page["lacking"]), (200, &json!(by_canary), &json!([])), "{page}");
+    assert_eq!((status, &page["unchanged"], &page["skipped"]), (200, &json!(by_canary), &json!([])), "{page}");
     let (status, page) = cluster.post(3, "/v1/policy/replay", ALLOWS.as_bytes()).expect("an answer");
-    let flips = page["flips"].as_array().expect("flips");
+    let flips = page["changed"].as_array().expect("flips");
     assert_eq!((status, flips.len()), (200, by_canary));
     assert!(flips.iter().all(|flip| flip["canary"] == true && flip["recorded"] == "block"), "{page}");
 

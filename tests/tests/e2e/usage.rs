@@ -69,5 +69,5 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
         assert_eq!(limit["remaining"], cap - used, "{limit}");
     }
     let gold = usage.iter().find(|limit| limit["limit"]["id"] == "budget-cohort-soft").expect("the limit");
-    assert_eq!(gold["counted"], json!({ "cohort": "gold" }));
+    assert_eq!(gold["key"], json!({ "cohort": "gold" }));
 }

@@ -191,17 +191,17 @@ impl Tally {
         let [actions, observations] = self.counts;
         let allowed = actions.0 + observations.0;
         let blocked = actions.1 + observations.1;
-        let mut remark = match allowed {
+        let mut message = match allowed {
             0 => "no recent allowed decision could be replayed, so the bundle was not checked".to_owned(),
             _ => format!("the bundle blocks {blocked} of {allowed} decisions that were allowed lately{by}"),
         };
         if self.lacking > 0 {
-            remark += &format!("; {} decisions could not be judged again", self.lacking);
+            message += &format!("; {} decisions could not be judged again", self.lacking);
         }
         if self.partitions_unread > 0 {
-            remark += &format!("; {} partitions could not be read here and in time", self.partitions_unread);
+            message += &format!("; {} partitions could not be read here and in time", self.partitions_unread);
         }
-        Ok(ReplaySummary { allowed, blocked, remark })
+        Ok(ReplaySummary { allowed, blocked, message })
     }
 }
 
@@ -237,8 +237,8 @@ mod tests {
 
     #[test]
     fn what_could_not_be_replayed_is_said() {
-        let remark =
-            Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge(100).expect("it passes").remark;
-        assert!(["not checked", "3 decisions", "2 partitions"].iter().all(|words| remark.contains(words)), "{remark}");
+        let message =
+            Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge(100).expect("it passes").message;
+        assert!(["not checked", "3 decisions", "2 partitions"].iter().all(|words| message.contains(words)), "{message}");
     }
 }

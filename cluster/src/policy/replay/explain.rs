@@ -38,11 +38,11 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     let work = move || (rules(&view, &decision.revision, body.as_ref()), decision);
     let done = run_blocking(&*policy.reader.env.blocking_pool, work).await;
     let (found, decision) = done.ok_or_else(|| Problem::new(Code::Internal, "the explanation has failed"))?;
-    let (rules, lacking) = match found {
+    let (rules, incomplete_reason) = match found {
         Ok(rules) => (rules, None),
         Err(why) => (Vec::new(), Some(why)),
     };
-    Ok(Explanation { decision, action, rules, lacking })
+    Ok(Explanation { decision, action, rules, incomplete_reason })
 }
 
 /// Names the content that steered an action. Only its id is left once its body is gone.

@@ -72,12 +72,12 @@ fn recorded_inputs_decide_and_nothing_else_does() {
         recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 4),
     ];
     assert!(cases.iter().all(|(leaf, opened)| page.see(leaf, opened)));
-    assert_eq!((page.out.decisions, page.out.same, page.out.lacking.len()), (4, 1, 0));
-    let flips: Vec<_> = page.out.flips.iter().map(|flip| (flip.at_ns, flip.recorded, flip.candidate)).collect();
+    assert_eq!((page.out.decisions, page.out.unchanged, page.out.skipped.len()), (4, 1, 0));
+    let flips: Vec<_> = page.out.changed.iter().map(|flip| (flip.at_ns, flip.recorded, flip.candidate)).collect();
     let allow = Verdict::Allow;
     let block = Verdict::Block;
     assert_eq!(flips, [(2, allow, Verdict::Escalate), (3, allow, block), (4, block, allow)]);
-    assert_eq!(page.out.flips[0].rules, ["tier"]);
+    assert_eq!(page.out.changed[0].rules, ["tier"]);
 }
 
 #[test]
@@ -94,9 +94,9 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
         let (leaf, opened) = recorded(evaluation(Verdict::Allow, vec![]), seen, at_ns);
         assert!(page.see(&leaf, &opened));
     }
-    let flips: Vec<_> = page.out.flips.iter().map(|flip| (flip.at_ns, flip.candidate)).collect();
-    assert_eq!((page.out.same, flips), (1, vec![(2, Verdict::Block)]));
-    assert!(page.out.lacking[0].why.contains("limit daily"), "{:?}", page.out.lacking);
+    let flips: Vec<_> = page.out.changed.iter().map(|flip| (flip.at_ns, flip.candidate)).collect();
+    assert_eq!((page.out.unchanged, flips), (1, vec![(2, Verdict::Block)]));
+    assert!(page.out.skipped[0].reason.contains("limit daily"), "{:?}", page.out.skipped);
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     for opened in [Opened::None, Opened::Erased, Opened::Expired, late, Opened::Body(hold)] {
         assert!(page.see(&leaf, &opened));
     }
-    assert_eq!((page.out.decisions, page.out.flips.len(), page.out.same), (5, 0, 0));
-    let why: Vec<&str> = page.out.lacking.iter().map(|lacking| lacking.why.as_str()).collect();
+    assert_eq!((page.out.decisions, page.out.changed.len(), page.out.unchanged), (5, 0, 0));
+    let why: Vec<&str> = page.out.skipped.iter().map(|lacking| lacking.reason.as_str()).collect();
     let expected =
         ["there is no body", "its subject was erased", "its body has expired", "late", "the body holds no action"];
     assert_eq!(why, expected);
@@ -142,13 +142,13 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
         let action = Action { args_json: args.into(), ..action() };
         let (leaf, opened) = recorded_as(action, allowed, seen, Redaction::Aggressive, now_ns);
         assert!(page.see(&leaf, &opened));
-        (page.out.same, page.out.flips.len(), page.out.lacking.len())
+        (page.out.unchanged, page.out.changed.len(), page.out.skipped.len())
     };
     assert_eq!(see(r#"{"amount":"[NUMBER]","to":"lee"}"#, 99, [0; 8], 1), (1, 0, 0));
     assert_eq!(see(r#"{"amount":"[NUMBER]","to":"lee"}"#, 100, [0; 8], 2), (1, 1, 0));
     assert_eq!(see(r#"{"to":"[EMAIL_ADDRESS]"}"#, 0, [0; 8], 3), (1, 1, 1));
     assert_eq!(see(r#"{"to":"[EMAIL_ADDRESS]"}"#, 0, id, 4), (2, 1, 1));
-    assert!(page.out.lacking[0].why.starts_with("context.args.to was redacted"), "{:?}", page.out.lacking);
+    assert!(page.out.skipped[0].reason.starts_with("context.args.to was redacted"), "{:?}", page.out.skipped);
 }
 
 #[test]
@@ -159,10 +159,10 @@ fn omitted_content_is_lacking_only_for_a_bundle_that_reads_it() {
     let (leaf, opened) = recorded_as(shown, allowed, PolicyFactsV1::default(), Redaction::Minimal, 1);
     let mut page = page();
     assert!(page.see(&leaf, &opened));
-    assert_eq!((page.out.same, page.out.lacking.len()), (1, 0));
+    assert_eq!((page.out.unchanged, page.out.skipped.len()), (1, 0));
     let candidate = r#"@id("p") permit(principal, action, resource);
         @id("word") forbid(principal, action, resource) when { context.args.content like "*salary*" };"#;
     page.bundle = Arc::new(Bundle::parse(candidate).expect("the candidate parses"));
     assert!(page.see(&leaf, &opened));
-    assert!(page.out.lacking[0].why.starts_with("context.args.content was redacted"), "{:?}", page.out.lacking);
+    assert!(page.out.skipped[0].reason.starts_with("context.args.content was redacted"), "{:?}", page.out.skipped);
 }

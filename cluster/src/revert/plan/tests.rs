@@ -82,9 +82,9 @@ impl Control {
         let records = self.state.undo().since(at_ns, tenant, "").collect::<Vec<_>>();
         let mut remarks = Vec::new();
         for record in records {
-            for Step { rule, change, remark, .. } in steps(&self.view(), &record, at_ns) {
+            for Step { rule, change, message, .. } in steps(&self.view(), &record, at_ns) {
                 let state = if change.is_some() { "" } else { " refused" };
-                remarks.extend((!remark.is_empty()).then(|| format!("{} {rule}{state}: {remark}", record.tenant)));
+                remarks.extend((!message.is_empty()).then(|| format!("{} {rule}{state}: {message}", record.tenant)));
                 let changed = change.map(|change| self.submit(change));
                 assert!(!matches!(changed, Some(ChangeResult::Refused(_))), "{rule}: {changed:?}");
             }

@@ -201,11 +201,11 @@ impl Names {
             (&mut counts.decisions, &totals.verdicts[..]),
             (&mut counts.allowed, &[allow, restrict]),
             (&mut counts.escalated, &[escalate]),
-            (&mut counts.refused, &[block, terminate]),
+            (&mut counts.blocked, &[block, terminate]),
             (&mut counts.approvals, &[opened]),
             (&mut counts.approved, &[approved]),
-            (&mut counts.denied, &[denied]),
-            (&mut counts.expired, &[expired]),
+            (&mut counts.approvals_denied, &[denied]),
+            (&mut counts.approvals_expired, &[expired]),
         ] {
             *sum = more.iter().fold(*sum, |sum, count| sum.saturating_add(*count));
         }

@@ -137,7 +137,7 @@ fn report_activation(done: &Activation, what: &str, format: Format) -> anyhow::R
         output::print_json(done)?;
         return output::require_acknowledged(&done.ack);
     }
-    output::remark(&done.replay.remark);
+    output::remark(&done.replay.message);
     report(&done.ack, what, format)
 }
 

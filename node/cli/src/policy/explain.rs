@@ -40,7 +40,7 @@ fn render(found: &Explanation) -> String {
     for reason in &decision.reasons {
         lines.push(format!("  {}: {}", reason.code, reason.detail));
     }
-    lines.extend(found.lacking.iter().map(|why| format!("What its rules read is unknown: {why}.")));
+    lines.extend(found.incomplete_reason.iter().map(|why| format!("What its rules read is unknown: {why}.")));
     for rule in &found.rules {
         lines.push(String::new());
         lines.extend(rule_lines(rule));

@@ -45,9 +45,9 @@ pub struct ReplayArgs {
 #[derive(Debug, Default, Serialize)]
 struct Summary {
     decisions: u64,
-    same: u64,
-    flips: u64,
-    lacking: u64,
+    unchanged: u64,
+    changed: u64,
+    skipped: u64,
 }
 
 /// One line of `-o json`.
@@ -96,12 +96,12 @@ fn position(leaves: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
 
 fn take(page: &ReplayPage, summary: &mut Summary, bar: &ProgressBar, format: Format) -> anyhow::Result<()> {
     summary.decisions += page.decisions;
-    summary.same += page.same;
-    summary.flips += page.flips.len() as u64;
-    summary.lacking += page.lacking.len() as u64;
+    summary.unchanged += page.unchanged;
+    summary.changed += page.changed.len() as u64;
+    summary.skipped += page.skipped.len() as u64;
     bar.suspend(|| {
-        page.flips.iter().try_for_each(|flip| print(&Line::Flip(flip), format))?;
-        page.lacking.iter().try_for_each(|lacking| print(&Line::Lacking(lacking), format))
+        page.changed.iter().try_for_each(|flip| print(&Line::Flip(flip), format))?;
+        page.skipped.iter().try_for_each(|skipped| print(&Line::Lacking(skipped), format))
     })
 }
 
@@ -115,9 +115,9 @@ fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
             decided.as_str(),
             rules.join(", ")
         ),
-        Line::Lacking(lacking) => format!("{}  cannot be replayed: {}", lacking.decision_id, lacking.why),
-        Line::Summary(Summary { decisions, same, flips, lacking }) => {
-            format!("{decisions} decisions: {flips} would flip, {same} stay, {lacking} cannot be replayed")
+        Line::Lacking(skipped) => format!("{}  cannot be replayed: {}", skipped.decision_id, skipped.reason),
+        Line::Summary(Summary { decisions, unchanged, changed, skipped }) => {
+            format!("{decisions} decisions: {changed} would flip, {unchanged} stay, {skipped} cannot be replayed")
         }
     })
 }

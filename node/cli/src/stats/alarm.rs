@@ -15,7 +15,7 @@ pub const HELP: &str = "Asks every node. Alarms advise, and change no verdict. N
 /// Runs the command.
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
-    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "USUAL", "FIRST", "LAST", "SOME OF THEM", "WHY"];
+    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "SOME OF THEM", "WHY"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
     output::require_answers("nodes", &found.missing_nodes, "what they noticed is missing")
 }
@@ -26,7 +26,7 @@ fn row(view: &AlarmView) -> [String; 9] {
         view.pattern,
         view.severity,
         view.agents,
-        view.usual,
+        view.baseline,
         time(view.first_ns),
         time(view.last_ns),
         view.sample.join("\n"),

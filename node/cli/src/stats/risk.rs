@@ -38,7 +38,7 @@ fn print_scorer(of: &ScorerView) -> anyhow::Result<()> {
         output::print_line(&format!("  score {from}+: {} samples, mean {predicted}, refused {observed}", bin.samples))?;
     }
     of.promotion.checks.iter().try_for_each(|check| {
-        let mark = if check.holds { "pass" } else { "FAIL" };
+        let mark = if check.passed { "pass" } else { "FAIL" };
         output::print_line(&format!("  {mark} {}: {}", check.name, check.detail))
     })
 }

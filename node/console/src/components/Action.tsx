@@ -100,7 +100,7 @@ export function WhyCard({ id, title }: { id: string; title: string }) {
   return (
     <Card title={title}>
       <Loaded from={useExplanation(id)}>
-        {({ decision, rules, lacking }) => {
+        {({ decision, rules, incomplete_reason }) => {
           const isOfRule = ({ code, detail }: Schemas["Reason"]) =>
             code === "policy" && rules.some(({ rule, reason }) => detail === rule || detail === `${rule}: ${reason}`);
           const others = decision.reasons.filter((reason) => reason.code !== "tainted-target" && !isOfRule(reason));
@@ -122,7 +122,7 @@ export function WhyCard({ id, title }: { id: string; title: string }) {
                   <span className="muted">The caller must:</span> {decision.obligations.map(({ id }) => id).join(", ")}
                 </p>
               )}
-              {lacking && <Notice tone="warn">The rules cannot be shown: {lacking}.</Notice>}
+              {incomplete_reason && <Notice tone="warn">The rules cannot be shown: {incomplete_reason}.</Notice>}
             </>
           );
         }}

@@ -51,7 +51,7 @@ export function Totals({
   return (
     <>
       <Tile label="Decisions" value={total?.decisions} isLowerBound={isLowerBound} />
-      <Tile label="Refused" value={total?.refused} isLowerBound={isLowerBound} tone="bad" href={refusals} />
+      <Tile label="Refused" value={total?.blocked} isLowerBound={isLowerBound} tone="bad" href={refusals} />
       <Tile label="Spent" value={total && money(total.spend)} isLowerBound={isLowerBound} href={spend} />
     </>
   );

@@ -24,7 +24,7 @@ export function Agent() {
   const [tenant = "", [agent = ""], period] = [useTenant(), useParam("agent"), usePeriod("7d")];
   const [state, stats] = [
     useAgent(tenant, agent),
-    useStats({ tenant, agent, from: period.from, by: "rule", sort: "refusals" }),
+    useStats({ tenant, agent, from: period.from, by: "rule", sort: "blocked" }),
   ];
   const entries = useEntries({ tenant, agent, limit: RECENT }, 10_000);
   const scope = { scope: "agent", tenant, agent } as const;
@@ -134,13 +134,13 @@ function Rules({
     <>
       <Incomplete of={[stats]} />
       <Table
-        rows={stats.rows.filter((row) => row.refused + row.escalated > 0)}
+        rows={stats.rows.filter((row) => row.blocked + row.escalated > 0)}
         rowKey={(row) => row.rule ?? ""}
         isComplete={isComplete(stats)}
         empty="It was never refused in this period."
         columns={[
           { title: "Rule or limit", cell: cause },
-          { title: "Refused", kind: "number", cell: (row) => number(row.refused) },
+          { title: "Refused", kind: "number", cell: (row) => number(row.blocked) },
           { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
         ]}
       />

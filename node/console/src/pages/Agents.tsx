@@ -15,7 +15,7 @@ import { useTenant } from "../lib/caller";
 import { money, number } from "../lib/format";
 
 const SORTS: [Schemas["StatsSort"], string][] = [
-  ["refusals", "Most refused"],
+  ["blocked", "Most refused"],
   ["decisions", "Most active"],
   ["approvals", "Most approvals asked"],
   ["spend", "Highest spend"],
@@ -40,7 +40,7 @@ export function Agents() {
     useParam("sort"),
     useState(""),
   ];
-  const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["refusals", "Most refused"] as const);
+  const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["blocked", "Most refused"] as const);
   const stats = useStats({ tenant, from: period.from, by: "agent", sort, limit: search ? SEARCHED : SHOWN });
   return (
     <Page
@@ -76,7 +76,7 @@ export function Agents() {
                   columns={[
                     { title: "Agent", kind: "wide", cell: (row) => <AgentLink {...row} /> },
                     { title: "State", cell: (row) => <State tenant={row.tenant ?? ""} agent={row.agent ?? ""} /> },
-                    { title: "Refused", kind: "number", cell: (row) => <strong>{number(row.refused)}</strong> },
+                    { title: "Refused", kind: "number", cell: (row) => <strong>{number(row.blocked)}</strong> },
                     { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
                     { title: "Decisions", kind: "number", cell: (row) => number(row.decisions) },
                     { title: "Spent", kind: "number", cell: (row) => money(row.spend) },

@@ -78,7 +78,7 @@ export function Overview() {
                     title="Decisions"
                     series={VERDICTS}
                     columns={columnsOf(stats, period, (row) =>
-                      row ? [row.allowed, row.escalated, row.refused] : [0, 0, 0],
+                      row ? [row.allowed, row.escalated, row.blocked] : [0, 0, 0],
                     )}
                   />
                 </>

@@ -146,7 +146,7 @@ function Limits({ tenant }: { tenant: string | undefined }) {
               <Table
                 rows={rows.sort((one, other) => fullness(other) - fullness(one))}
                 rowKey={({ limit, counter }) =>
-                  JSON.stringify([limit.tenant, limit.id, counter?.counted, counter && counters.indexOf(counter)])
+                  JSON.stringify([limit.tenant, limit.id, counter?.key, counter && counters.indexOf(counter)])
                 }
                 empty="No limit is set, so agents may spend without end."
                 columns={[
@@ -167,7 +167,7 @@ function Limits({ tenant }: { tenant: string | undefined }) {
                   {
                     title: "Counts for",
                     cell: ({ limit, counter }) => (
-                      <Text>{Object.values({ tenant: limit.tenant, ...counter?.counted }).join(" / ")}</Text>
+                      <Text>{Object.values({ tenant: limit.tenant, ...counter?.key }).join(" / ")}</Text>
                     ),
                   },
                   { title: "Used", kind: "wide", cell: (row) => <Meter {...row} /> },
@@ -202,7 +202,7 @@ function Meter({ limit, counter }: Row) {
       <small>
         <strong>{Math.floor(100 * share)} %</strong> · {written(counter.spent)} spent
         {counter.reserved > 0 && `, ${written(counter.reserved)} reserved`}
-        {!!counter.unknown && `, ${written(counter.unknown)} not known`}
+        {!!counter.unconfirmed && `, ${written(counter.unconfirmed)} not known`}
         {counter.reset_s > 0 && ` · resets in ${duration(counter.reset_s)}`}
       </small>
     </>

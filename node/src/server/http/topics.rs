@@ -187,7 +187,7 @@ impl Topic {
         is_known.then_some(Totals {
             from_ns,
             at_ns,
-            counts: [view.total.allowed, view.total.escalated, view.total.refused],
+            counts: [view.total.allowed, view.total.escalated, view.total.blocked],
         })
     }
 }

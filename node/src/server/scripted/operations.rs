@@ -120,7 +120,7 @@ fn views() -> Vec<Box<dyn Any>> {
         Box::new(super::entry(1)),
         Box::new(serde_json::from_value::<AgentView>(agent).expect("an agent")),
         Box::new(PolicyView { revision: 1, digest: "d".into(), policies: 0, text: String::new(), canary: None }),
-        Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], lacking: None }),
+        Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], incomplete_reason: None }),
         Box::new(Invitation { cluster: "dev".into(), node: NodeId(4), ..Invitation::default() }),
         Box::new(PartitionView {
             group,

@@ -101,7 +101,7 @@ impl Totals {
         let sum = |counts: &[u64]| counts.iter().map(|count| i128::from(*count)).sum();
         match query.sort {
             StatsSort::Decisions => sum(&self.verdicts),
-            StatsSort::Refusals => sum(&self.verdicts[3..]),
+            StatsSort::Blocked => sum(&self.verdicts[3..]),
             StatsSort::Approvals => self.approvals[0].into(),
             StatsSort::Spend => {
                 let money = self.spend.iter().filter(|(unit, _)| query.money.binary_search(unit).is_ok());

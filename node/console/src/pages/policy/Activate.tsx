@@ -45,9 +45,9 @@ export function ActivateButton({ label, className, source, percent, children }: 
               <Text>{`It now decides for ${canary_percent ? `${canary_percent} % of agents` : whom}.`}</Text>
             </Notice>
           )}
-          {done.replay?.remark && (
+          {done.replay?.message && (
             <p>
-              <span className="muted">The check before it:</span> <Text>{sentence(done.replay.remark)}</Text>
+              <span className="muted">The check before it:</span> <Text>{sentence(done.replay.message)}</Text>
             </p>
           )}
         </>

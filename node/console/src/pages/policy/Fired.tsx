@@ -15,7 +15,7 @@ const COUNTS = [
   ["Decisions", "decisions"],
   ["Allowed", "allowed"],
   ["Escalated", "escalated"],
-  ["Refused", "refused"],
+  ["Refused", "blocked"],
 ] as const;
 /** What the node counts beside rules. */
 const OTHERS = new Map([

@@ -39,18 +39,18 @@ interface Run {
 /** Adds a page to the sums. Only a few decisions are kept, since there may be millions. */
 function added(run: Run, page: Schemas["ReplayPage"]): Run {
   const groups = new Map(run.groups.map((group) => [group.key, group]));
-  for (const flip of page.flips) {
+  for (const flip of page.changed) {
     const key = JSON.stringify([flip.recorded, flip.candidate, flip.rules]);
     const { count = 0, examples = [], first = flip } = groups.get(key) ?? {};
     groups.set(key, { key, first, count: count + 1, examples: [...examples, flip].slice(0, EXAMPLES_MAX) });
   }
   return {
     ...run,
-    same: run.same + page.same,
-    changed: run.changed + page.flips.length,
+    same: run.same + page.unchanged,
+    changed: run.changed + page.changed.length,
     groups: [...groups.values()].sort((one, other) => other.count - one.count),
-    lacking: run.lacking + page.lacking.length,
-    whys: [...new Set([...run.whys, ...page.lacking.map(({ why }) => why)])].slice(0, REASONS_MAX),
+    lacking: run.lacking + page.skipped.length,
+    whys: [...new Set([...run.whys, ...page.skipped.map(({ reason }) => reason)])].slice(0, REASONS_MAX),
   };
 }
 
