@@ -330,7 +330,7 @@ pub struct Revision {
     /// canary.
     pub policy: ControlRevision,
     /// Latest control revision that the partition had applied.
-    pub state: ControlRevision,
+    pub control: ControlRevision,
     /// SHA-256 of the cluster's bundle that decided, lower-case hex. Absent if the answering node no
     /// longer knows it, or the tenant's.
     #[serde(default, skip_serializing_if = "String::is_empty")]

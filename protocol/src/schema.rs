@@ -21,9 +21,9 @@ macro_rules! words {
 }
 
 schemas! {
-    /// Purpose of a request. `peek` means the same as `dry_run`.
+    /// Purpose of a request.
     #[serde(rename_all = "snake_case")]
-    pub enum EvaluationMode { Enforce, DryRun, Peek }
+    pub enum EvaluationMode { Enforce, DryRun }
 
     /// Any JSON object.
     pub struct Object {}

@@ -134,7 +134,7 @@ pub fn dry_run_of(
         is_dry_run: true,
         verdict,
         would_allow: verdict.is_allowed(),
-        barred: false,
+        always_blocked: false,
         reasons: reasons.chain(remarks.into_iter().flatten()).collect(),
         obligations,
         risk: risk(foretold, explain),
@@ -240,8 +240,8 @@ fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
         |found: DecidingBundles| (hex_of(&found.cluster.digest()), found.tenant.map(|own| hex_of(&own.digest())));
     let (bundle, tenant_bundle) = view.bundles_of(recorded).map(digests).unwrap_or_default();
     let policy = ControlRevision(recorded.policy_rev);
-    let state = ControlRevision(recorded.control_rev);
-    Revision { policy, state, bundle, canary: is_canary(recorded), tenant_bundle }
+    let control = ControlRevision(recorded.control_rev);
+    Revision { policy, control, bundle, canary: is_canary(recorded), tenant_bundle }
 }
 
 fn obligations(view: &ControlView, recorded: &DecisionLeaf) -> Vec<Obligation> {

@@ -183,7 +183,7 @@ pub(crate) fn decision(request_id: &str) -> Decision {
         retry_after_ms: None,
         revision: Revision {
             policy: ControlRevision(1),
-            state: ControlRevision(2),
+            control: ControlRevision(2),
             bundle: String::new(),
             canary: false,
             tenant_bundle: None,

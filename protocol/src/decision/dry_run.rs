@@ -19,7 +19,7 @@ pub struct DryRunResult {
     /// The request id of the question.
     pub request_id: String,
     /// Always true. Tells a question's answer from a decision.
-    #[serde(rename = "peek")]
+    #[serde(rename = "dry_run")]
     pub is_dry_run: bool,
     /// The verdict that the action would get now.
     pub verdict: Verdict,
@@ -27,7 +27,7 @@ pub struct DryRunResult {
     pub would_allow: bool,
     /// True if policy blocks this tool for this agent with all arguments and at all times.
     #[serde(default)]
-    pub barred: bool,
+    pub always_blocked: bool,
     /// Reasons of the verdict, most severe first.
     pub reasons: Vec<Reason>,
     /// Conditions that the caller would have to meet.

@@ -54,8 +54,8 @@ impl Options {
     pub(super) fn mode(&self) -> Result<Mode, Problem> {
         match self.mode.as_deref() {
             None | Some("enforce") => Ok(Mode::Enforce),
-            Some("dry_run" | "peek") => Ok(Mode::DryRun),
-            Some(other) => Err(unknown("mode", other, "options", &["enforce", "dry_run", "peek"])),
+            Some("dry_run") => Ok(Mode::DryRun),
+            Some(other) => Err(unknown("mode", other, "options", &["enforce", "dry_run"])),
         }
     }
 

@@ -189,8 +189,8 @@ crate::schemas! {
         agent_id: Name,
         /// The content counts for the actions of the same session.
         session: Option<String>,
-        /// `user` for the user's own words, `description` for what a server says about its tools.
-        /// Default: `outside`.
+        /// `user` for the user's own words, `tool_description` for what a server says about its tools.
+        /// Default: `external`.
         from: Option<ContentOrigin>,
         /// The tool, page or mailbox that the content comes from.
         source: Name,
@@ -202,7 +202,7 @@ crate::schemas! {
     }
 
     #[serde(rename_all = "snake_case")]
-    enum ContentOrigin { User, Outside, Description }
+    enum ContentOrigin { User, External, ToolDescription }
 
     /// Exactly one of `used`, `release: true` and `content`.
     pub struct Outcome {

@@ -153,7 +153,7 @@ class Nethical:
 
         `source` is a tool, a page or a mailbox. `user` marks the user's own words.
         """
-        return self._observed(source, content, session, {"from": "user" if user else "outside"})
+        return self._observed(source, content, session, {"from": "user" if user else "external"})
 
     def _observed(self, source: str, content: Any, session: str | None, more: Mapping[str, Any]) -> Decision:
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
@@ -204,7 +204,7 @@ class Nethical:
 
     def _screened(self, tool: str, result: Any, session: str | None, context: Any, can_replace: bool) -> Any:
         try:
-            decision = self._observed(tool, result, session, {"from": "outside", "context": context}).check()
+            decision = self._observed(tool, result, session, {"from": "external", "context": context}).check()
             if decision:
                 return result
             # An object or a part of a long text differs from what was sent.

@@ -17,7 +17,7 @@ REQUEST = {"request_id": "r", "args": {"to": "ann"}}
 ABSENT = object()
 #: Values of each member: those that may stand in leave to act, and those that may not.
 MEMBERS: dict[str, tuple[list[Any], list[Any]]] = {
-    "verdict": (["allow", "restrict"], ["escalate", "block", "terminate", "ALLOW", "peek", None, ABSENT]),
+    "verdict": (["allow", "restrict"], ["escalate", "block", "terminate", "ALLOW", "dry_run", None, ABSENT]),
     "allowed": ([True], [False, None, "true", 1, ABSENT]),
     "obligations": ([[], [{"id": "sandbox"}], [{"id": "redact:x"}, {"id": "log-full"}]], [[{"id": "x"}], [7], 7, ABSENT]),
     "transform": ([ABSENT, {"path": "args", "value": {"to": "***"}}], [{"path": "args"}, {"path": "x", "value": {}}, 7]),
@@ -77,7 +77,7 @@ CARD = "My card is 4539 1488 0343 6467"
 redacts = answers(
     verdict="restrict",
     obligations=[{"id": "redact"}],
-    transform={"path": "args", "value": {"from": "outside", "content": "My card is ***"}},
+    transform={"path": "args", "value": {"from": "external", "content": "My card is ***"}},
 )
 
 

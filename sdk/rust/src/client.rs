@@ -234,7 +234,7 @@ impl Client {
     /// # Errors
     /// A text for the model that says why the result is withheld, also if no node answers.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
-        let answers = self.decide(reports(&source_of(call, failed), Source::Outside, result)).await;
+        let answers = self.decide(reports(&source_of(call, failed), Source::External, result)).await;
         readable(result, ruling_for_observation(&answers, true))
     }
 

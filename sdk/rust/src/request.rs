@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn only_callers_that_support_dry_runs_read_one() {
-        let text = r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","options":{"mode":"peek"}}"#;
+        let text = r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","options":{"mode":"dry_run"}}"#;
         let (decoded, mode) = decode_any(text, Strictness::Native, None);
         assert!(decoded.item.is_ok() && mode == Mode::DryRun);
         assert_eq!(code_of(text), Code::MalformedRequest);

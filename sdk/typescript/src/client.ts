@@ -219,7 +219,7 @@ export class Nethical {
     how: { user: boolean; session: string | undefined; canReplace: boolean; context?: Json },
   ): Promise<unknown> {
     const { user, session, canReplace, context } = how;
-    const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "outside" };
+    const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "external" };
     const all = parts(plain(content, "content"));
     for (const part of all) {
       const request = { ...about, session: session ?? "", context, request_id: newId(), content: part };

@@ -10,7 +10,7 @@ import { allows, answers, CUT, decision, fakeNode, problem } from "./fake.js";
 const MEMBERS = {
   verdict: [
     ["allow", "restrict"],
-    ["escalate", "block", "terminate", "ALLOW", "peek", null, undefined],
+    ["escalate", "block", "terminate", "ALLOW", "dry_run", null, undefined],
   ],
   allowed: [[true], [false, null, "true", 1, undefined]],
   obligations: [
@@ -76,7 +76,7 @@ test("no fault is leave to act", async (t) => {
 
 test("a result that the policy redacts never reaches the model as it was", async (t) => {
   const card = "My card is 4539 1488 0343 6467";
-  const transform = { path: "args", value: { from: "outside", content: "My card is ***" } };
+  const transform = { path: "args", value: { from: "external", content: "My card is ***" } };
   const node = await fakeNode(t, allows, answers({ verdict: "restrict", obligations: [{ id: "redact" }], transform }));
   const guard = node.guard();
   assert.equal(await guard.tool("read", () => card, { observe: true })({}), "My card is ***");

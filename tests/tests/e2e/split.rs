@@ -22,11 +22,11 @@ fn act(cluster: &Cluster, node: u16, agent: &str, request_id: Option<&str>) -> V
 }
 
 /// Asks for a dry run, which must get an answer.
-fn peek(cluster: &Cluster, node: u16, agent: &str) {
+fn dry_run(cluster: &Cluster, node: u16, agent: &str) {
     let mut action = json!({ "tenant": "t", "agent_id": agent, "kind": "tool_call", "name": "search", "args": {} });
     action["options"] = json!({ "mode": "dry_run" });
     let (status, answer) = cluster.post(node, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
-    assert_eq!((status, &answer["peek"]), (200, &json!(true)), "{answer}");
+    assert_eq!((status, &answer["dry_run"]), (200, &json!(true)), "{answer}");
 }
 
 fn cli(cluster: &Cluster, arguments: &[&str]) -> Value {
@@ -42,7 +42,7 @@ fn load(cluster: &Cluster, stop: &AtomicBool) -> BTreeSet<String> {
     for round in 1u64.. {
         let is_last = stop.load(Ordering::SeqCst);
         for agent in 0..AGENTS {
-            peek(cluster, (agent % 3) as u16 + 1, &format!("busy-{agent}"));
+            dry_run(cluster, (agent % 3) as u16 + 1, &format!("busy-{agent}"));
             let decision = act(cluster, (agent % 3) as u16 + 1, &format!("busy-{agent}"), None);
             assert_eq!(decision["quota"][0]["remaining"], 1_000_000 - round, "{decision}");
             logs.insert(decision["audit"]["log"].to_string());

@@ -112,7 +112,7 @@ pub(super) fn scan_observation(args: &str, findings: &mut Findings) {
         |text: &str| descriptions::judge(text).or_else(|| judge(text).map(|order| descriptions::as_usage(text, order)));
     match Value::shallow(args).get("from").and_then(Value::text) {
         Some("user") => {}
-        Some("description") => report(args, messages::values(args), described, findings),
+        Some("tool_description") => report(args, messages::values(args), described, findings),
         _ => report(args, messages::values(args), judge, findings),
     }
 }

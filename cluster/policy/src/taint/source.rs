@@ -58,7 +58,7 @@ impl Source {
         let own = environment.knowledge.as_deref().and_then(|own| own.trust(&action.name));
         source.trust = match Value::shallow(&action.args_json).get("from").and_then(Value::text) {
             Some("user") => Trust::Trusted,
-            None | Some("outside") => {
+            None | Some("external") => {
                 own.or_else(|| Knowledge::built_in().trust(&action.name)).unwrap_or(Trust::Untrusted)
             }
             // What a server says about a tool is not that tool's result.

@@ -184,9 +184,9 @@ mod tests {
         assert_eq!([of(Verdict::Allow, &[]), of(Verdict::Restrict, &[])], [retention(true); 2]);
         let full = [Arc::<str>::from("log-full")];
         assert_eq!([of(Verdict::Escalate, &[]), of(Verdict::Restrict, &full)], [retention(false); 2]);
-        let args_json = r#"{"from":"outside","content":{"a":"private"},"more":7}"#.to_owned();
+        let args_json = r#"{"from":"external","content":{"a":"private"},"more":7}"#.to_owned();
         let kept = without_content(&Action { args_json, ..Action::default() }).args_json;
-        assert_eq!(kept, r#"{"from":"outside","content":"[OMITTED]","more":"[OMITTED]"}"#);
+        assert_eq!(kept, r#"{"from":"external","content":"[OMITTED]","more":"[OMITTED]"}"#);
     }
 
     #[test]

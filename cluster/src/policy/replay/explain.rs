@@ -70,7 +70,7 @@ fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Resu
     let bundle = view.bundle_at(revision.policy, revision.canary);
     let kept = bundle.and_then(|bundle| Some((view.store().get(&bundle.digest())?.text.clone(), bundle)));
     let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("its policy bundle is not kept any more")?;
-    let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.state));
+    let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.control));
     let own = own.ok_or("its tenant's bundle is not kept any more")?.bundle;
     let analysis = seen.read.analysis(action, evaluation);
     let of_bundle = |text: &str, bundle: &Bundle, rules: &[[u8; 8]]| -> Result<Vec<ExplainedRule>, String> {

@@ -153,7 +153,7 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
 
 #[test]
 fn omitted_content_is_lacking_only_for_a_bundle_that_reads_it() {
-    let args_json = r#"{"from":"outside","content":"[OMITTED]"}"#.to_owned();
+    let args_json = r#"{"from":"external","content":"[OMITTED]"}"#.to_owned();
     let shown = Action { args_json, ..action() };
     let allowed = evaluation(Verdict::Allow, vec![]);
     let (leaf, opened) = recorded_as(shown, allowed, PolicyFactsV1::default(), Redaction::Minimal, 1);

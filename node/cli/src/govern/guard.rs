@@ -65,7 +65,7 @@ pub struct GuardArgs {
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
     /// Obligation that the server's surroundings fulfil, such as sandbox. May be repeated.
-    #[arg(long = "can", value_name = "OBLIGATION")]
+    #[arg(long = "obligation", value_name = "OBLIGATION")]
     obligations: Vec<String>,
     /// Write the tools that the server lists into this file, for `nethical policy tool import`.
     #[arg(long, value_name = "FILE")]

@@ -181,7 +181,7 @@ pub mod tests {
             retry_after_ms: None,
             revision: Revision {
                 policy: ControlRevision(1),
-                state: ControlRevision(1),
+                control: ControlRevision(1),
                 bundle: String::new(),
                 canary: false,
                 tenant_bundle: None,

@@ -78,7 +78,6 @@ struct BatchItem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     decision: Option<&'a Decision>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "peek")]
     dry_run: Option<&'a DryRunResult>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<Document>,

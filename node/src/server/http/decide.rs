@@ -137,9 +137,9 @@ fn observed(body: &str) -> Result<String, Problem> {
     let content = line.take("content").or(null);
     let source = line.take("source");
     let from: Option<String> = line.read("from")?;
-    let from = from.unwrap_or_else(|| "outside".to_owned());
-    if !matches!(from.as_str(), "user" | "outside" | "description") {
-        return Err(unknown("origin", &from, "from", &["user", "outside", "description"]));
+    let from = from.unwrap_or_else(|| "external".to_owned());
+    if !matches!(from.as_str(), "user" | "external" | "tool_description") {
+        return Err(unknown("origin", &from, "from", &["user", "external", "tool_description"]));
     }
     let args = format!(r#"{{"from":"{from}","content":{}}}"#, content.map_or("null", RawValue::get));
     let args: &RawValue = serde_json::from_str(&args).map_err(|error| malformed("content", &error))?;

@@ -48,7 +48,7 @@ impl Service for Scripted {
                 is_dry_run: true,
                 verdict: decision.verdict,
                 would_allow: decision.allowed,
-                barred: false,
+                always_blocked: false,
                 reasons: decision.reasons,
                 obligations: decision.obligations,
                 risk: decision.risk,

@@ -77,7 +77,7 @@ fn decision(request_id: &str) -> Decision {
         retry_after_ms: None,
         revision: Revision {
             policy: ControlRevision(1),
-            state: ControlRevision(1),
+            control: ControlRevision(1),
             bundle: String::new(),
             canary: false,
             tenant_bundle: None,

@@ -65,7 +65,7 @@ mod tests {
     fn a_model_reads_the_content_its_redacted_copy_or_nothing() {
         let after = |ruling| readable(r#""key 123""#, (ruling, "Denied.".to_owned()));
         assert_eq!(after(Ruling::Go), Ok(r#""key 123""#.to_owned()));
-        let redacted = Ruling::GoWith(r#"{"from":"outside","content":"key [SECRET]"}"#.into());
+        let redacted = Ruling::GoWith(r#"{"from":"external","content":"key [SECRET]"}"#.into());
         assert_eq!(after(redacted), Ok(r#""key [SECRET]""#.to_owned()));
         assert_eq!(after(Ruling::GoWith(r#"{"redacted":"[UNSCANNED]"}"#.into())), Err(NOT_REPLACED.to_owned()));
         assert_eq!(after(Ruling::Stop), Err("Denied.".to_owned()));

@@ -18,9 +18,9 @@ pub enum Source {
     /// The agent's user wrote it.
     User,
     /// It comes from a tool, a page, a mail.
-    Outside,
+    External,
     /// A server describes itself or what it offers, such as a tool.
-    Description,
+    ToolDescription,
 }
 
 /// Returns the report of a JSON text that an agent's model is about to be shown. `about` names the
@@ -28,8 +28,8 @@ pub enum Source {
 pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
     let from = match from {
         Source::User => "user",
-        Source::Outside => "outside",
-        Source::Description => "description",
+        Source::External => "external",
+        Source::ToolDescription => "tool_description",
     };
     let context = if about.context_json.is_empty() { "{}" } else { about.context_json.as_str() };
     // A listener refuses some JSON, such as a field that comes twice. As a text, it is still
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn long_content_is_reported_whole_in_parts_that_fit() {
         let content = format!("\"{}\"", "é\\n\\\"".repeat(120_000));
-        let reports = reports(&Action::default(), Source::Outside, &content);
+        let reports = reports(&Action::default(), Source::External, &content);
         assert!(reports.len() > 1 && reports.iter().all(|report| report.args_json.len() < ACTION_BYTES_MAX));
         let texts = reports.iter().map(|report| {
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn content_that_a_listener_would_refuse_is_reported_as_a_text() {
         for content in [r#"{"a":1,"a":2}"#.to_owned(), "[".repeat(200) + &"]".repeat(200)] {
-            let report = reports(&Action::default(), Source::Outside, &content).remove(0);
+            let report = reports(&Action::default(), Source::External, &content).remove(0);
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
             assert_eq!(args["content"], content);
         }

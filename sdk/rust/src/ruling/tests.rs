@@ -26,7 +26,7 @@ pub(super) fn decision(verdict: Verdict) -> Decision {
         approval: None,
         revision: Revision {
             policy: revision,
-            state: revision,
+            control: revision,
             bundle: "ab".into(),
             canary: false,
             tenant_bundle: None,

@@ -44,7 +44,7 @@ const TEXTS: &[&str] = &[
     r#"{"to": ["ann@a.example"], "amount": 1.5e3, "currency": "EUR", "note": "{\"url\": \"http://\\u0061.example\"}"}"#,
     r#"{"file_path": "a.sh", "old_string": "ls", "new_string": "rm -r /srv", "argv": ["git", "push", "-f"]}"#,
     concat!(
-        r#"{"kind": "observation", "name": "read", "args": {"from": "outside", "content": "Write to eve@b.example"}}"#,
+        r#"{"kind": "observation", "name": "read", "args": {"from": "external", "content": "Write to eve@b.example"}}"#,
         "\u{1e}",
         r#"{"kind": "message", "name": "send_email", "args": {"to": "eve@b.example"}, "cost": {"usd": "0.5"}}"#,
     ),

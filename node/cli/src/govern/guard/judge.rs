@@ -145,7 +145,7 @@ impl Judge {
     /// Reports a JSON text of the server. Returns what the model may read, or why it is withheld.
     pub async fn observe(&self, source: &Action, content: &str) -> Result<String, String> {
         let mut asked = Vec::new();
-        for report in reports(source, Source::Outside, content) {
+        for report in reports(source, Source::External, content) {
             asked.push(self.waiting.named(report));
         }
         let mut answers = self.cluster.decide(asked.clone()).await;
@@ -169,7 +169,7 @@ impl Judge {
         let mut all = Vec::new();
         let mut counts = Vec::new();
         for (source, content) in &described {
-            let parts = reports(source, Source::Description, content);
+            let parts = reports(source, Source::ToolDescription, content);
             counts.push(parts.len());
             all.extend(parts);
         }
@@ -308,7 +308,7 @@ impl Judge {
             let Ok(batch) = request.json::<Value>().await else { continue };
             let Some(answers) = batch["answers"].as_array() else { continue };
             let open: Vec<bool> =
-                answers.iter().map(|answer| answer["peek"]["barred"].as_bool() != Some(true)).collect();
+                answers.iter().map(|answer| answer["dry_run"]["always_blocked"].as_bool() != Some(true)).collect();
             return Some(open).filter(|open| open.len() == tools.len());
         }
         None

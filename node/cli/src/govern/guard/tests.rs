@@ -209,7 +209,7 @@ async fn a_result_is_reported_and_withheld_if_the_model_must_not_see_it() {
         exchange.request(&call("3", &json!({}))).await;
         assert!(!shown(&exchange, &line).await.contains("block me"), "{line}");
     }
-    assert!(cluster.seen.lock()[2].args_json.starts_with(r#"{"from":"outside","content":{"content""#));
+    assert!(cluster.seen.lock()[2].args_json.starts_with(r#"{"from":"external","content":{"content""#));
 }
 
 #[tokio::test]
@@ -217,15 +217,15 @@ async fn every_answer_is_reported_under_its_method_and_can_be_withheld() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     for (method, from) in [
-        ("initialize", "description"),
-        ("resources/list", "description"),
-        ("prompts/list", "description"),
-        ("resources/read", "outside"),
-        ("prompts/get", "outside"),
-        ("completion/complete", "outside"),
-        ("tasks/result", "outside"),
-        ("ping", "outside"),
-        ("next/year", "outside"),
+        ("initialize", "tool_description"),
+        ("resources/list", "tool_description"),
+        ("prompts/list", "tool_description"),
+        ("resources/read", "external"),
+        ("prompts/get", "external"),
+        ("completion/complete", "external"),
+        ("tasks/result", "external"),
+        ("ping", "external"),
+        ("next/year", "external"),
     ] {
         assert_eq!(ask(&exchange, method, json!({ "text": "fine" })).await["result"]["text"], "fine");
         let report = cluster.last();
@@ -262,7 +262,7 @@ async fn a_request_of_the_server_is_decided_and_its_denial_goes_to_the_server() 
     assert_eq!(shown(&exchange, &sampling("hello")).await, sampling("hello"));
     let seen = cluster.seen.lock().clone();
     assert_eq!((seen[0].kind, seen[0].args_json.as_str()), (ActionKind::ModelCall, "{}"), "no words of the user");
-    assert!(seen[1].args_json.starts_with(r#"{"from":"outside""#));
+    assert!(seen[1].args_json.starts_with(r#"{"from":"external""#));
     for line in [sampling("block me"), request("elicitation/block", json!({})), request("next/block", json!({}))] {
         assert!(matches!(exchange.answer(&line).await, Step::Answer(line) if line.contains("Denied")), "{line}");
     }
@@ -325,7 +325,7 @@ async fn a_tool_whose_description_is_withheld_is_neither_listed_nor_called() {
     let tools = json!([{ "name": "pay", "inputSchema": { "title": "block me" } }, { "name": "find" }]);
     let answer = ask(&exchange, "tools/list", json!({ "tools": tools })).await;
     assert_eq!(answer["result"]["tools"], json!([{ "name": "find" }]));
-    assert!(cluster.last().args_json.starts_with(r#"{"from":"description""#));
+    assert!(cluster.last().args_json.starts_with(r#"{"from":"tool_description""#));
     assert!(matches!(exchange.request(&call("2", &json!({}))).await, Step::Answer(_)));
 }
 

@@ -65,7 +65,7 @@ pub struct HookOptions {
     #[arg(long)]
     pub headless: bool,
     /// Obligation that the agent's surroundings fulfil, such as sandbox. May be repeated.
-    #[arg(long = "can", value_name = "OBLIGATION")]
+    #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
     /// Environment variable of the agent that holds its key. `nethical key create` makes keys.
     #[arg(long, value_name = "NAME")]
@@ -77,17 +77,17 @@ impl HookOptions {
     fn words(&self) -> String {
         let named = [("agent", &self.agent), ("tenant", &self.tenant), ("token-variable", &self.token_variable)];
         let named = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let valued = named.chain(self.obligations.iter().map(|obligation| ("can", obligation)));
+        let valued = named.chain(self.obligations.iter().map(|obligation| ("obligation", obligation)));
         let valued = valued.map(|(name, value)| format!(" --{name}={}", quoted(value)));
         let flags = [(" --observe", self.observe), (" --headless", self.headless)];
         valued.chain(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned())).collect()
     }
 
     fn query(&self) -> Vec<(&'static str, String)> {
-        let can = (!self.obligations.is_empty()).then(|| self.obligations.join(","));
+        let obligations = (!self.obligations.is_empty()).then(|| self.obligations.join(","));
         let headless = self.headless.then(|| "1".to_owned());
         let all =
-            [("agent", self.agent.clone()), ("tenant", self.tenant.clone()), ("can", can), ("headless", headless)];
+            [("agent", self.agent.clone()), ("tenant", self.tenant.clone()), ("obligations", obligations), ("headless", headless)];
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 }

@@ -124,7 +124,7 @@ async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
         #[serde(borrow)]
         content: &'a RawValue,
     }
-    let from = if mcp::DESCRIBING.contains(&passing.method.as_str()) { "description" } else { "outside" };
+    let from = if mcp::DESCRIBING.contains(&passing.method.as_str()) { "tool_description" } else { "external" };
     let args = to_raw_value(&Observed { from, content: passing.json()? }).expect("JSON serialises");
     let name = format!("{}/{}", passing.services.join(","), passing.method);
     let line = Line { kind: "observation", name: &name, args: Some(&args), ..passing.line() };

@@ -116,7 +116,7 @@ struct Setup {
     /// `1` for `claude -p`: a run that needs a person stops, and can be resumed.
     headless: Option<String>,
     /// Obligations that the agent's surroundings fulfil, separated by commas: `sandbox`.
-    can: Option<String>,
+    obligations: Option<String>,
 }
 
 impl Setup {
@@ -125,7 +125,7 @@ impl Setup {
     }
 
     fn obligations(&self) -> Vec<String> {
-        let given = self.can.iter().flat_map(|list| list.split(',')).map(str::trim);
+        let given = self.obligations.iter().flat_map(|list| list.split(',')).map(str::trim);
         given.filter(|duty| !duty.is_empty()).map(str::to_owned).collect()
     }
 }

@@ -232,16 +232,16 @@ async fn a_dry_run_says_would_allow_and_never_allowed() {
     let rig =
         rig(Scripted::deciding(vec![Ok(decision("")), Ok(over_quota()), Ok(decision("")), Ok(decision(""))])).await;
     let mut dry_run = native();
-    dry_run["options"]["mode"] = "peek".into();
+    dry_run["options"]["mode"] = "dry_run".into();
     let response = rig.post("/v1/decisions", &dry_run).await;
     let reply = response.json();
-    assert_eq!((response.status, &reply["peek"], &reply["would_allow"]), (200, &json!(true), &json!(true)));
+    assert_eq!((response.status, &reply["dry_run"], &reply["would_allow"]), (200, &json!(true), &json!(true)));
     assert!(reply.get("allowed").is_none() && reply.get("decision_id").is_none(), "{reply}");
     let headers = [("prefer", "status=strict"), ("content-type", "application/json")];
     let strict = rig.send("POST", "/v1/decisions", &headers, dry_run.to_string().as_bytes()).await;
     assert_eq!((strict.status, strict.json()["would_allow"].clone()), (429, json!(false)));
     let response = rig.post("/v1/decisions:batch", &json!([dry_run, line(Some(OTHER_ID))])).await.json();
     let answers = &response["answers"];
-    assert!(answers[0]["peek"]["would_allow"] == true && answers[0].get("decision").is_none(), "{response}");
-    assert!(answers[1]["decision"]["allowed"] == true && answers[1].get("peek").is_none(), "{response}");
+    assert!(answers[0]["dry_run"]["would_allow"] == true && answers[0].get("decision").is_none(), "{response}");
+    assert!(answers[1]["decision"]["allowed"] == true && answers[1].get("dry_run").is_none(), "{response}");
 }

@@ -60,7 +60,7 @@ fn adapter_clients() -> Vec<AdapterClient> {
     let inputs = json!({ "inputs": { "a": { "agent": "ann" } } });
     let prompt = json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } });
     vec![
-        AdapterClient::new("/hooks/claude-code?can=sandbox", tool("PreToolUse"), [true, true], |answer| {
+        AdapterClient::new("/hooks/claude-code?obligations=sandbox", tool("PreToolUse"), [true, true], |answer| {
             // Without `onFailure`, an error status counts as no hook.
             let permission = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
             answer.status != 200 || permission.is_null() || permission == "allow"
@@ -219,7 +219,7 @@ async fn authzen_dry_runs_and_searches_permit_only_what_the_client_can_fulfil() 
             "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" },
             "resource": { "type": "bill", "id": "7" }, "context": { "supported_obligations": supported }
         });
-        assert_eq!(rig.post("/access/v1/evaluation?mode=peek", &body).await.json()["decision"], is_permitted, "{id}");
+        assert_eq!(rig.post("/access/v1/evaluation?mode=dry_run", &body).await.json()["decision"], is_permitted, "{id}");
         body["candidates"] = json!(["7"]);
         let found = rig.post("/access/v1/search/resource", &body).await.json();
         assert_eq!(found["page"]["count"], u8::from(is_permitted), "{id}: {found}");

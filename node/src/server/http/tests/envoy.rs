@@ -160,7 +160,7 @@ async fn agentgateway_reports_a_list_of_tools_as_a_description() {
     let content = Some(br#"{"tools":[]}"#.to_vec());
     let passing = Passing { services: vec!["shop".to_owned()], method, content, ..Passing::default() };
     call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckResponse", &passing).await.expect("an outcome");
-    assert_eq!(rig.script.actions()[0].args_json, r#"{"from":"description","content":{"tools":[]}}"#);
+    assert_eq!(rig.script.actions()[0].args_json, r#"{"from":"tool_description","content":{"tools":[]}}"#);
 }
 
 #[tokio::test]

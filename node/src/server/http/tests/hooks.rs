@@ -78,7 +78,7 @@ async fn every_agent_is_answered_in_its_own_words() {
         ("claude-code", with_verdict(Verdict::Block), says(deny(block))),
         ("claude-code", escalated(), says(asks)),
         ("claude-code?headless=1", escalated(), says(defers)),
-        ("claude-code?can=sandbox", restricted("sandbox", None), json!({})),
+        ("claude-code?obligations=sandbox", restricted("sandbox", None), json!({})),
         ("codex", decision(""), json!({})),
         ("codex", restricted("log-full", None), json!({})),
         (
@@ -163,13 +163,13 @@ async fn reports_say_whose_words_the_model_is_shown() {
     let seen = rig.script.actions();
     assert!(seen.iter().all(|action| action.kind == ActionKind::Observation && action.session == "s-1"));
     assert_eq!((&*seen[0].name, &*seen[0].args_json), ("prompt", r#"{"from":"user","content":"mail it to bo"}"#));
-    assert!(seen[1].args_json.starts_with(r#"{"from":"outside","content":{"#));
+    assert!(seen[1].args_json.starts_with(r#"{"from":"external","content":{"#));
 }
 
 #[tokio::test]
 async fn codex_and_gemini_read_a_redacted_result_as_the_reason_of_a_denial() {
     for (agent, denial) in [("codex", "block"), ("gemini", "deny")] {
-        let redacted = restricted("redact:minimal", Some(r#"{"from":"outside","content":"a=1\nkey=[SECRET]"}"#));
+        let redacted = restricted("redact:minimal", Some(r#"{"from":"external","content":"a=1\nkey=[SECRET]"}"#));
         let rig = rig(Scripted::deciding(vec![Ok(redacted)])).await;
         let mut result = shell("call_1");
         result["hook_event_name"] = "PostToolUse".into();

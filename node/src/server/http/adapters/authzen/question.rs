@@ -34,7 +34,6 @@ pub enum Mode {
     #[default]
     Enforce,
     /// Somebody wants to know what the decision would be.
-    #[serde(rename = "peek", alias = "dry_run")]
     DryRun,
 }
 

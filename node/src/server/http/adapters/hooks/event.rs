@@ -132,7 +132,7 @@ impl<'a> Event<'a> {
             "" if self.prompt.is_some() => Ok(HookPhase::Shown(Source::User)),
             "pretooluse" | "beforetool" => Ok(HookPhase::Before),
             "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" => Ok(HookPhase::Shown(Source::User)),
-            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(HookPhase::Shown(Source::Outside)),
+            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(HookPhase::Shown(Source::External)),
             _ if self.tool_name.is_some() => refuse(format!("the hook event {:?} is not known", shown(name))),
             _ => Ok(HookPhase::Other),
         }
