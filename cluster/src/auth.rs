@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nethical_env::Env;
 use nethical_protocol::api::*;
-use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
 
@@ -117,7 +117,7 @@ fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
 
 /// Fails if a credential could do what the caller may not do itself.
 fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
-    match role == Role::ClusterAdmin && !caller.role.may(Verb::Operate) {
+    match role == Role::ClusterAdmin && !caller.role.may(Permission::Operate) {
         true => Err(forbidden("only a cluster_admin creates, renews or revokes a cluster_admin")),
         false => Ok(()),
     }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
-use nethical_protocol::control::caller::{Caller, Verb, forbidden};
+use nethical_protocol::control::caller::{Caller, Permission, forbidden};
 use nethical_protocol::control::{
     AgentHome, ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof, TenantSpec,
 };
@@ -86,7 +86,7 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
 /// Gives the agents of a credential a home. That changes their tenant, and takes the same right: a
 /// tenant's administrator could otherwise take agents out of a residency, or into any home.
 async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
-    if caller.check_in(Verb::Operate, None).is_err() {
+    if caller.check_in(Permission::Operate, None).is_err() {
         return Err(forbidden("only a cluster_admin gives agents a home; leave it out, and they have their tenant's"));
     }
     if credential.tenant.is_empty() || credential.agents.is_empty() {

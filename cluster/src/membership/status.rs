@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
-use nethical_protocol::control::caller::{Caller, Verb};
+use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, Diagnosis, HomeStatus, NodeStatus, PartitionStatus};
@@ -24,7 +24,7 @@ use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Result<ClusterStatus, Problem> {
     caller.check_known()?;
     let status = cluster_status(&membership).await;
-    if caller.check_in(Verb::Read, None).is_ok() {
+    if caller.check_in(Permission::Read, None).is_ok() {
         return Ok(status);
     }
     let diagnosis = Diagnosis { details: Vec::new(), next_command: None, ..status.diagnosis };

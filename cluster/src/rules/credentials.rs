@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
 use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Placement, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
@@ -276,7 +276,7 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
 
 /// Refuses too many groups of approvers, odd names, and groups for a role that answers no approvals.
 pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), Problem> {
-    if let Some(role) = role.filter(|role| !role.may(Verb::Approve) && !groups.is_empty()) {
+    if let Some(role) = role.filter(|role| !role.may(Permission::Approve) && !groups.is_empty()) {
         return Err(invalid(format!("role {} answers no approvals, so its groups would mean nothing", role.as_str())));
     }
     if groups.len() > nethical_protocol::limits::GROUPS_MAX {
@@ -306,7 +306,7 @@ fn check_rights(
         _ if role == Role::Agent && agents.is_empty() => {
             Err(invalid("a credential of role agent needs the agent's name"))
         }
-        _ if !role.may(Verb::Decide) && !agents.is_empty() => {
+        _ if !role.may(Permission::Decide) && !agents.is_empty() => {
             Err(invalid(format!("role {word} concerns all agents; only an agent or a gateway is bound to some")))
         }
         _ => Ok(()),

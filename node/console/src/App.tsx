@@ -35,7 +35,7 @@ export function App() {
         <Failure error={caller.error} />
       </main>
     );
-  if (!caller.data.may.includes("read")) return <Login />;
+  if (!caller.data.permissions.includes("read")) return <Login />;
   return (
     <CallerContext value={caller.data}>
       <Dialogs>

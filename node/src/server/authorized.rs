@@ -10,7 +10,7 @@ use std::time::Duration;
 use nethical_cluster::api::Service;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Operation, RefusedCall};
-use nethical_protocol::control::caller::{Caller, Role, Verb};
+use nethical_protocol::control::caller::{Caller, Role, Permission};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
@@ -65,7 +65,7 @@ impl Drop for CpuMeter<'_> {
     fn drop(&mut self) {
         let Authorized { admission, account, weight, caller, .. } = self.request;
         let [admissible, passed] = [&weight.admissible, &weight.passed].map(|it| it.load(Ordering::Relaxed));
-        let is_padded = caller.role.may(Verb::Decide) && cpu::is_padded(self.used, admissible.max(passed));
+        let is_padded = caller.role.may(Permission::Decide) && cpu::is_padded(self.used, admissible.max(passed));
         admission.cpu.charge(account, self.used, passed, self.is_refused || is_padded);
     }
 }
@@ -167,9 +167,9 @@ impl Authorized {
     ///
     /// # Errors
     /// `unauthenticated` or `forbidden`.
-    pub fn check(&self, verb: Verb, tenant: Option<&str>) -> Result<(), Problem> {
+    pub fn check(&self, permission: Permission, tenant: Option<&str>) -> Result<(), Problem> {
         self.service.check_admitted(&self.caller)?;
-        self.caller.check_in(verb, tenant)
+        self.caller.check_in(permission, tenant)
     }
 
     /// Fails if the credential alone tells that this node may take none of the caller's actions.
@@ -185,8 +185,8 @@ impl Authorized {
         self.caller.tenant.as_deref().map_or(Ok(()), |tenant| self.service.check_residency(tenant, agent))
     }
 
-    async fn check_record(&self, verb: Verb, id: DecisionId) -> Result<(), Problem> {
-        self.check(verb, self.caller.tenant.as_deref())?;
+    async fn check_record(&self, permission: Permission, id: DecisionId) -> Result<(), Problem> {
+        self.check(permission, self.caller.tenant.as_deref())?;
         self.service.check_record(&self.caller, id).await
     }
 
@@ -195,7 +195,7 @@ impl Authorized {
     /// # Errors
     /// `not-found` for other records, and if the body is gone.
     pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
-        self.check_record(Verb::Vouch, id).await?;
+        self.check_record(Permission::Assert, id).await?;
         let action = self.service.action_of(id).await?.filter(|action| self.caller.may_act_for(&action.agent));
         action
             .ok_or_else(|| Problem::new(Code::NotFound, format!("there is no record {id} of this credential's agents")))
@@ -207,7 +207,7 @@ impl Authorized {
     /// `not-found` for the reservations of others, or the problem of the settlement.
     pub async fn settle(&self, id: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         match self.caller.agents.is_empty() {
-            true => self.check_record(Verb::Vouch, id).await?,
+            true => self.check_record(Permission::Assert, id).await?,
             false => drop(self.action_of(id).await?),
         }
         self.weight.passed.fetch_add(1, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::{TenantQuery, TenantScope};
-use crate::control::caller::{Caller, Role, Verb};
+use crate::control::caller::{Caller, Role, Permission};
 use crate::control::{ControlAck, Credential, CredentialMatch, IssuerSpec};
 use crate::error::Problem;
 use crate::is_default;
@@ -109,9 +109,9 @@ pub struct BlockedNetwork {
 
 /// A key without a tenant belongs to the caller's own.
 impl TenantScope for KeySpec {
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
         let named = Some(self.tenant.clone()).filter(|tenant| !tenant.is_empty());
-        self.tenant = caller.narrowed(verb, named)?.unwrap_or_default();
+        self.tenant = caller.narrowed(permission, named)?.unwrap_or_default();
         Ok(())
     }
 }
@@ -248,7 +248,7 @@ pub struct WhoAmI {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// Sorts of requests that the role may make.
-    pub may: Vec<Verb>,
+    pub permissions: Vec<Permission>,
     /// Issuer of the caller's token; absent without a token.
     pub issuer: Option<String>,
     /// Time at which the token ends, nanoseconds since 1970; absent without a token.
@@ -258,9 +258,9 @@ pub struct WhoAmI {
 impl From<&Caller> for WhoAmI {
     fn from(caller: &Caller) -> Self {
         let Caller { credential, name, role, tenant, agents, groups, token, .. } = caller.clone();
-        let may = Verb::ALL.into_iter().filter(|verb| role.may(*verb)).collect();
+        let permissions = Permission::ALL.into_iter().filter(|permission| role.may(*permission)).collect();
         let (issuer, until_ns) = token.map(|token| (token.issuer, token.until_ns)).unzip();
-        Self { credential, name, role, tenant, agents, groups, may, issuer, until_ns }
+        Self { credential, name, role, tenant, agents, groups, permissions, issuer, until_ns }
     }
 }
 

@@ -5,7 +5,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::{RemoteHome, TenantScope};
-use crate::control::caller::{Caller, Verb};
+use crate::control::caller::{Caller, Permission};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
 use crate::error::Problem;
 use crate::ids::DecisionId;
@@ -48,8 +48,8 @@ operations! {
 }
 
 impl TenantScope for HoldScope {
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
-        caller.check_in(verb, self.tenant())
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
+        caller.check_in(permission, self.tenant())
     }
 }
 

@@ -10,7 +10,7 @@ use utoipa::{PartialSchema, ToSchema};
 use super::operation::with_integers;
 use super::{TenantQuery, TenantScope, check_bytes, check_name};
 use crate::action::money;
-use crate::control::caller::{Caller, Verb};
+use crate::control::caller::{Caller, Permission};
 use crate::control::{CalendarWindow, ControlAck, LimitKind, LimitSpec, PLANS};
 use crate::error::{Code, Problem};
 use crate::is_default;
@@ -131,8 +131,8 @@ impl From<&LimitSpec> for LimitRequest {
 }
 
 impl TenantScope for LimitRequest {
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
-        self.spec()?.tenant.authorize(caller, verb)
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
+        self.spec()?.tenant.authorize(caller, permission)
     }
 }
 

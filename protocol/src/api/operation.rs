@@ -12,7 +12,7 @@
 //! `query: Type,` and `body: Kind Type,` after the path's parameters, which become fields too.
 //! The kinds of bodies are those of [`BodyKind`].
 //!
-//! The permission is a [`Verb`] and one of these scopes. Without it, a declaration does not compile.
+//! The permission is a [`Permission`] and one of these scopes. Without it, a declaration does not compile.
 //!
 //! | Scope | The caller needs the verb |
 //! |---|---|
@@ -27,7 +27,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::openapi::Description;
-use crate::control::caller::{Caller, Verb};
+use crate::control::caller::{Caller, Permission};
 use crate::error::{Code, Problem};
 use crate::fields::malformed;
 use crate::ids::DecisionId;
@@ -47,7 +47,7 @@ pub struct Route {
     /// Path, with parameters in braces.
     pub path: &'static str,
     /// Verb that a caller's role must have. `None` if the operation is open to everybody.
-    pub verb: Option<Verb>,
+    pub permission: Option<Permission>,
     /// The kind of its body.
     pub body: BodyKind,
     /// Describes its parameters, body and responses.
@@ -128,20 +128,20 @@ pub trait TenantScope {
     ///
     /// # Errors
     /// `forbidden`.
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem>;
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem>;
 }
 
 /// An empty name stands for all tenants.
 impl TenantScope for String {
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
-        caller.check_in(verb, Some(self.as_str()).filter(|tenant| !tenant.is_empty()))
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
+        caller.check_in(permission, Some(self.as_str()).filter(|tenant| !tenant.is_empty()))
     }
 }
 
 /// `None` stands for everything that the caller may see, and becomes the caller's own tenant.
 impl TenantScope for Option<String> {
-    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
-        *self = caller.narrowed(verb, self.take())?;
+    fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
+        *self = caller.narrowed(permission, self.take())?;
         Ok(())
     }
 }
@@ -222,30 +222,30 @@ pub(super) fn with_integers(value: serde_json::Value) -> serde_json::Value {
     }
 }
 
-/// Turns a verb's name, or `Open`, into the value of [`Route::verb`].
+/// Turns a verb's name, or `Open`, into the value of [`Route::permission`].
 #[macro_export]
-macro_rules! verb {
+macro_rules! permission {
     (Open) => {
         None
     };
-    ($verb:ident) => {
-        Some($crate::control::caller::Verb::$verb)
+    ($permission:ident) => {
+        Some($crate::control::caller::Permission::$permission)
     };
 }
 
 /// Expands to the body of [`Operation::authorize`] for one scope.
 macro_rules! authorize {
-    ($operation:ident $caller:ident $verb:ident cluster) => {
-        $caller.check_in($verb, None).map(|()| None)
+    ($operation:ident $caller:ident $permission:ident cluster) => {
+        $caller.check_in($permission, None).map(|()| None)
     };
-    ($operation:ident $caller:ident $verb:ident any) => {
-        $caller.check($verb).map(|()| None)
+    ($operation:ident $caller:ident $permission:ident any) => {
+        $caller.check($permission).map(|()| None)
     };
-    ($operation:ident $caller:ident $verb:ident ($($field:tt)+)) => {
-        $crate::api::TenantScope::authorize(&mut $operation.$($field)+, $caller, $verb).map(|()| None)
+    ($operation:ident $caller:ident $permission:ident ($($field:tt)+)) => {
+        $crate::api::TenantScope::authorize(&mut $operation.$($field)+, $caller, $permission).map(|()| None)
     };
-    ($operation:ident $caller:ident $verb:ident [$field:ident]) => {
-        $caller.check($verb).map(|()| Some($operation.$field))
+    ($operation:ident $caller:ident $permission:ident [$field:ident]) => {
+        $caller.check($permission).map(|()| Some($operation.$field))
     };
 }
 
@@ -256,7 +256,7 @@ macro_rules! operations {
         $(#[doc = $doc:literal])+
         $name:ident: $method:ident $path:literal $(($($parameter:ident: $parameter_type:ty),+))?
         $(query: $query:ty,)? $(body: $kind:ident $body:ty,)? -> $response:ty,
-        $verb:ident in $scope:tt $(, status $status:literal)? $(, pending if $is_pending:expr)?;
+        $permission:ident in $scope:tt $(, status $status:literal)? $(, pending if $is_pending:expr)?;
     )+) => {
         $(
             $(#[doc = $doc])+
@@ -290,7 +290,7 @@ macro_rules! operations {
                         doc: concat!($($doc, "\n"),+),
                         method: stringify!($method),
                         path: $path,
-                        verb: $crate::verb!($verb),
+                        permission: $crate::permission!($permission),
                         body: [$(BodyKind::$kind,)? BodyKind::None][0],
                         describe: |description| {
                             $($(description.path::<$parameter_type>(stringify!($parameter));)+)?
@@ -326,8 +326,8 @@ macro_rules! operations {
                         &mut self,
                         caller: &$crate::control::caller::Caller,
                     ) -> Result<Option<$crate::ids::DecisionId>, Problem> {
-                        let Some(verb) = Self::ROUTE.verb else { return Ok(None) };
-                        authorize!(self caller verb $scope)
+                        let Some(permission) = Self::ROUTE.permission else { return Ok(None) };
+                        authorize!(self caller permission $scope)
                     }
 
                     fn status(response: &$response) -> u16 {

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::TenantScope;
 use crate::action::ActionKind;
 use crate::control::ControlAck;
-use crate::control::caller::{Caller, Verb};
+use crate::control::caller::{Caller, Permission};
 use crate::decision::{Decision, Verdict};
 use crate::error::Problem;
 use crate::ids::DecisionId;
@@ -83,9 +83,9 @@ pub struct PolicyQuery {
 macro_rules! scoped_by_tenant {
     ($($query:ty),+) => {$(
         impl TenantScope for $query {
-            fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
-                let changes_cluster = self.tenant.is_none() && verb == Verb::Manage;
-                caller.check_in(if changes_cluster { Verb::Operate } else { verb }, self.tenant.as_deref())
+            fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
+                let changes_cluster = self.tenant.is_none() && permission == Permission::Manage;
+                caller.check_in(if changes_cluster { Permission::Operate } else { permission }, self.tenant.as_deref())
             }
         }
     )+};

@@ -36,11 +36,11 @@ word_enum! {
 
 word_enum! {
     /// A sort of request. Every route and every method behind the listeners has one.
-    pub enum Verb {
+    pub enum Permission {
         /// Have actions decided, or ask what a decision would be.
         Decide = "decide",
         /// State facts about agents that bind: costs to reserve, regions, priorities, outcomes.
-        Vouch = "vouch",
+        Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
         /// Place and lift holds.
@@ -55,26 +55,26 @@ word_enum! {
 }
 
 /// Verbs of each role. Everything that is not listed is denied.
-pub const GRANTS: [(Role, &[Verb]); Role::ALL.len()] = [
+pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
     (Role::Public, &[]),
-    (Role::Agent, &[Verb::Decide]),
-    (Role::Gateway, &[Verb::Decide, Verb::Vouch]),
-    (Role::Auditor, &[Verb::Read]),
-    (Role::Operator, &[Verb::Read, Verb::Hold, Verb::Approve]),
-    (Role::TenantAdmin, &[Verb::Read, Verb::Hold, Verb::Approve, Verb::Manage]),
-    (Role::ClusterAdmin, &[Verb::Read, Verb::Hold, Verb::Manage, Verb::Operate]),
-    (Role::Root, &Verb::ALL),
+    (Role::Agent, &[Permission::Decide]),
+    (Role::Gateway, &[Permission::Decide, Permission::Assert]),
+    (Role::Auditor, &[Permission::Read]),
+    (Role::Operator, &[Permission::Read, Permission::Hold, Permission::Approve]),
+    (Role::TenantAdmin, &[Permission::Read, Permission::Hold, Permission::Approve, Permission::Manage]),
+    (Role::ClusterAdmin, &[Permission::Read, Permission::Hold, Permission::Manage, Permission::Operate]),
+    (Role::Root, &Permission::ALL),
 ];
 
 impl Role {
     /// True if the role has this verb.
-    pub fn may(self, verb: Verb) -> bool {
-        GRANTS.iter().any(|(role, verbs)| *role == self && verbs.contains(&verb))
+    pub fn may(self, permission: Permission) -> bool {
+        GRANTS.iter().any(|(role, permissions)| *role == self && permissions.contains(&permission))
     }
 
     /// Roles that have a verb, without [`Role::Root`].
-    pub fn all_with(verb: Verb) -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().filter(move |role| *role != Self::Root && role.may(verb))
+    pub fn all_with(permission: Permission) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(move |role| *role != Self::Root && role.may(permission))
     }
 
     /// True if a credential of this role must belong to one tenant.
@@ -187,23 +187,23 @@ impl Caller {
     /// # Errors
     /// `forbidden`, with the roles that have it; `unauthenticated` if the caller showed no
     /// credential.
-    pub fn check(&self, verb: Verb) -> Result<(), Problem> {
-        if self.role.may(verb) {
+    pub fn check(&self, permission: Permission) -> Result<(), Problem> {
+        if self.role.may(permission) {
             return Ok(());
         }
         self.check_known()?;
-        let others: Vec<&str> = Role::all_with(verb).map(Role::as_str).collect();
+        let others: Vec<&str> = Role::all_with(permission).map(Role::as_str).collect();
         let role = self.role.as_str();
-        let verb = verb.as_str();
-        Err(forbidden(format!("role {role} may not {verb}; {} may", others.join(", "))))
+        let permission = permission.as_str();
+        Err(forbidden(format!("role {role} may not {permission}; {} may", others.join(", "))))
     }
 
     /// Fails if the caller may not do this in a tenant. `None` stands for the whole cluster.
     ///
     /// # Errors
     /// `forbidden`.
-    pub fn check_in(&self, verb: Verb, tenant: Option<&str>) -> Result<(), Problem> {
-        self.check(verb)?;
+    pub fn check_in(&self, permission: Permission, tenant: Option<&str>) -> Result<(), Problem> {
+        self.check(permission)?;
         match (self.tenant.as_deref(), tenant) {
             (None, _) => Ok(()),
             (Some(own), Some(asked)) if own == asked => Ok(()),
@@ -218,9 +218,9 @@ impl Caller {
     ///
     /// # Errors
     /// `forbidden` if the caller asks for another tenant than its own.
-    pub fn narrowed(&self, verb: Verb, asked: Option<String>) -> Result<Option<String>, Problem> {
+    pub fn narrowed(&self, permission: Permission, asked: Option<String>) -> Result<Option<String>, Problem> {
         let tenant = asked.or_else(|| self.tenant.clone());
-        self.check_in(verb, tenant.as_deref()).map(|()| tenant)
+        self.check_in(permission, tenant.as_deref()).map(|()| tenant)
     }
 
     /// True if the caller belongs to this tenant, or to all.
@@ -265,30 +265,30 @@ mod tests {
         for role in Role::ALL {
             assert_eq!(GRANTS.iter().filter(|(listed, _)| *listed == role).count(), 1, "{role:?}");
         }
-        assert!(!Role::Agent.may(Verb::Vouch) && !Role::Gateway.may(Verb::Read));
-        assert!(!Role::ClusterAdmin.may(Verb::Approve), "who writes the rules does not make the exceptions");
-        let refused = caller(Role::Auditor, None).check(Verb::Hold).expect_err("an auditor reads");
+        assert!(!Role::Agent.may(Permission::Assert) && !Role::Gateway.may(Permission::Read));
+        assert!(!Role::ClusterAdmin.may(Permission::Approve), "who writes the rules does not make the exceptions");
+        let refused = caller(Role::Auditor, None).check(Permission::Hold).expect_err("an auditor reads");
         assert_eq!(refused.detail, "role auditor may not hold; operator, tenant_admin, cluster_admin may");
     }
 
     #[test]
     fn an_anonymous_caller_may_only_ask() {
-        for verb in Verb::ALL {
-            let expected = if matches!(verb, Verb::Decide | Verb::Vouch) { Ok(()) } else { Err(Code::Unauthenticated) };
-            assert_eq!(Caller::anonymous().check(verb).map_err(|problem| problem.code), expected, "{verb:?}");
+        for permission in Permission::ALL {
+            let expected = if matches!(permission, Permission::Decide | Permission::Assert) { Ok(()) } else { Err(Code::Unauthenticated) };
+            assert_eq!(Caller::anonymous().check(permission).map_err(|problem| problem.code), expected, "{permission:?}");
         }
     }
 
     #[test]
     fn a_callers_tenant_is_its_own_and_no_other() {
         let own = caller(Role::Operator, Some("bank"));
-        assert_eq!(own.narrowed(Verb::Read, None), Ok(Some("bank".to_owned())));
-        assert_eq!(own.narrowed(Verb::Read, Some("bank".into())), Ok(Some("bank".to_owned())));
-        assert!(own.narrowed(Verb::Read, Some("shop".into())).is_err());
-        assert!(own.check_in(Verb::Hold, None).is_err(), "the whole cluster is not its own");
+        assert_eq!(own.narrowed(Permission::Read, None), Ok(Some("bank".to_owned())));
+        assert_eq!(own.narrowed(Permission::Read, Some("bank".into())), Ok(Some("bank".to_owned())));
+        assert!(own.narrowed(Permission::Read, Some("shop".into())).is_err());
+        assert!(own.check_in(Permission::Hold, None).is_err(), "the whole cluster is not its own");
         let all = caller(Role::Operator, None);
-        assert_eq!(all.narrowed(Verb::Read, None), Ok(None));
-        assert!(all.check_in(Verb::Hold, None).is_ok());
+        assert_eq!(all.narrowed(Permission::Read, None), Ok(None));
+        assert!(all.check_in(Permission::Hold, None).is_ok());
     }
 
     #[test]

@@ -144,7 +144,7 @@ pub fn shown(me: &WhoAmI) -> String {
     }
     let of = me.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
     let agents = if me.agents.is_empty() { String::new() } else { format!(", for {}", me.agents.join(", ")) };
-    let may = me.may.iter().map(|verb| verb.as_str()).join(", ");
+    let may = me.permissions.iter().map(|permission| permission.as_str()).join(", ");
     let until = me.until_ns.map(|until_ns| format!("\nuntil {}", when::time(until_ns))).unwrap_or_default();
     let role = role_word(me.role);
     format!("{}: {role} of {of}{agents}\nmay {may}\nrecorded as {}{until}", me.name, me.credential)

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use nethical_client::tls::config_with_roots;
 use nethical_protocol::api::{BodyKind, ListTenants, Operation, RequestParts, Route};
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Class, Code, Problem};
 
 use crate::connect::certificates::{in_file, trusted};
@@ -119,7 +119,7 @@ impl Admin {
         url.set_query(Some(parts.query.as_str()).filter(|query| !query.is_empty()));
         let mut request = self.start(route.method.parse().expect("a route's method is an identifier"), url);
         let is_change =
-            route.method != "GET" && !matches!(route.verb, None | Some(Verb::Decide | Verb::Vouch | Verb::Read));
+            route.method != "GET" && !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert | Permission::Read));
         request.change = is_change.then(|| format!("{} /{}", route.method, segments.join("/")));
         let content_type = match route.body {
             BodyKind::Json | BodyKind::OptionalJson => "application/json",

@@ -12,8 +12,8 @@ export function useCaller(): Schemas["WhoAmI"] {
 }
 
 /** True if the caller's role has a verb. Pages hide what the node would refuse; the node decides. */
-export function useMay(verb: Schemas["Verb"]): boolean {
-  return useCaller().may.includes(verb);
+export function useMay(permission: Schemas["Permission"]): boolean {
+  return useCaller().permissions.includes(permission);
 }
 
 /** The tenant in the address, or else the caller's own. Undefined stands for all tenants. */

@@ -70,7 +70,7 @@ export function Snippets() {
   const stranger = useRead(["stranger"], () => ok(api.GET("/v1/whoami", { credentials: "omit" })), { every: false });
   const [chosen, first] = [useTenant(), useTenants().data?.[0]?.tenant];
   if (!stranger.data) return <Failure error={stranger.error} />;
-  const needsKey = !stranger.data.may.includes("decide");
+  const needsKey = !stranger.data.permissions.includes("decide");
   const tenant = chosen ?? (needsKey ? first : "my-team");
   if (!tenant)
     return (

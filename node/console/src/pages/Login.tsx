@@ -111,7 +111,7 @@ async function redeem(isConfirmed: boolean): Promise<string | undefined> {
   const { ticket, code, state, isRefused } = given;
   if (isRefused) throw new Error("The identity provider has refused the login");
   const caller = ticket && !isConfirmed ? await ok(api.GET("/v1/whoami")) : undefined;
-  if (caller?.may.includes("read")) return caller.name;
+  if (caller?.permissions.includes("read")) return caller.name;
   if (ticket || code) await ok(api.POST("/v1/session", { body: ticket ? { ticket } : { code, state } }));
   location.replace(location.origin + ((code && sessionStorage.getItem(RETURN)) || "/"));
 }

@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
 use nethical_env::rate_limit::RateLimiter;
-use nethical_protocol::control::caller::{Caller, Role, Verb};
+use nethical_protocol::control::caller::{Caller, Role, Permission};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::config::networks::client_of;
@@ -95,11 +95,11 @@ impl Account {
             _ if caller.is_anonymous() => None,
             Role::Public => Some([client_of(address).to_string().into(), "strangers".into()]),
             role => {
-                let class = if role.may(Verb::Decide) { "agents" } else { "people" };
+                let class = if role.may(Permission::Decide) { "agents" } else { "people" };
                 Some([format!("key {}", caller.credential).into(), format!("{class} of {holder}").into()])
             }
         };
-        Self { holder, keys, is_agent: caller.role.may(Verb::Decide) }
+        Self { holder, keys, is_agent: caller.role.may(Permission::Decide) }
     }
 }
 

@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, join_all, ready};
 use nethical_cluster::admission::floods::weight;
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
-use nethical_protocol::control::caller::{Verb, forbidden};
+use nethical_protocol::control::caller::{Permission, forbidden};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
@@ -152,14 +152,14 @@ impl Authorized {
     fn check_action(&self, action: &mut Action) -> Result<(), Problem> {
         action.cost = std::mem::take(&mut action.cost).into_iter().map(Cost::counted).collect::<Result<_, _>>()?;
         check(action)?;
-        self.check(Verb::Decide, Some(&action.tenant))?;
+        self.check(Permission::Decide, Some(&action.tenant))?;
         if !self.caller.may_act_for(&action.agent) {
             let agents = self.caller.agents.join(", ");
             return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
         }
         // Before the action is in a span, which would be exported from here.
         self.service.check_residency(&action.tenant, Some(&action.agent))?;
-        if self.caller.role.may(Verb::Vouch) { Ok(()) } else { claims::demote(action) }
+        if self.caller.role.may(Permission::Assert) { Ok(()) } else { claims::demote(action) }
     }
 
     /// Passes actions to the cluster at their tenant's rate. Returns one answer for each, even if the

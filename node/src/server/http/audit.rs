@@ -2,7 +2,7 @@
 //! they prove a log and tell nothing about it. Entries tell who does what, and when.
 
 use nethical_audit::publish::Resource;
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 
@@ -69,7 +69,7 @@ pub async fn log_tile(call: Call) -> Handled {
     let none = || Problem::new(Code::NotFound, "tiles are <level>/<index>[.p/<width>] or entries/<index>[.p/<width>]");
     let resource = Resource::parse(&path).ok_or_else(none)?;
     let cache = match resource {
-        Resource::Entries { .. } => call.api.check(Verb::Read, None).map(|()| ENTRIES_CACHE)?,
+        Resource::Entries { .. } => call.api.check(Permission::Read, None).map(|()| ENTRIES_CACHE)?,
         _ => TILE_CACHE,
     };
     let bytes = call.api.service.published(log_of(&call)?, resource).await?;

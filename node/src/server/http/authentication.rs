@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, Version};
 
 use nethical_cluster::api::is_served_in_outage;
 use nethical_protocol::api::Route;
-use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
 
@@ -39,7 +39,7 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
     if let Some(credential) = session(server, route, request) {
         match by_credential(server, &credential, may_be_stale).await {
             // A session that has ended is no session. It counts toward no ban, and hides no open page.
-            Err(problem) if problem.code == Code::Unauthenticated || route.verb.is_none() && !may_be_stale => {}
+            Err(problem) if problem.code == Code::Unauthenticated || route.permission.is_none() && !may_be_stale => {}
             found => return found.map(Arc::new),
         }
     }
@@ -90,7 +90,7 @@ fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_st
 /// Returns the credential in a request's cookie, where one counts. A proxy that asks about its
 /// visitor repeats that visitor's cookies, and its `Origin` is not checked.
 fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String> {
-    let counts = !matches!(route.verb, Some(Verb::Decide | Verb::Vouch))
+    let counts = !matches!(route.permission, Some(Permission::Decide | Permission::Assert))
         && !NOT_FOR_SESSIONS.contains(&route.name)
         && !is_proxied(&request.headers);
     counts.then(|| server.cookies.session(&request.headers)).flatten()
@@ -105,12 +105,12 @@ pub fn is_proxied(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `unauthenticated` without a credential, else `forbidden`.
-pub fn check_verb(server: &HttpServer, request: &Parts, caller: &Caller, verb: Option<Verb>) -> Result<(), Problem> {
-    let Some(verb) = verb else { return Ok(()) };
+pub fn check_permission(server: &HttpServer, request: &Parts, caller: &Caller, permission: Option<Permission>) -> Result<(), Problem> {
+    let Some(permission) = permission else { return Ok(()) };
     if caller.role == Role::Public && server.admission.settings.admin_token.is_none() && !names_this_machine(request) {
         return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
     }
-    caller.check(verb)
+    caller.check(permission)
 }
 
 fn certificate_names(request: &Parts) -> &[String] {

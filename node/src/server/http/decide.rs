@@ -43,7 +43,7 @@ endpoints! {
         };
 
     /// Settle the reserved costs of an action, or report what it returned.
-    SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Vouch => outcome,
+    SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Assert => outcome,
         |description| {
             description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
             description.json::<OutcomeAnswer>(200, "Settled, now or before in the same way.");

@@ -22,7 +22,7 @@ pub struct Endpoint {
 macro_rules! endpoints {
     ($tag:literal; $(
         $(#[doc = $doc:literal])+
-        $name:ident: $method:ident $path:literal $body:ident, $verb:ident => $handler:expr, $describe:expr;
+        $name:ident: $method:ident $path:literal $body:ident, $permission:ident => $handler:expr, $describe:expr;
     )+) => {
         /// The routes of this module.
         pub const ENDPOINTS: &[$crate::server::http::endpoint::Endpoint] = &[$($crate::server::http::endpoint::Endpoint {
@@ -32,7 +32,7 @@ macro_rules! endpoints {
                 doc: concat!($($doc, "\n"),+),
                 method: stringify!($method),
                 path: $path,
-                verb: nethical_protocol::verb!($verb),
+                permission: nethical_protocol::permission!($permission),
                 body: nethical_protocol::api::BodyKind::$body,
                 describe: $describe,
             },

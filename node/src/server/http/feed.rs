@@ -9,7 +9,7 @@ use axum::extract::ws::{Message, WebSocket};
 use tokio::sync::watch;
 
 use nethical_protocol::api::TenantQuery;
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Code, Problem};
 
 use super::call::{Call, Handled, Reply};
@@ -41,7 +41,7 @@ endpoints! {
 }
 
 async fn feed(call: Call) -> Handled {
-    let tenant = call.caller.narrowed(Verb::Read, call.query::<TenantQuery>()?.tenant)?;
+    let tenant = call.caller.narrowed(Permission::Read, call.query::<TenantQuery>()?.tenant)?;
     let mut frames = call.server.feeds.subscribe((&call.api.service, &call.link.scope), &call.caller, tenant)?;
     let Some(upgrade) = call.socket.transpose()? else {
         let frame = frames.wait_for(Option::is_some).await.ok().and_then(|frame| frame.clone());

@@ -29,7 +29,7 @@ use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
 use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
-use nethical_protocol::control::caller::{Caller, Role, Verb};
+use nethical_protocol::control::caller::{Caller, Role, Permission};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
@@ -96,9 +96,9 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     link.permit.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
-    let permitted = identified.and_then(|caller| authentication::check_verb(server, &request, &caller, route.verb));
+    let permitted = identified.and_then(|caller| authentication::check_permission(server, &request, &caller, route.permission));
     let admitted = Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone() };
-    let span = if route.verb == Some(Verb::Decide) { traces::request(&request.headers) } else { Span::none() };
+    let span = if route.permission == Some(Permission::Decide) { traces::request(&request.headers) } else { Span::none() };
     let work = async {
         if !is_probe {
             api.throttle().await?;
@@ -135,7 +135,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
 /// Envoy's check is read and denied instead, because Envoy may be told to let requests pass after
 /// an error.
 fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
-    let has_actions = matches!(route.verb, Some(Verb::Decide | Verb::Vouch));
+    let has_actions = matches!(route.permission, Some(Permission::Decide | Permission::Assert));
     if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }
 }
 
@@ -193,7 +193,7 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     let mut bytes = Vec::new();
     let mut memory = None;
     // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
-    if route.body == BodyKind::None && route.verb.is_some() && route.method != "GET" {
+    if route.body == BodyKind::None && route.permission.is_some() && route.method != "GET" {
         let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
         let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
         if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
@@ -211,7 +211,7 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     }
     // A client is owed an answer only once it has sent everything.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
-    let is_bulk_read = route.verb == Some(Verb::Read) || route.name == GetStatus::ROUTE.name;
+    let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
     let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };
     routed.handle(Call::new(admitted, parts, bytes).await?).await
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::api::{BodyKind, Route};
-use nethical_protocol::control::caller::{Role, Verb};
+use nethical_protocol::control::caller::{Role, Permission};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use super::problem::Document;
@@ -42,8 +42,8 @@ pub fn document(routes: &[Route]) -> String {
 fn roles() -> Value {
     let mut roles = json!({});
     for role in Role::ALL {
-        let verbs: Vec<&str> = Verb::ALL.into_iter().filter(|verb| role.may(*verb)).map(Verb::as_str).collect();
-        roles[role.as_str()] = json!(verbs);
+        let permissions: Vec<&str> = Permission::ALL.into_iter().filter(|permission| role.may(*permission)).map(Permission::as_str).collect();
+        roles[role.as_str()] = json!(permissions);
     }
     roles
 }
@@ -58,7 +58,7 @@ fn operation(route: &Route, description: &Description) -> Value {
     let unwrapped = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (summary, details) = route.doc.split_once("\n\n").unwrap_or((route.doc, ""));
     let (initial, rest) = route.name.split_at(1);
-    let security = route.verb.map_or_else(|| json!([]), |verb| json!([{ "key": [verb.as_str()] }]));
+    let security = route.permission.map_or_else(|| json!([]), |permission| json!([{ "key": [permission.as_str()] }]));
     let mut operation = json!({
         "operationId": initial.to_ascii_lowercase() + rest,
         "tags": [route.tag],
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_name_their_verb_and_roles_list_theirs() {
+    fn operations_name_their_permission_and_roles_list_theirs() {
         let document = parsed();
         assert_eq!(document["paths"]["/v1/decisions"]["post"]["security"], json!([{ "key": ["decide"] }]));
         assert_eq!(document["components"]["securitySchemes"]["key"]["x-roles"]["auditor"], json!(["read"]));

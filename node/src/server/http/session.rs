@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use nethical_cli::connect::provider::PendingLogin;
 use nethical_cluster::auth::tickets::TICKET_LIFETIME;
 use nethical_protocol::api::{ListLogins, LoginOffer, WhoAmI};
-use nethical_protocol::control::caller::{Caller, Verb};
+use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::{Code, Problem};
 
 use super::authentication;
@@ -93,7 +93,7 @@ async fn create(call: Call) -> Handled {
         _ => presented(&call)?,
     };
     let caller = authentication::at_login(&call.server, &credential).await?;
-    caller.check(Verb::Read)?;
+    caller.check(Permission::Read)?;
     let cookie = call.server.cookies.set(SESSION, &credential, &call.headers)?;
     Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
 }

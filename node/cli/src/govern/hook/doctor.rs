@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use nethical_protocol::api::GetCaller;
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 
 use super::client::Hook;
 use super::coder::{self, CodingAgent};
@@ -131,15 +131,15 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
             (State::Failed, format!("{said} Look at `nethical hold list` and `nethical policy show --tenant NAME`."))
         }
     }];
-    let mut verbs = None;
+    let mut permissions = None;
     for node in hook.endpoints.iter().filter_map(|endpoint| hook.connect(endpoint).ok()) {
         if !matches!(node.request(Method::GET, &["readyz"], &[]).within(READY_WAIT).answer().await, Ok((200, _))) {
             found.push((State::Warning, format!("{} is not ready. Look at `nethical status`.", node.origin())));
-        } else if verbs.is_none() {
-            verbs = node.call(GetCaller {}).await.ok().map(|caller| caller.may);
+        } else if permissions.is_none() {
+            permissions = node.call(GetCaller {}).await.ok().map(|caller| caller.permissions);
         }
     }
-    found.extend(verbs.map(|verbs| match verbs.iter().all(|verb| matches!(verb, Verb::Decide | Verb::Vouch)) {
+    found.extend(permissions.map(|permissions| match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
         true => (State::Ok, "the hook may only ask".to_owned()),
         false => (State::Failed, "its key may do more than ask. Give it one of the role agent.".to_owned()),
     }));

@@ -11,19 +11,19 @@ import { Prices } from "./Prices";
 import { Tenants } from "./Tenants";
 import "./settings.css";
 
-/** `verb` is needed to read a section. One that is `ofCluster` also needs a credential of all tenants. */
+/** `permission` is needed to read a section. One that is `ofCluster` also needs a credential of all tenants. */
 const SECTIONS = [
-  { name: "tenants", label: "Tenants", Section: Tenants, verb: "read", ofCluster: false },
-  { name: "keys", label: "Keys", Section: Keys, verb: "manage", ofCluster: false },
-  { name: "issuers", label: "Issuers", Section: Issuers, verb: "operate", ofCluster: true },
-  { name: "channels", label: "Channels", Section: Channels, verb: "read", ofCluster: false },
-  { name: "prices", label: "Prices", Section: Prices, verb: "read", ofCluster: false },
-  { name: "erasure", label: "Erasure", Section: Erasure, verb: "read", ofCluster: true },
+  { name: "tenants", label: "Tenants", Section: Tenants, permission: "read", ofCluster: false },
+  { name: "keys", label: "Keys", Section: Keys, permission: "manage", ofCluster: false },
+  { name: "issuers", label: "Issuers", Section: Issuers, permission: "operate", ofCluster: true },
+  { name: "channels", label: "Channels", Section: Channels, permission: "read", ofCluster: false },
+  { name: "prices", label: "Prices", Section: Prices, permission: "read", ofCluster: false },
+  { name: "erasure", label: "Erasure", Section: Erasure, permission: "read", ofCluster: true },
 ] as const;
 
 export function Settings() {
   const [{ section = "tenants" }, caller, tenant] = [useParams<{ section?: string }>(), useCaller(), useTenant()];
-  const readable = SECTIONS.filter(({ verb, ofCluster }) => caller.may.includes(verb) && !(ofCluster && caller.tenant));
+  const readable = SECTIONS.filter(({ permission, ofCluster }) => caller.permissions.includes(permission) && !(ofCluster && caller.tenant));
   const current = readable.find(({ name }) => name === section);
   const tabs = readable.map(({ name, label }) => ({
     label,

@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use nethical_client::request::id;
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
@@ -196,7 +196,7 @@ fn remember(call: &Call, read: &[Read], answered: impl Iterator<Item = bool>) {
 /// True if the caller asks for all agents of a tenant. Only such callers read and write the memory
 /// of names, which holds what any of those agents has touched.
 fn shares_names(call: &Call) -> bool {
-    call.caller.role.may(Verb::Vouch) && call.caller.agents.is_empty()
+    call.caller.role.may(Permission::Assert) && call.caller.agents.is_empty()
 }
 
 /// Returns the client's X-Request-ID as it is, because the standard wants the same text back.

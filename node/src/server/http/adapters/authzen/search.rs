@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
-use nethical_protocol::control::caller::Verb;
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed, whole};
 use nethical_protocol::request::{TENANT_DEFAULT, object};
@@ -134,7 +134,7 @@ fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
         tenant: Option<String>,
     }
     let own = subject.properties.as_ref().and_then(|raw| serde_json::from_str::<Own>(raw.get()).ok()?.tenant);
-    let tenant = call.caller.narrowed(Verb::Decide, own)?;
+    let tenant = call.caller.narrowed(Permission::Decide, own)?;
     Ok(tenant.unwrap_or_else(|| TENANT_DEFAULT.to_owned()))
 }
 
