@@ -12,7 +12,7 @@ use nethical_audit_store::body::{ApprovalBodyV1, BodyV1};
 use nethical_ledger::approval::{Approval, ApprovalKey};
 use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, HeaderV1};
 use nethical_ledger::outcome::{ApprovalState, OutcomeV1};
-use nethical_protocol::api::Reach;
+use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
@@ -73,7 +73,7 @@ async fn reach_of(
     escalated: &DecisionLeaf,
     request: &ResolveApprovalRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
-    let Reach { uses, ttl_s, for_session, variable_args } = &request.scope;
+    let ApprovalScope { uses, ttl_s, for_session, variable_args } = &request.scope;
     let exact =
         ApprovalScopeV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ApprovalScopeV1::default() };
     if !request.scope.is_wide() {
@@ -123,7 +123,7 @@ fn review_command(
     request: &ResolveApprovalRequestV1,
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
-    let widened = Some(request.scope.clone()).filter(|widened| request.approves && *widened != Reach::default());
+    let widened = Some(request.scope.clone()).filter(|widened| request.approves && *widened != ApprovalScope::default());
     let approver = request.approver.clone();
     let reason = request.reason.clone();
     let words = ApprovalBodyV1 { approves: request.approves, approver, reason, scope: widened };

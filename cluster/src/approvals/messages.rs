@@ -2,7 +2,7 @@
 
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_protocol::api::Reach;
+use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 
 use crate::runtime::message::message;
@@ -20,7 +20,7 @@ message! {
         /// The person's reason.
         pub reason: String,
         /// Reach of an approval.
-        pub scope: Reach,
+        pub scope: ApprovalScope,
     }
 
     /// Asks for approvals.

@@ -21,7 +21,7 @@ use nethical_env;
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedV1};
-use nethical_protocol::api::{ErasureAwaits, ErasureView};
+use nethical_protocol::api::{PendingErasureStep, ErasureView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
@@ -428,7 +428,7 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
         (true, None) => {
             let group = GroupId::CONTROL.0;
             let step = "all agents with records to be found".to_owned();
-            awaiting.push(ErasureAwaits { group, step, nodes: Vec::new() });
+            awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
             "erasing"
         }
         (true, Some(last)) => {
@@ -470,7 +470,7 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
 }
 
 /// Unfinished parts of an erasure, one for each group in which it is not complete.
-pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
+pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<PendingErasureStep> {
     let awaits = |(group, report): (&u32, &Option<GroupErasureV1>)| {
         let step = match report {
             None => "its leader's answer",
@@ -480,13 +480,13 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Erasu
             Some(_) => DESTROYING,
         };
         let nodes = report.as_ref().map(|report| report.awaiting.clone()).unwrap_or_default();
-        Some(ErasureAwaits { group: *group, step: step.to_owned(), nodes })
+        Some(PendingErasureStep { group: *group, step: step.to_owned(), nodes })
     };
     reports.iter().filter_map(awaits).collect()
 }
 
 /// True if the group may not have heard of the erasure, so that its data may still be read.
-fn is_pending(awaits: &ErasureAwaits) -> bool {
+fn is_pending(awaits: &PendingErasureStep) -> bool {
     ![DESTROYING, FORGETTING].contains(&awaits.step.as_str())
 }
 

@@ -12,7 +12,7 @@ use futures::future::join_all;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
-use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
+use nethical_protocol::api::{ActiveHoldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
@@ -92,7 +92,7 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let more = page.len() + agents.len() > limit;
     page.extend(hold_views(&holds, &view, &agents).await);
     page.truncate(limit);
-    let place = |last: &HeldView| match (last.revision, last.decision_id) {
+    let place = |last: &ActiveHoldView| match (last.revision, last.decision_id) {
         (Some(revision), _) => Some(revision.to_string()),
         (None, id) => id.map(|id| id.to_string()),
     };
@@ -118,7 +118,7 @@ fn of_rules(
     after: u64,
     query: &HoldQuery,
     (responses, silent): (&BTreeMap<GroupId, HeldAgentsV1>, &[u32]),
-) -> Vec<HeldView> {
+) -> Vec<ActiveHoldView> {
     let holds_them = |held: &HeldScope| match (held.spec.scope.tenant(), &query.tenant) {
         (Some(held), Some(wanted)) => held == wanted,
         _ => true,
@@ -134,8 +134,8 @@ fn of_rules(
     wanted.map(|(id, held)| of_rule(id, held, awaiting(id))).collect()
 }
 
-fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldView {
-    HeldView {
+fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> ActiveHoldView {
+    ActiveHoldView {
         scope: held.spec.scope.clone(),
         effect: held.spec.effect,
         automatic: false,
@@ -174,7 +174,7 @@ impl HeldAgentsRequestV1 {
 }
 
 /// Adds the text of the records to held agents, as far as they can be decrypted.
-async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<HeldView> {
+async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<ActiveHoldView> {
     let records = held.iter().map(|held| record(holds, held.id));
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
@@ -192,7 +192,7 @@ async fn record(holds: &Holds, id: DecisionId) -> Option<StoredRecord> {
     Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
 }
 
-fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Option<Opened>) -> HeldView {
+fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Option<Opened>) -> ActiveHoldView {
     let HeldAgentV1 { id, key, hold, missing } = *held;
     let body_state = match &body {
         Some(Opened::Body(_)) => None,
@@ -211,7 +211,7 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
     if let Some(rule) = hold.rule {
         reason = format!("automatic quarantine: rule {} of control revision {}", rule.place(), rule.revision());
     }
-    HeldView {
+    ActiveHoldView {
         scope: HoldScope::Agent { tenant, agent: agent.unwrap_or_else(|| key.agent.to_string()) },
         effect: hold.effect,
         automatic: hold.rule.is_some(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_protocol::api::{
-    BehindView, GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
+    ReplicaLag, GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -121,7 +121,7 @@ impl Reports {
             desired_nodes: placement.wanted.clone(),
             voters: best.map(|(_, replica)| replica.voters.clone()).unwrap_or_default(),
             leader: leader.map(|(node, _)| node),
-            behind: behind.map(|(node, entries)| BehindView { node: *node, entries: *entries }).collect(),
+            behind: behind.map(|(node, entries)| ReplicaLag { node: *node, entries: *entries }).collect(),
             pinned: placement.is_pinned,
             moving: placement.is_moving().then(|| self.open_move(placement, present)),
         }

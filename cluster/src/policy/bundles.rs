@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use nethical_ledger::canary::Canary;
 use nethical_policy::rule_count;
-use nethical_protocol::api::{Agreement, CanaryView, KeptPolicy, PolicyList, PolicyView, VerdictCounts, VerdictPair};
+use nethical_protocol::api::{Agreement, CanaryView, BundleSummary, PolicyList, PolicyView, VerdictCounts, VerdictPair};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
@@ -36,20 +36,20 @@ fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
     Agreement { digest: hex::encode(digest), decisions, agreed, pairs: counts.into_iter().map(pair).collect() }
 }
 
-fn listed(view: &ControlView) -> Vec<KeptPolicy> {
+fn listed(view: &ControlView) -> Vec<BundleSummary> {
     let entry = |(digest, kept): (&BundleDigest, &StoredBundle)| {
         let (state, since) = view.store().status(digest);
         let rules = rule_count(&kept.text);
         let bytes = kept.text.len();
-        KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 }
+        BundleSummary { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 }
     };
-    let mut bundles: Vec<KeptPolicy> = view.store().all().map(entry).collect();
+    let mut bundles: Vec<BundleSummary> = view.store().all().map(entry).collect();
     sort(&mut bundles);
     bundles
 }
 
 /// Sorts bundles by their state, and then the newest first.
-pub(super) fn sort(bundles: &mut [KeptPolicy]) {
+pub(super) fn sort(bundles: &mut [BundleSummary]) {
     bundles.sort_by_key(|bundle| (STATES.iter().position(|state| *state == bundle.state), Reverse(bundle.since)));
 }
 

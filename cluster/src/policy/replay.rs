@@ -15,7 +15,7 @@ use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, input};
-use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
+use nethical_protocol::api::{VerdictChange, SkippedDecision, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -209,7 +209,7 @@ impl Page {
             match self.judge(&leaf, found, opened) {
                 Ok(Some(flip)) => self.out.changed.push(flip),
                 Ok(None) => self.out.unchanged += 1,
-                Err(reason) => self.out.skipped.push(Lacking { decision_id: id_of(&leaf), reason }),
+                Err(reason) => self.out.skipped.push(SkippedDecision { decision_id: id_of(&leaf), reason }),
             }
         }
         true
@@ -217,7 +217,7 @@ impl Page {
 
     /// Compares the verdicts. Returns the change, if there is one. The error names data missing
     /// from the body.
-    fn judge(&self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) -> Result<Option<Flip>, String> {
+    fn judge(&self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) -> Result<Option<VerdictChange>, String> {
         let body = match opened {
             Opened::Body(body) => body,
             Opened::None => return Err("there is no body".to_owned()),
@@ -253,7 +253,7 @@ impl Page {
             return Ok(None);
         }
         let named = |rule: &[u8; 8]| bundles.describe(*rule).map(|rule| rule.id.to_string());
-        Ok(Some(Flip {
+        Ok(Some(VerdictChange {
             decision_id: id_of(leaf),
             at_ns: leaf.now_ns,
             tenant: action.tenant.clone(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nethical_policy::rule_count;
-use nethical_protocol::api::{KeptPolicy, PolicyList, PolicyView};
+use nethical_protocol::api::{BundleSummary, PolicyList, PolicyView};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::policy::bundles::sort;
@@ -28,7 +28,7 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
         };
         let rules = rule_count(&kept.text);
         let bytes = kept.text.len();
-        bundles.push(KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 });
+        bundles.push(BundleSummary { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 });
     }
     sort(&mut bundles);
     Ok(PolicyList { bundles, agreement: None })

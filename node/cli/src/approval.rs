@@ -5,7 +5,7 @@ use itertools::Itertools;
 
 use nethical_protocol::api::{
     ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval, ListApprovals,
-    Reach,
+    ApprovalScope,
 };
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
@@ -90,7 +90,7 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
         ApprovalCommand::List(args) => list(args, format).await,
         ApprovalCommand::Show { id, endpoint } => show(&endpoint.call(GetApproval { decision_id: id }).await?, format),
         ApprovalCommand::Approve { answer: args, uses, ttl, for_session, variable_args } => {
-            let scope = Reach { uses, ttl_s: ttl.unwrap_or(0), for_session, variable_args };
+            let scope = ApprovalScope { uses, ttl_s: ttl.unwrap_or(0), for_session, variable_args };
             let body = ApproveRequest { approver: args.approver, reason: args.reason, scope };
             report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
         }
@@ -136,7 +136,7 @@ fn row(view: &ApprovalView) -> [String; 7] {
     ]
 }
 
-fn describe_scope(scope: &Reach) -> String {
+fn describe_scope(scope: &ApprovalScope) -> String {
     let what = match (scope.for_session, scope.variable_args.as_slice()) {
         (true, _) => "calls of this tool in this session".to_owned(),
         (false, []) => "calls like this one".to_owned(),

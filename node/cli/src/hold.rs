@@ -3,7 +3,7 @@
 
 use clap::{Args, Subcommand};
 
-use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
+use nethical_protocol::api::{ActiveHoldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
 use super::agent::{HoldArgs, print_warning, require_lifted, state_of};
@@ -116,7 +116,7 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     output::require_answers("partitions", &found.missing_partitions, "the agents that they hold are missing")
 }
 
-fn row(held: &HeldView) -> [String; 7] {
+fn row(held: &ActiveHoldView) -> [String; 7] {
     let unknown = || "unknown".to_owned();
     let enforced = match held.awaiting.as_slice() {
         [] => "everywhere".to_owned(),

@@ -23,7 +23,7 @@ use nethical_protocol::action::price::{INPUT, OUTPUT, Price, Rates};
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::{
     AgentHoldRequest, ApproveAction, ApproveRequest, ChangePrices, GetStatus, LimitRequest, PriceChange, PutLimit,
-    PutTenant, QuarantineAgent, Reach,
+    PutTenant, QuarantineAgent, ApprovalScope,
 };
 use nethical_protocol::control::{AgentHome, KeyPart, LimitKind, LimitSpec, TenantSpec};
 use nethical_protocol::decision::{ActionOutcome, Decision, Verdict};
@@ -237,7 +237,7 @@ impl Demo<'_> {
 
         let approver = "ann".to_owned();
         let reason = "matches the contract".to_owned();
-        let body = ApproveRequest { approver, reason, scope: Reach::default() };
+        let body = ApproveRequest { approver, reason, scope: ApprovalScope::default() };
         let approval = self.admin(2)?.call(ApproveAction { decision_id, body }).await.context("approving")?;
         self.story.say(&format!("Ann approves {}. The agent asks again, and names the approval.", approval.id))?;
         let payment = Action { approval: decision_id.to_string(), ..payment };

@@ -41,7 +41,7 @@ pub struct ApproveRequest {
     pub reason: String,
     /// What the approval covers.
     #[serde(flatten)]
-    pub scope: Reach,
+    pub scope: ApprovalScope,
 }
 
 /// A person's denial of an action.
@@ -122,7 +122,7 @@ pub struct ApprovalView {
     /// The approver's reason.
     pub reason: Option<String>,
     /// Reach that the approver gave it. Absent if it covers one exact action once.
-    pub scope: Option<Reach>,
+    pub scope: Option<ApprovalScope>,
     /// Actions that it may still let through. Absent unless it is approved.
     pub uses_left: Option<u32>,
     /// True if the same answer was given before. `decided_in` is then its record.
@@ -135,7 +135,7 @@ pub struct ApprovalView {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 #[serde(default)]
-pub struct Reach {
+pub struct ApprovalScope {
     /// Number of actions that it may let through.
     #[schema(minimum = 1, maximum = 100)]
     pub uses: u32,
@@ -152,13 +152,13 @@ pub struct Reach {
     pub variable_args: Vec<String>,
 }
 
-impl Default for Reach {
+impl Default for ApprovalScope {
     fn default() -> Self {
         Self { uses: 1, ttl_s: 0, for_session: false, variable_args: Vec::new() }
     }
 }
 
-impl Reach {
+impl ApprovalScope {
     /// True if it covers other actions than the approved one.
     pub fn is_wide(&self) -> bool {
         self.for_session || !self.variable_args.is_empty()

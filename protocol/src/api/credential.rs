@@ -40,7 +40,7 @@ operations! {
     /// List the issuers at which people can log in.
     ///
     /// `nethical auth login` asks for them.
-    ListLogins: GET "/v1/login" -> LoginOffers, Open in any;
+    ListLogins: GET "/v1/login" -> LoginProviderList, Open in any;
 
     /// List the issuers whose tokens count, with the state of their keys on this node.
     ListIssuers: GET "/v1/issuers" -> IssuerList, Operate in cluster;
@@ -266,14 +266,14 @@ impl From<&Caller> for WhoAmI {
 
 /// Issuers at which people can log in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LoginOffers {
+pub struct LoginProviderList {
     /// By name.
-    pub issuers: Vec<LoginOffer>,
+    pub issuers: Vec<LoginProvider>,
 }
 
 /// An issuer at which people can log in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LoginOffer {
+pub struct LoginProvider {
     /// Its short name.
     pub name: String,
     /// Its address.

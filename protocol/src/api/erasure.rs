@@ -42,12 +42,12 @@ pub struct ErasureView {
     pub state: String,
     /// Partitions that are not done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub awaiting: Vec<ErasureAwaits>,
+    pub awaiting: Vec<PendingErasureStep>,
 }
 
 /// A partition that has not completed an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ErasureAwaits {
+pub struct PendingErasureStep {
     /// The partition.
     #[serde(rename = "partition")]
     pub group: u32,

@@ -66,7 +66,7 @@ pub struct PartitionView {
     pub leader: Option<NodeId>,
     /// Replicas that lack more than 64 entries of the leader's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub behind: Vec<BehindView>,
+    pub behind: Vec<ReplicaLag>,
     /// True if an administrator has chosen the nodes. Balancing then moves no replica.
     pub pinned: bool,
     /// The partition's move to other nodes, if it is not complete.
@@ -76,7 +76,7 @@ pub struct PartitionView {
 
 /// A replica that lacks entries of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BehindView {
+pub struct ReplicaLag {
     /// Its node.
     pub node: NodeId,
     /// Number of entries that it lacks.

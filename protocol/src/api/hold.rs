@@ -133,7 +133,7 @@ pub struct HoldQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldList {
     /// The holds in force. Holds on more than one agent come first.
-    pub holds: Vec<HeldView>,
+    pub holds: Vec<ActiveHoldView>,
     /// Partitions that did not answer. Holds on their agents are missing.
     pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
@@ -146,7 +146,7 @@ pub struct HoldList {
 /// One hold in force.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HeldView {
+pub struct ActiveHoldView {
     /// Scope of the hold. An agent without a readable name has its keyed id, as in audit leaves.
     #[serde(flatten)]
     pub scope: HoldScope,

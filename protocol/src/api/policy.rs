@@ -276,7 +276,7 @@ pub struct StoredPolicy {
 pub struct PolicyList {
     /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
     /// group.
-    pub bundles: Vec<KeptPolicy>,
+    pub bundles: Vec<BundleSummary>,
     /// Agreement of the shadow with the active bundle. Absent if there is no shadow.
     pub agreement: Option<Agreement>,
 }
@@ -308,7 +308,7 @@ pub struct VerdictPair {
 
 /// A kept bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct KeptPolicy {
+pub struct BundleSummary {
     /// SHA-256 of the text, lower-case hex.
     pub digest: String,
     /// Rules in the bundle.
@@ -359,9 +359,9 @@ pub struct ReplayPage {
     /// Decisions with an unchanged policy verdict.
     pub unchanged: u64,
     /// Decisions with a changed policy verdict.
-    pub changed: Vec<Flip>,
+    pub changed: Vec<VerdictChange>,
     /// Decisions that could not be judged again.
-    pub skipped: Vec<Lacking>,
+    pub skipped: Vec<SkippedDecision>,
     /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end. A
     /// page ends before a partition that the node may not read, and the next one is redirected.
     pub cursor: Option<String>,
@@ -369,7 +369,7 @@ pub struct ReplayPage {
 
 /// A decision to which the candidate gives another policy verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Flip {
+pub struct VerdictChange {
     /// Id of the decision.
     pub decision_id: DecisionId,
     /// Log time, nanoseconds since 1970.
@@ -437,7 +437,7 @@ pub struct ExplainedFact {
 
 /// A decision that could not be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Lacking {
+pub struct SkippedDecision {
     /// Id of the decision.
     pub decision_id: DecisionId,
     /// The part that its body lacks.

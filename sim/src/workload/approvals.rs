@@ -121,7 +121,7 @@ impl Workload {
                 let decision_id = id;
                 let approver = approver.clone();
                 let reason = reason.clone();
-                let scope = Reach::default();
+                let scope = ApprovalScope::default();
                 async move {
                     match approves {
                         true => {

@@ -15,7 +15,7 @@ use nethical_ledger::quota::band::QuotaLevel;
 use nethical_policy::{AgentFacts, Bundle, LocalTime};
 use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
-use nethical_protocol::api::Reach;
+use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::control::{HoldSpec, Redaction};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::frame;
@@ -73,7 +73,7 @@ pub struct ApprovalBodyV1 {
     pub reason: String,
     /// Reach of the approval. `None` if it covers one exact action once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub scope: Option<Reach>,
+    pub scope: Option<ApprovalScope>,
 }
 
 /// Facts that policy saw beside the action: the agent, its limits, the time, and what the action

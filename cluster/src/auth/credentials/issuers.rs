@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nethical_env::timeout;
-use nethical_protocol::api::{IssuerList, IssuerView, LoginOffer, LoginOffers};
+use nethical_protocol::api::{IssuerList, IssuerView, LoginProvider, LoginProviderList};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -43,13 +43,13 @@ pub fn list(auth: &Auth) -> IssuerList {
 }
 
 /// Issuers at which people can log in.
-pub fn offers(auth: &Auth) -> LoginOffers {
+pub fn offers(auth: &Auth) -> LoginProviderList {
     let view = auth.rules.view();
     let offers = view.issuers().all().filter(|issuer| !issuer.spec.client_id.is_empty()).map(|issuer| {
         let IssuerSpec { name, url, client_id, .. } = issuer.spec.clone();
-        LoginOffer { name, url, client_id }
+        LoginProvider { name, url, client_id }
     });
-    LoginOffers { issuers: offers.collect() }
+    LoginProviderList { issuers: offers.collect() }
 }
 
 /// Refuses a key set without a usable key, which would admit nobody.

@@ -3,7 +3,7 @@
 use clap::Args;
 use itertools::Itertools;
 
-use nethical_protocol::api::{GetCaller, GetStatus, ListLogins, LoginOffer};
+use nethical_protocol::api::{GetCaller, GetStatus, ListLogins, LoginProvider};
 
 use super::issuer::shown;
 use crate::connect::endpoint::EndpointArgs;
@@ -36,7 +36,7 @@ pub struct LoginArgs {
 pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let offers = admin.clone().anonymous().call(ListLogins {}).await?;
-    let LoginOffer { url, client_id, .. } = chosen(offers.issuers, args.issuer.as_deref())?;
+    let LoginProvider { url, client_id, .. } = chosen(offers.issuers, args.issuer.as_deref())?;
     let provider = Provider::discover(&url, &client_id).await?;
     let tokens = match args.device || !browser::is_here() {
         true => flow::by_device(&provider, &args.scopes).await?,
@@ -52,7 +52,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Chooses among the issuers at which people can log in.
-fn chosen(offers: Vec<LoginOffer>, name: Option<&str>) -> anyhow::Result<LoginOffer> {
+fn chosen(offers: Vec<LoginProvider>, name: Option<&str>) -> anyhow::Result<LoginProvider> {
     let names = offers.iter().map(|offer| &offer.name).join(", ");
     let fitting = offers.into_iter().filter(|offer| name.is_none_or(|name| offer.name == name));
     match Itertools::exactly_one(fitting).ok() {

@@ -7,7 +7,7 @@ use clap::Args;
 use itertools::Itertools;
 
 use nethical_protocol::api::{
-    ActivatePolicy, ActivateQuery, Activation, Agreement, CanaryView, GetPolicy, GetStoredPolicy, KeptPolicy,
+    ActivatePolicy, ActivateQuery, Activation, Agreement, CanaryView, GetPolicy, GetStoredPolicy, BundleSummary,
     ListPolicies, PolicyList, PolicyQuery, PolicyView, PutPolicy, PutPolicyQuery, RemovePolicy, RollbackPolicy,
     ShadowPolicy, ShadowRequest, StorePolicy, VerdictCounts,
 };
@@ -170,7 +170,7 @@ pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
         return output::print_json(&list);
     }
     let mut table = output::table(&["DIGEST", "STATE", "SINCE REVISION", "RULES", "BYTES"]);
-    for KeptPolicy { digest, rules, bytes, state, since } in &list.bundles {
+    for BundleSummary { digest, rules, bytes, state, since } in &list.bundles {
         table.add_row(row![short(digest), state, since, rules, bytes]);
     }
     output::print_table(&table, "no bundles yet; keep one with `nethical policy put FILE`")?;
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_digest_is_named_by_a_beginning_that_fits_one_bundle() {
-        let bundle = |digest: &str| KeptPolicy {
+        let bundle = |digest: &str| BundleSummary {
             digest: digest.to_owned(),
             rules: 1,
             bytes: 1,

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use nethical_policy::Bundle;
-use nethical_protocol::api::{Flip, GetStatus, Lacking, ReplayPage, ReplayPolicy, ReplayQuery};
+use nethical_protocol::api::{VerdictChange, GetStatus, SkippedDecision, ReplayPage, ReplayPolicy, ReplayQuery};
 
 use super::validate;
 use crate::connect::endpoint::EndpointArgs;
@@ -18,7 +18,7 @@ use crate::when::{TimeArg, now_ns};
 
 /// The text below `nethical policy replay --help`.
 pub const HELP: &str = "Compares verdicts by policy. It does not replay holds, limits and risk.\n\n\
-    With -o json, prints one object a line: flip, lacking, and at the end summary.\n\n\
+    With -o json, prints one object a line: verdict_change, skipped_decision, and at the end summary.\n\n\
     Examples:\n  nethical policy replay --bundle airline.cedar --since 24h\n  \
     nethical policy replay --bundle airline.cedar --since 2026-11-01 --until 2026-11-02 -o json";
 
@@ -54,8 +54,8 @@ struct Summary {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<'a> {
-    Flip(&'a Flip),
-    Lacking(&'a Lacking),
+    VerdictChange(&'a VerdictChange),
+    SkippedDecision(&'a SkippedDecision),
     Summary(&'a Summary),
 }
 
@@ -100,22 +100,22 @@ fn take(page: &ReplayPage, summary: &mut Summary, bar: &ProgressBar, format: For
     summary.changed += page.changed.len() as u64;
     summary.skipped += page.skipped.len() as u64;
     bar.suspend(|| {
-        page.changed.iter().try_for_each(|flip| print(&Line::Flip(flip), format))?;
-        page.skipped.iter().try_for_each(|skipped| print(&Line::Lacking(skipped), format))
+        page.changed.iter().try_for_each(|flip| print(&Line::VerdictChange(flip), format))?;
+        page.skipped.iter().try_for_each(|skipped| print(&Line::SkippedDecision(skipped), format))
     })
 }
 
 fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
     output::print_line(&match line {
         _ if format == Format::Json => serde_json::to_string(line)?,
-        Line::Flip(Flip { decision_id, tenant, agent, action, recorded, candidate, rules, decided, .. }) => format!(
+        Line::VerdictChange(VerdictChange { decision_id, tenant, agent, action, recorded, candidate, rules, decided, .. }) => format!(
             "{decision_id}  {} -> {}  {tenant}/{agent} {action}  (was decided {}; now {})",
             recorded.as_str(),
             candidate.as_str(),
             decided.as_str(),
             rules.join(", ")
         ),
-        Line::Lacking(skipped) => format!("{}  cannot be replayed: {}", skipped.decision_id, skipped.reason),
+        Line::SkippedDecision(skipped) => format!("{}  cannot be replayed: {}", skipped.decision_id, skipped.reason),
         Line::Summary(Summary { decisions, unchanged, changed, skipped }) => {
             format!("{decisions} decisions: {changed} would flip, {unchanged} stay, {skipped} cannot be replayed")
         }

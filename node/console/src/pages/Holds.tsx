@@ -14,7 +14,7 @@ import { Relative } from "../components/Time";
 import { useCaller, useMay, useTenant } from "../lib/caller";
 import { count } from "../lib/format";
 
-type Held = Schemas["HeldView"];
+type Held = Schemas["ActiveHoldView"];
 
 const SCOPES = [
   ["agent", "One agent"],

@@ -7,7 +7,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_cli::connect::provider::{PendingLogin, Provider};
-use nethical_protocol::api::LoginOffer;
+use nethical_protocol::api::LoginProvider;
 use nethical_protocol::error::{Code, Problem};
 
 use crate::server::admission::fair_share::{FairShare, Permit};
@@ -41,17 +41,17 @@ impl Providers {
     }
 
     /// Returns the page on which a person logs in, and the secrets for [`Providers::finish`].
-    pub async fn begin(&self, offer: LoginOffer, redirect: String) -> Result<(String, PendingLogin), Problem> {
+    pub async fn begin(&self, offer: LoginProvider, redirect: String) -> Result<(String, PendingLogin), Problem> {
         self.provider(offer).await?.begin(redirect, &[], false).map_err(unavailable)
     }
 
     /// Exchanges the provider's code for an ID token.
-    pub async fn finish(&self, offer: LoginOffer, pending: PendingLogin, code: String) -> Result<String, Problem> {
+    pub async fn finish(&self, offer: LoginProvider, pending: PendingLogin, code: String) -> Result<String, Problem> {
         let token = self.provider(offer).await?.id_token(pending, code).await;
         token.map_err(|error| Problem::new(Code::Unauthenticated, format!("{error:#}")))
     }
 
-    async fn provider(&self, LoginOffer { url, client_id, .. }: LoginOffer) -> Result<Provider, Problem> {
+    async fn provider(&self, LoginProvider { url, client_id, .. }: LoginProvider) -> Result<Provider, Problem> {
         let key = (url, client_id);
         let now_s = jiff::Timestamp::now().as_second();
         let known = self.described.lock().get(&key).cloned();

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use nethical_cli::connect::provider::PendingLogin;
 use nethical_cluster::auth::tickets::TICKET_LIFETIME;
-use nethical_protocol::api::{ListLogins, LoginOffer, WhoAmI};
+use nethical_protocol::api::{ListLogins, LoginProvider, WhoAmI};
 use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::{Code, Problem};
 
@@ -139,7 +139,7 @@ fn admit(call: &Call) -> Result<Permit, Problem> {
     call.server.providers.admit(&holder_of(&Caller::public(), Some(call.link.address.ip())))
 }
 
-async fn offer(call: &Call, name: &str) -> Result<LoginOffer, Problem> {
+async fn offer(call: &Call, name: &str) -> Result<LoginProvider, Problem> {
     let offers = call.api.service.call(&Arc::new(Caller::public()), ListLogins {}).await?;
     let found = offers.issuers.into_iter().find(|offer| offer.name == name);
     found.ok_or_else(|| Problem::new(Code::NotFound, "nobody can log in at an issuer of this name"))

@@ -16,7 +16,7 @@ export function Bundles({ draft, onOpen }: { draft: Draft; onOpen: (text: string
   const params = (digest: string) => ({ params: { path: { digest }, query: { tenant } } });
   const open = async (digest: string) => void onOpen((await ok(api.GET("/v1/policies/{digest}", params(digest)))).text);
   const opening = useChange(open);
-  const buttons = ({ digest, state }: Schemas["KeptPolicy"]) => (
+  const buttons = ({ digest, state }: Schemas["BundleSummary"]) => (
     <>
       {draft.isChanged ? (
         <ChangeButton

@@ -19,8 +19,8 @@ const REASONS_MAX = 3;
 interface Group {
   key: string;
   count: number;
-  first: Schemas["Flip"];
-  examples: Schemas["Flip"][];
+  first: Schemas["VerdictChange"];
+  examples: Schemas["VerdictChange"][];
 }
 
 interface Run {
@@ -136,7 +136,7 @@ function Result({ run, isStale }: { run: Run; isStale: boolean }) {
 
 function Groups({ groups }: { groups: Group[] }) {
   const tenant = useTenant();
-  const example = ({ decision_id, agent, action }: Schemas["Flip"]) => (
+  const example = ({ decision_id, agent, action }: Schemas["VerdictChange"]) => (
     <Link key={decision_id} className="name" href={address(`/decisions/${decision_id}`, { tenant })}>
       <Text>{action}</Text> by <Text>{agent}</Text>
     </Link>

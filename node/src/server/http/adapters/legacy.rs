@@ -88,7 +88,7 @@ nethical_protocol::schemas! {
 
 fn describe(description: &mut Description) {
     description.header("Prefer", PREFER_STRICT).body::<LegacyRequest>();
-    description.json::<LegacyAnswer<'static>>(200, "The decision in the format of V1B3hR/nethical.");
+    description.json::<LegacyResponse<'static>>(200, "The decision in the format of V1B3hR/nethical.");
 }
 
 /// Handles a legacy request.
@@ -196,7 +196,7 @@ fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<Stri
 
 /// The answer in the format of V1B3hR/nethical.
 #[derive(Serialize, ToSchema)]
-struct LegacyAnswer<'a> {
+struct LegacyResponse<'a> {
     #[schema(value_type = LegacyVerdict)]
     decision: &'a str,
     decision_id: String,
@@ -238,7 +238,7 @@ fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], lat
     let audit = &decision.audit;
     // Clients of V1B3hR/nethical know no obligations, and take ALLOW as it stands.
     let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
-    let answer = LegacyAnswer {
+    let answer = LegacyResponse {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
         decision_id: decision.decision_id.to_string(),
         request_id: &decision.request_id,
