@@ -45,7 +45,13 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
             review::decide(
                 approvals,
                 caller,
-                ResolveApprovalRequestV1 { approval, approves: false, approver, reason, scope: ApprovalScope::default() },
+                ResolveApprovalRequestV1 {
+                    approval,
+                    approves: false,
+                    approver,
+                    reason,
+                    scope: ApprovalScope::default(),
+                },
             )
         });
 }

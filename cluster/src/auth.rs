@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nethical_env::Env;
 use nethical_protocol::api::*;
-use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
+use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
 
@@ -153,7 +153,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
-        let ack = |state| Ok(ControlAck { revision: ControlRevision(1), state, awaiting: vec![], awaiting_nodes: vec![] });
+        let ack =
+            |state| Ok(ControlAck { revision: ControlRevision(1), state, awaiting: vec![], awaiting_nodes: vec![] });
         let failed = |code| Err(Problem::new(code, "no answer"));
         let answers =
             [failed(Code::OutcomeUnknown), failed(Code::NoQuorum), ack(AckState::Pending), ack(AckState::Acknowledged)];

@@ -127,9 +127,14 @@ async fn on_agent(
         request_id: format!("hold-{}", hex::encode(random)),
         issued_at_ms,
     };
-    let (decision_id, approvals_needed) = call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
-    let ack =
-        ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], awaiting_nodes: vec![] };
+    let (decision_id, approvals_needed) =
+        call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
+    let ack = ControlAck {
+        revision: ControlRevision(0),
+        state: AckState::Acknowledged,
+        awaiting: vec![],
+        awaiting_nodes: vec![],
+    };
     Ok(HoldView { hold: request.spec, ack, approvals_needed, decision_id: Some(decision_id), warning: None })
 }
 

@@ -299,7 +299,8 @@ pub struct HoldSpec {
 impl HoldSpec {
     /// A blocking order on this scope without an end.
     pub fn new(scope: HoldScope) -> Self {
-        let (effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority) = Default::default();
+        let (effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority) =
+            Default::default();
         Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority }
     }
 

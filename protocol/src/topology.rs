@@ -416,7 +416,9 @@ impl Topology {
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
             Change::Unpinned { group } => Ok(self.expect_placement(*group)?.is_pinned),
             Change::Replaced { node, with } => self.check_replaced(*node, *with),
-            Change::PresumedDead { node, presumed_dead } => Ok(self.expect_member(*node)?.presumed_dead != *presumed_dead),
+            Change::PresumedDead { node, presumed_dead } => {
+                Ok(self.expect_member(*node)?.presumed_dead != *presumed_dead)
+            }
             Change::Measured { node, round_trips_ms } => {
                 let from = &self.expect_member(*node)?.region;
                 Ok(round_trips_ms.iter().any(|(to, ms)| self.round_trip_ms(from, to) != Some(*ms)))
@@ -534,7 +536,9 @@ impl Topology {
                     }
                 });
             }
-            Change::PresumedDead { node, presumed_dead } => self.with_member(*node, |member| member.presumed_dead = *presumed_dead),
+            Change::PresumedDead { node, presumed_dead } => {
+                self.with_member(*node, |member| member.presumed_dead = *presumed_dead)
+            }
             Change::Measured { node, round_trips_ms } => {
                 self.round_trips.entry(self.region(*node).to_owned()).or_default().extend(round_trips_ms.clone());
             }

@@ -389,7 +389,9 @@ impl Run {
             running.handles.storage.fsck.begin();
         }
         let is_whole = |node_report: &FsckNode| {
-            node_report.scans_completed >= node_report.scan_requested && node_report.damage.is_empty() && node_report.gaps.is_empty()
+            node_report.scans_completed >= node_report.scan_requested
+                && node_report.damage.is_empty()
+                && node_report.gaps.is_empty()
         };
         if !self.until(|run| reports(run).iter().all(|(_, node_report)| is_whole(node_report))).await {
             for (node, node_report) in reports(self).into_iter().filter(|(_, node_report)| !is_whole(node_report)) {

@@ -123,7 +123,8 @@ fn review_command(
     request: &ResolveApprovalRequestV1,
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
-    let widened = Some(request.scope.clone()).filter(|widened| request.approves && *widened != ApprovalScope::default());
+    let widened =
+        Some(request.scope.clone()).filter(|widened| request.approves && *widened != ApprovalScope::default());
     let approver = request.approver.clone();
     let reason = request.reason.clone();
     let words = ApprovalBodyV1 { approves: request.approves, approver, reason, scope: widened };

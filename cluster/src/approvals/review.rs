@@ -11,7 +11,7 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, ApprovalScope, check_bytes, check_name};
+use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalScope, ApprovalView, check_bytes, check_name};
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
@@ -57,7 +57,12 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
         page.push(approval_view(&approvals, id, policy, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
-    Ok(ApprovalList { approvals: page, missing_partitions: reach.missing(silent), remote_homes: reach.elsewhere, cursor })
+    Ok(ApprovalList {
+        approvals: page,
+        missing_partitions: reach.missing(silent),
+        remote_homes: reach.elsewhere,
+        cursor,
+    })
 }
 
 /// One approval.
@@ -125,7 +130,8 @@ pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Pro
     check_group(approvals, id)?;
     let approver = String::new();
     let reason = "the hook reports that the agent's user has dealt with it".to_owned();
-    let request = ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: ApprovalScope::default() };
+    let request =
+        ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: ApprovalScope::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(())
 }

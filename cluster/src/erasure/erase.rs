@@ -21,7 +21,7 @@ use nethical_env;
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedV1};
-use nethical_protocol::api::{PendingErasureStep, ErasureView};
+use nethical_protocol::api::{ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};

@@ -15,7 +15,13 @@ pub fn of(status: &ClusterStatus) -> Diagnosis {
         (Some(loss), governed) => format!("{loss}: {governed}"),
         (None, governed) => capitalised(&governed),
     };
-    Diagnosis { condition: seen.condition(), level: seen.level(), summary, details: seen.details(), next_command: seen.next() }
+    Diagnosis {
+        condition: seen.condition(),
+        level: seen.level(),
+        summary,
+        details: seen.details(),
+        next_command: seen.next(),
+    }
 }
 
 /// A status, sorted by what matters.
@@ -81,7 +87,8 @@ impl<'a> Triage<'a> {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
         let needed = self.status.groups.iter().filter(|group| GroupId(group.id) != GroupId::META);
-        let spare = needed.map(|group| group.reachable_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
+        let spare =
+            needed.map(|group| group.reachable_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),
@@ -119,7 +126,11 @@ impl<'a> Triage<'a> {
             let NodeStatus { id, region, http, state, unreachable_since_ms, .. } = node;
             let since = unreachable_since_ms.map(|since_ms| rfc3339((since_ms / 1_000).saturating_mul(1_000_000_000)));
             let since = since.map(|since| format!(": nobody has heard from it since {since}")).unwrap_or_default();
-            format!("node {id} ({region}, {http}, {}) does not answer node {}{since}", state.as_str(), self.status.reported_by)
+            format!(
+                "node {id} ({region}, {http}, {}) does not answer node {}{since}",
+                state.as_str(),
+                self.status.reported_by
+            )
         });
         let silent = self.gone.iter().filter(|node| node.presumed_dead).map(|NodeStatus { id, .. }| {
             format!(
@@ -166,7 +177,9 @@ impl<'a> Triage<'a> {
 
     /// Says how many partitions have fewer copies than they should, and how to get more.
     fn under_replicated(&self) -> Option<String> {
-        let thin = || self.status.groups.iter().filter(|group| group.reachable_replicas.len() < group.replication_factor as usize);
+        let thin = || {
+            self.status.groups.iter().filter(|group| group.reachable_replicas.len() < group.replication_factor as usize)
+        };
         let (fewest, copies) = thin().map(|group| (group.reachable_replicas.len(), group.replication_factor)).min()?;
         let more = match (self.status.replication_factor as usize).saturating_sub(self.status.nodes.len()) {
             0 => String::new(),

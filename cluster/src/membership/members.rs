@@ -32,7 +32,12 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
         member: member.clone(),
         reachable: present.contains(&member.node),
         replicas: topology.load(member.node),
-        pending_deletions: topology.groups.iter().filter(|one| one.former.contains(&member.node)).map(|one| one.group).collect(),
+        pending_deletions: topology
+            .groups
+            .iter()
+            .filter(|one| one.former.contains(&member.node))
+            .map(|one| one.group)
+            .collect(),
     };
     let cluster_id = membership.cluster_id.get().map(hex::encode).unwrap_or_default();
     let keyring_id = hex::encode(membership.keyring.id);

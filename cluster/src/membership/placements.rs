@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_protocol::api::{
-    ReplicaLag, GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
+    GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView, ReplicaLag,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -408,7 +408,8 @@ mod tests {
         let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
         let group = now.next_group;
         let at_rest = now.clone().at_rest(&all, &BTreeSet::new());
-        let waits = |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waiting_for).collect::<Vec<_>>();
+        let waits =
+            |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waiting_for).collect::<Vec<_>>();
         assert_eq!(waits(&now), ["its turn to be added to home a"]);
         now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });
         assert_eq!(waits(&now), ["its turn to get slots"]);

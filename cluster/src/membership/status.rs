@@ -115,7 +115,11 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
         term: best.term,
         applied: best.applied,
         leaves: best.leaves,
-        reachable_replicas: replicas.iter().copied().filter(|voter| seen.iter().any(|(node, _)| node == voter)).collect(),
+        reachable_replicas: replicas
+            .iter()
+            .copied()
+            .filter(|voter| seen.iter().any(|(node, _)| node == voter))
+            .collect(),
         replicas,
         ..PartitionStatus::default()
     }

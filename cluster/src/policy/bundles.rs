@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use nethical_ledger::canary::Canary;
 use nethical_policy::rule_count;
-use nethical_protocol::api::{Agreement, CanaryView, BundleSummary, PolicyList, PolicyView, VerdictCounts, VerdictPair};
+use nethical_protocol::api::{
+    Agreement, BundleSummary, CanaryView, PolicyList, PolicyView, VerdictCounts, VerdictPair,
+};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;

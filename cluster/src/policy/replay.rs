@@ -15,7 +15,7 @@ use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, input};
-use nethical_protocol::api::{VerdictChange, SkippedDecision, ReplayPage, ReplayQuery};
+use nethical_protocol::api::{ReplayPage, ReplayQuery, SkippedDecision, VerdictChange};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

@@ -28,7 +28,13 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
         };
         let rules = rule_count(&kept.text);
         let bytes = kept.text.len();
-        bundles.push(BundleSummary { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 });
+        bundles.push(BundleSummary {
+            digest: hex::encode(digest),
+            rules,
+            bytes,
+            state: state.to_owned(),
+            since: since.0,
+        });
     }
     sort(&mut bundles);
     Ok(PolicyList { bundles, agreement: None })

@@ -66,10 +66,9 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
         let of_limit = counters.iter().filter(|(counter, _)| counter.limit == number);
         let of_limit: Vec<_> = of_limit.sorted_by_key(|(_, usage)| Reverse(usage.used)).cloned().collect();
         let (more, Some(fact)) = (of_limit.len() > top, view.limit_fact(number)) else { continue };
-        let named = stream::iter(of_limit).take(top).map(async |(counter, usage)| LimitUsage {
-            key: names(&quota, &tenant, &fact, &counter).await,
-            ..usage
-        });
+        let named = stream::iter(of_limit)
+            .take(top)
+            .map(async |(counter, usage)| LimitUsage { key: names(&quota, &tenant, &fact, &counter).await, ..usage });
         let mut named: Vec<LimitUsage> = named.buffered(NAMED_AT_ONCE).collect().await;
         match named.last_mut() {
             Some(last) => last.more = more,
@@ -98,7 +97,18 @@ fn fullest(counters: impl Iterator<Item = LimitUsageV1>, count: usize) -> Vec<Li
 fn unused(spec: &LimitSpec) -> LimitUsage {
     let (used, spent, reserved, more, reset_s, unconfirmed, missing_partitions, key) = Default::default();
     let remaining = Meter::of(&spec.kind).cap().saturating_sub(spec.reserve);
-    LimitUsage { limit: spec.clone(), used, spent, reserved, more, remaining, reset_s, unconfirmed, missing_partitions, key }
+    LimitUsage {
+        limit: spec.clone(),
+        used,
+        spent,
+        reserved,
+        more,
+        remaining,
+        reset_s,
+        unconfirmed,
+        missing_partitions,
+        key,
+    }
 }
 
 /// What limits know of a recorded decision. Only its action has the person.

@@ -167,7 +167,8 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
                 name_unpriced(&mut dry_run.reasons, &view, &action.name);
                 add_danger_reasons(&mut dry_run.reasons, grounds);
-                dry_run.always_blocked = view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
+                dry_run.always_blocked =
+                    view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
                 return Ok(dry_run);
             }
             Err(DecideRejection::Stale(_)) => {}

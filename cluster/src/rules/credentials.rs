@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
+use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Placement, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;

@@ -114,7 +114,8 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
             let what = format!("quarantine of {tenant}/{agent}");
             let HoldArgs { reason, by, allow_unmatched, ttl_s, effect, approvers, approver_names } = hold;
             let approver = String::new();
-            let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched };
+            let body =
+                AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched };
             report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
         }
         AgentCommand::Release { agent: AgentArgs { tenant, agent, endpoint }, approver } => {

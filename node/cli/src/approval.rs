@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 
 use nethical_protocol::api::{
-    ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval, ListApprovals,
-    ApprovalScope,
+    ApprovalQuery, ApprovalScope, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval,
+    ListApprovals,
 };
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
@@ -33,7 +33,8 @@ pub enum ApprovalCommand {
     },
     /// Approve an action: the agent may do exactly this action once, before the approval expires.
     #[command(after_help = "The agent must then submit the same action again and name the approval.\n\n\
-        With --variable-arg or --for-session, the approval also covers similar actions. The agent need not name it for them. \
+        With --variable-arg or --for-session, the approval also covers similar actions. \
+        The agent need not name it for them. \
         It counts only while the same rules of the same policy ask for a person.\n\n\
         The first answer counts. The same answer again returns its record.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \

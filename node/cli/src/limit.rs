@@ -307,8 +307,7 @@ fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
 
 fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
-        let counted: String =
-            entry.key.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
+        let counted: String = entry.key.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
         let doubt = if entry.missing_partitions.is_empty() { "" } else { " (?)" };
         let written = |amount: u64| money::written(&entry.limit.unit, amount).0 + doubt;
         row![

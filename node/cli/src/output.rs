@@ -368,8 +368,11 @@ pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     if ack.state == AckState::Acknowledged {
         return Ok(());
     }
-    let who =
-        if ack.awaiting_nodes.is_empty() { format!("partitions {:?}", ack.awaiting) } else { format!("nodes {:?}", ack.awaiting_nodes) };
+    let who = if ack.awaiting_nodes.is_empty() {
+        format!("partitions {:?}", ack.awaiting)
+    } else {
+        format!("nodes {:?}", ack.awaiting_nodes)
+    };
     let message = format!("accepted but not yet in force everywhere: {who} have not confirmed");
     Err(stop(Exit::Unknown, format!("{message}. Send the same again to wait further")))
 }

@@ -22,8 +22,8 @@ use nethical_client::Client;
 use nethical_protocol::action::price::{INPUT, OUTPUT, Price, Rates};
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::{
-    AgentHoldRequest, ApproveAction, ApproveRequest, ChangePrices, GetStatus, LimitRequest, PriceChange, PutLimit,
-    PutTenant, QuarantineAgent, ApprovalScope,
+    AgentHoldRequest, ApprovalScope, ApproveAction, ApproveRequest, ChangePrices, GetStatus, LimitRequest, PriceChange,
+    PutLimit, PutTenant, QuarantineAgent,
 };
 use nethical_protocol::control::{AgentHome, KeyPart, LimitKind, LimitSpec, TenantSpec};
 use nethical_protocol::decision::{ActionOutcome, Decision, Verdict};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nethical_cluster::api::Service;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Operation, RefusedCall};
-use nethical_protocol::control::caller::{Caller, Role, Permission};
+use nethical_protocol::control::caller::{Caller, Permission, Role};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;

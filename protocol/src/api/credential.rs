@@ -5,7 +5,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::{TenantQuery, TenantScope};
-use crate::control::caller::{Caller, Role, Permission};
+use crate::control::caller::{Caller, Permission, Role};
 use crate::control::{ControlAck, Credential, CredentialMatch, IssuerSpec};
 use crate::error::Problem;
 use crate::is_default;

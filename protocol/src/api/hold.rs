@@ -82,7 +82,17 @@ impl AgentHoldRequest {
     pub fn on(self, tenant: String, agent: String) -> HoldSpec {
         let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched } = self;
         let scope = HoldScope::Agent { tenant, agent };
-        HoldSpec { effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, ..HoldSpec::new(scope) }
+        HoldSpec {
+            effect,
+            reason,
+            ttl_s,
+            approvers,
+            approver_names,
+            approver,
+            by,
+            allow_unmatched,
+            ..HoldSpec::new(scope)
+        }
     }
 }
 

@@ -274,8 +274,16 @@ mod tests {
     #[test]
     fn an_anonymous_caller_may_only_ask() {
         for permission in Permission::ALL {
-            let expected = if matches!(permission, Permission::Decide | Permission::Assert) { Ok(()) } else { Err(Code::Unauthenticated) };
-            assert_eq!(Caller::anonymous().check(permission).map_err(|problem| problem.code), expected, "{permission:?}");
+            let expected = if matches!(permission, Permission::Decide | Permission::Assert) {
+                Ok(())
+            } else {
+                Err(Code::Unauthenticated)
+            };
+            assert_eq!(
+                Caller::anonymous().check(permission).map_err(|problem| problem.code),
+                expected,
+                "{permission:?}"
+            );
         }
     }
 

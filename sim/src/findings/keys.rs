@@ -45,7 +45,8 @@ pub async fn gather(fleet: &Fleet) -> Keys {
 fn left(keys: &VerifierKeys) -> Vec<String> {
     let is_open = |state: &str| ["distributing", "overlapping", "retiring"].contains(&state);
     let open = keys.signing.iter().filter(|view| is_open(&view.state));
-    open.map(|view| format!("generation {} is {} and awaits {:?}", view.generation, view.state, view.awaiting_nodes)).collect()
+    open.map(|view| format!("generation {} is {} and awaits {:?}", view.generation, view.state, view.awaiting_nodes))
+        .collect()
 }
 
 /// Returns the verifier keys of a log from a node, of all generations.

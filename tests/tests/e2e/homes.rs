@@ -158,7 +158,9 @@ fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
     until("a decision", || decided_by(&cluster, "clerk").is_some());
 
     cluster.restart(4).expect("it starts");
-    until("its share", || member(&cluster)["presumed_dead"] == false && member(&cluster)["replicas"].as_u64() > Some(0));
+    until("its share", || {
+        member(&cluster)["presumed_dead"] == false && member(&cluster)["replicas"].as_u64() > Some(0)
+    });
 }
 
 #[test]

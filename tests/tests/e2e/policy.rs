@@ -81,7 +81,10 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
 
     // Replayed over the recorded decisions, it would change every refund.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
-    assert_eq!((status, &page["decisions"], &page["unchanged"], &page["skipped"]), (200, &json!(4), &json!(1), &json!([])));
+    assert_eq!(
+        (status, &page["decisions"], &page["unchanged"], &page["skipped"]),
+        (200, &json!(4), &json!(1), &json!([]))
+    );
     let flips = page["changed"].as_array().expect("flips");
     assert_eq!(flips.len(), 3);
     assert!(flips.iter().all(|flip| flip["action"] == "refund" && flip["rules"] == json!(["no-refunds"])), "{page}");

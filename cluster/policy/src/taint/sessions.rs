@@ -44,8 +44,11 @@ impl SessionFixture {
     }
 
     fn shown(&mut self, source: &str, content: impl Into<Value>, context: &Value) -> &mut Self {
-        let shown =
-            action(ActionKind::Observation, source, &json!({"from": "external", "content": content.into()}).to_string());
+        let shown = action(
+            ActionKind::Observation,
+            source,
+            &json!({"from": "external", "content": content.into()}).to_string(),
+        );
         let shown = Action { context_json: context.to_string(), ..shown };
         self.step(&if source == "Bash" { in_workspace(shown) } else { shown });
         self

@@ -8,7 +8,8 @@ use crate::rules::signing_keys::{ClusterKey, CosignerKey, Signing};
 
 /// Lists all generations of the cluster's signing key, and a requested one after `newest`.
 pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaiting_nodes: &[u64]) -> Vec<ClusterKeyView> {
-    let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
+    let mut views: Vec<_> =
+        signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
     if let Some(asked) = signing.asked() {
         let next = Generation { number: signing.newest() + 1, ..*newest };
         let distributing = bare(next, "distributing");

@@ -159,7 +159,18 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
     let read = if scans_started == scans_completed { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
     let scan_requested = fsck.wanted.load(Ordering::SeqCst);
     let repaired = fsck.repaired.load(Ordering::SeqCst);
-    FsckNode { node: storage.options.node.0, scans_started, scans_completed, scan_requested, segments, read, repaired, damage, damage_omitted, gaps }
+    FsckNode {
+        node: storage.options.node.0,
+        scans_started,
+        scans_completed,
+        scan_requested,
+        segments,
+        read,
+        repaired,
+        damage,
+        damage_omitted,
+        gaps,
+    }
 }
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.

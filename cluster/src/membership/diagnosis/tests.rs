@@ -12,7 +12,14 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
         let replicas: Vec<u64> = (0..voters).map(|at| (u64::from(id) + at) % nodes + 1).collect();
         let reachable_replicas: Vec<u64> = replicas.iter().copied().filter(|node| !gone.contains(node)).collect();
         let leader = reachable_replicas.first().copied().filter(|_| reachable_replicas.len() > replicas.len() / 2);
-        PartitionStatus { id, replication_factor: 3, leader, replicas, reachable_replicas, ..PartitionStatus::default() }
+        PartitionStatus {
+            id,
+            replication_factor: 3,
+            leader,
+            replicas,
+            reachable_replicas,
+            ..PartitionStatus::default()
+        }
     };
     let groups: Vec<PartitionStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
     let node = |id: u64| NodeStatus {

@@ -239,6 +239,9 @@ mod tests {
     fn what_could_not_be_replayed_is_said() {
         let message =
             Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge(100).expect("it passes").message;
-        assert!(["not checked", "3 decisions", "2 partitions"].iter().all(|words| message.contains(words)), "{message}");
+        assert!(
+            ["not checked", "3 decisions", "2 partitions"].iter().all(|words| message.contains(words)),
+            "{message}"
+        );
     }
 }

@@ -81,7 +81,12 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
             return Ok(found);
         }
         bar.set_position(
-            found.nodes.iter().filter(|node| node.scans_started > node.scans_completed || has_ended(node)).map(|n| n.read).sum(),
+            found
+                .nodes
+                .iter()
+                .filter(|node| node.scans_started > node.scans_completed || has_ended(node))
+                .map(|n| n.read)
+                .sum(),
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }

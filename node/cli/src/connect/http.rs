@@ -118,8 +118,8 @@ impl Admin {
         let mut url = self.url(&segments);
         url.set_query(Some(parts.query.as_str()).filter(|query| !query.is_empty()));
         let mut request = self.start(route.method.parse().expect("a route's method is an identifier"), url);
-        let is_change =
-            route.method != "GET" && !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert | Permission::Read));
+        let is_change = route.method != "GET"
+            && !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert | Permission::Read));
         request.change = is_change.then(|| format!("{} /{}", route.method, segments.join("/")));
         let content_type = match route.body {
             BodyKind::Json | BodyKind::OptionalJson => "application/json",

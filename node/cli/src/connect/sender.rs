@@ -282,7 +282,20 @@ mod tests {
         let presumed_dead = false;
         let ready = true;
         let leader_of = Vec::new();
-        NodeStatus { id, region, zone, presumed_dead, state, http, quic, pid, started_ms, unreachable_since_ms, ready, leader_of }
+        NodeStatus {
+            id,
+            region,
+            zone,
+            presumed_dead,
+            state,
+            http,
+            quic,
+            pid,
+            started_ms,
+            unreachable_since_ms,
+            ready,
+            leader_of,
+        }
     }
 
     #[test]

@@ -153,7 +153,9 @@ fn describe_partition(view: &PartitionView) -> String {
             let to = numbers(&planned.to);
             format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
-        Some(moving) => format!("partition {group} moves to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for),
+        Some(moving) => {
+            format!("partition {group} moves to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for)
+        }
         None => format!("partition {group} is on nodes {}{stays}", numbers(desired_nodes)),
     }
 }

@@ -80,7 +80,7 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
         return Some(format!("node {node} holds no partition any more, and is about to leave"));
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
-    let why =
-        own.map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
+    let why = own
+        .map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
     Some(format!("node {node} still holds {left} partitions; {why}"))
 }

@@ -190,7 +190,8 @@ mod tests {
         let group = GroupId(5);
         let from = vec![NodeId(3)];
         let to = vec![NodeId(1), NodeId(4)];
-        let moves = step.map(|step| MoveView { group, from, to, step, waiting_for: "soon".into() }).into_iter().collect();
+        let moves =
+            step.map(|step| MoveView { group, from, to, step, waiting_for: "soon".into() }).into_iter().collect();
         ClusterView {
             tasks: TaskList::default(),
             members: MemberList {

@@ -7,7 +7,7 @@ use clap::Args;
 use itertools::Itertools;
 
 use nethical_protocol::api::{
-    ActivatePolicy, ActivateQuery, Activation, Agreement, CanaryView, GetPolicy, GetStoredPolicy, BundleSummary,
+    ActivatePolicy, ActivateQuery, Activation, Agreement, BundleSummary, CanaryView, GetPolicy, GetStoredPolicy,
     ListPolicies, PolicyList, PolicyQuery, PolicyView, PutPolicy, PutPolicyQuery, RemovePolicy, RollbackPolicy,
     ShadowPolicy, ShadowRequest, StorePolicy, VerdictCounts,
 };

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use nethical_policy::Bundle;
-use nethical_protocol::api::{VerdictChange, GetStatus, SkippedDecision, ReplayPage, ReplayPolicy, ReplayQuery};
+use nethical_protocol::api::{GetStatus, ReplayPage, ReplayPolicy, ReplayQuery, SkippedDecision, VerdictChange};
 
 use super::validate;
 use crate::connect::endpoint::EndpointArgs;
@@ -108,7 +108,17 @@ fn take(page: &ReplayPage, summary: &mut Summary, bar: &ProgressBar, format: For
 fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
     output::print_line(&match line {
         _ if format == Format::Json => serde_json::to_string(line)?,
-        Line::VerdictChange(VerdictChange { decision_id, tenant, agent, action, recorded, candidate, rules, decided, .. }) => format!(
+        Line::VerdictChange(VerdictChange {
+            decision_id,
+            tenant,
+            agent,
+            action,
+            recorded,
+            candidate,
+            rules,
+            decided,
+            ..
+        }) => format!(
             "{decision_id}  {} -> {}  {tenant}/{agent} {action}  (was decided {}; now {})",
             recorded.as_str(),
             candidate.as_str(),

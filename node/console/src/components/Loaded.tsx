@@ -61,7 +61,8 @@ export interface Gaps {
 
 export function isComplete(...answers: Gaps[]): boolean {
   return answers.every(
-    (gaps) => ![gaps.missing_partitions, gaps.missing_nodes, gaps.remote_homes, gaps.withheld].some((list) => list?.length),
+    (gaps) =>
+      ![gaps.missing_partitions, gaps.missing_nodes, gaps.remote_homes, gaps.withheld].some((list) => list?.length),
   );
 }
 

@@ -87,7 +87,9 @@ export function ReleaseButton({ scope, className }: { scope: Scope; className?: 
     );
     if (approvals_needed)
       return (
-        <Notice tone="warn">Your agreement is recorded. The release needs {count(approvals_needed, "more approver")}.</Notice>
+        <Notice tone="warn">
+          Your agreement is recorded. The release needs {count(approvals_needed, "more approver")}.
+        </Notice>
       );
     return (
       unacknowledged(ack) ??

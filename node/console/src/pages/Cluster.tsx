@@ -103,7 +103,11 @@ function Details({ status }: { status: Status }) {
               cell: ({ reachable_replicas, replicas }) => (
                 <Badge
                   tone={
-                    reachable_replicas.length === replicas.length ? "good" : 2 * reachable_replicas.length > replicas.length ? "warn" : "bad"
+                    reachable_replicas.length === replicas.length
+                      ? "good"
+                      : 2 * reachable_replicas.length > replicas.length
+                        ? "warn"
+                        : "bad"
                   }
                 >{`${reachable_replicas.length} of ${replicas.length}`}</Badge>
               ),

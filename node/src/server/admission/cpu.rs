@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
 use nethical_env::rate_limit::RateLimiter;
-use nethical_protocol::control::caller::{Caller, Role, Permission};
+use nethical_protocol::control::caller::{Caller, Permission, Role};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::config::networks::client_of;

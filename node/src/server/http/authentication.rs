@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, Version};
 
 use nethical_cluster::api::is_served_in_outage;
 use nethical_protocol::api::Route;
-use nethical_protocol::control::caller::{Caller, Role, Permission, forbidden};
+use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
 
@@ -105,7 +105,12 @@ pub fn is_proxied(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `unauthenticated` without a credential, else `forbidden`.
-pub fn check_permission(server: &HttpServer, request: &Parts, caller: &Caller, permission: Option<Permission>) -> Result<(), Problem> {
+pub fn check_permission(
+    server: &HttpServer,
+    request: &Parts,
+    caller: &Caller,
+    permission: Option<Permission>,
+) -> Result<(), Problem> {
     let Some(permission) = permission else { return Ok(()) };
     if caller.role == Role::Public && server.admission.settings.admin_token.is_none() && !names_this_machine(request) {
         return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));

@@ -29,7 +29,7 @@ use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
 use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
-use nethical_protocol::control::caller::{Caller, Role, Permission};
+use nethical_protocol::control::caller::{Caller, Permission, Role};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
@@ -96,9 +96,11 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     link.permit.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
-    let permitted = identified.and_then(|caller| authentication::check_permission(server, &request, &caller, route.permission));
+    let permitted =
+        identified.and_then(|caller| authentication::check_permission(server, &request, &caller, route.permission));
     let admitted = Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone() };
-    let span = if route.permission == Some(Permission::Decide) { traces::request(&request.headers) } else { Span::none() };
+    let span =
+        if route.permission == Some(Permission::Decide) { traces::request(&request.headers) } else { Span::none() };
     let work = async {
         if !is_probe {
             api.throttle().await?;

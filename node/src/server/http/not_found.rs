@@ -6,8 +6,16 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{nearest, shown};
 
 /// The route under which such requests are admitted.
-pub const ROUTE: Route =
-    Route { name: "", tag: "", doc: "", method: "", path: "", permission: None, body: BodyKind::None, describe: |_| () };
+pub const ROUTE: Route = Route {
+    name: "",
+    tag: "",
+    doc: "",
+    method: "",
+    path: "",
+    permission: None,
+    body: BodyKind::None,
+    describe: |_| (),
+};
 /// Length beyond which a path is not a misspelling of a known one.
 const PATH_BYTES_MAX: usize = 256;
 

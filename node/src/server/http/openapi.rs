@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::api::{BodyKind, Route};
-use nethical_protocol::control::caller::{Role, Permission};
+use nethical_protocol::control::caller::{Permission, Role};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use super::problem::Document;
@@ -42,7 +42,8 @@ pub fn document(routes: &[Route]) -> String {
 fn roles() -> Value {
     let mut roles = json!({});
     for role in Role::ALL {
-        let permissions: Vec<&str> = Permission::ALL.into_iter().filter(|permission| role.may(*permission)).map(Permission::as_str).collect();
+        let permissions: Vec<&str> =
+            Permission::ALL.into_iter().filter(|permission| role.may(*permission)).map(Permission::as_str).collect();
         roles[role.as_str()] = json!(permissions);
     }
     roles

@@ -171,7 +171,11 @@ impl Topic {
         self.rates.drain(..self.rates.len().saturating_sub(SAMPLES));
         let page = page?;
         let decisions = page.entries.into_iter().filter_map(LiveDecision::of).collect();
-        let feed = LiveFeed { decisions, rates: self.rates.iter().cloned().collect(), missing_partitions: page.missing_partitions };
+        let feed = LiveFeed {
+            decisions,
+            rates: self.rates.iter().cloned().collect(),
+            missing_partitions: page.missing_partitions,
+        };
         Ok(serde_json::to_string(&feed).expect("texts and numbers serialise").into())
     }
 

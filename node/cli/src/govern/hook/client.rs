@@ -86,8 +86,12 @@ impl HookOptions {
     fn query(&self) -> Vec<(&'static str, String)> {
         let obligations = (!self.obligations.is_empty()).then(|| self.obligations.join(","));
         let headless = self.headless.then(|| "1".to_owned());
-        let all =
-            [("agent", self.agent.clone()), ("tenant", self.tenant.clone()), ("obligations", obligations), ("headless", headless)];
+        let all = [
+            ("agent", self.agent.clone()),
+            ("tenant", self.tenant.clone()),
+            ("obligations", obligations),
+            ("headless", headless),
+        ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 }

@@ -139,9 +139,11 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
             permissions = node.call(GetCaller {}).await.ok().map(|caller| caller.permissions);
         }
     }
-    found.extend(permissions.map(|permissions| match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
-        true => (State::Ok, "the hook may only ask".to_owned()),
-        false => (State::Failed, "its key may do more than ask. Give it one of the role agent.".to_owned()),
+    found.extend(permissions.map(|permissions| {
+        match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
+            true => (State::Ok, "the hook may only ask".to_owned()),
+            false => (State::Failed, "its key may do more than ask. Give it one of the role agent.".to_owned()),
+        }
     }));
     found
 }

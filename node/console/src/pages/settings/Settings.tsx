@@ -23,7 +23,9 @@ const SECTIONS = [
 
 export function Settings() {
   const [{ section = "tenants" }, caller, tenant] = [useParams<{ section?: string }>(), useCaller(), useTenant()];
-  const readable = SECTIONS.filter(({ permission, ofCluster }) => caller.permissions.includes(permission) && !(ofCluster && caller.tenant));
+  const readable = SECTIONS.filter(
+    ({ permission, ofCluster }) => caller.permissions.includes(permission) && !(ofCluster && caller.tenant),
+  );
   const current = readable.find(({ name }) => name === section);
   const tabs = readable.map(({ name, label }) => ({
     label,

@@ -46,7 +46,9 @@ async fn every_control_route_makes_its_call() {
         (
             "POST",
             "/v1/agents/t/a/quarantine",
-            json!({ "reason": "odd", "ttl_s": 5, "effect": "restrict", "approvers": 2, "by": "ben", "allow_unmatched": true }),
+            json!({
+                "reason": "odd", "ttl_s": 5, "effect": "restrict", "approvers": 2, "by": "ben", "allow_unmatched": true
+            }),
             "QuarantineAgent reason: \"odd\", ttl_s: 5, effect: Restrict, approvers: 2, approver_names: [], approver: \"\", by: \"ben\", allow_unmatched: true",
         ),
         (

@@ -219,7 +219,11 @@ async fn authzen_dry_runs_and_searches_permit_only_what_the_client_can_fulfil() 
             "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" },
             "resource": { "type": "bill", "id": "7" }, "context": { "supported_obligations": supported }
         });
-        assert_eq!(rig.post("/access/v1/evaluation?mode=dry_run", &body).await.json()["decision"], is_permitted, "{id}");
+        assert_eq!(
+            rig.post("/access/v1/evaluation?mode=dry_run", &body).await.json()["decision"],
+            is_permitted,
+            "{id}"
+        );
         body["candidates"] = json!(["7"]);
         let found = rig.post("/access/v1/search/resource", &body).await.json();
         assert_eq!(found["page"]["count"], u8::from(is_permitted), "{id}: {found}");
