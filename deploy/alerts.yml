@@ -104,7 +104,7 @@ groups:
           runbook: docs/runbook.md#nethicalerrors
 
       - alert: NethicalNoQuorum
-        expr: sum by (instance) (rate(nethical_errors_total{code=~"no-quorum|control-stale|clock-uncertain"}[1m])) > 0
+        expr: sum by (instance) (rate(nethical_errors_total{code=~"no-quorum|control-group-unreachable|clock-uncertain"}[1m])) > 0
         for: 1m
         labels: { severity: page }
         annotations:

@@ -62,7 +62,7 @@ pub trait Service: Send + Sync + 'static {
     /// The caller that a credential proves. Never waits.
     ///
     /// # Errors
-    /// `unauthenticated` if the credential is unknown, revoked or over. `control-stale` if this
+    /// `unauthenticated` if the credential is unknown, revoked or over. `control-group-unreachable` if this
     /// node has not heard for so long of revoked credentials that it admits nobody.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
     /// Like [`Service::identify`], by the credentials as this node knew them last. One that has
@@ -128,7 +128,7 @@ impl dyn Service {
     /// problem of the operation's handler.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
         match self.check_admitted(caller) {
-            Err(problem) if problem.code == Code::ControlStale && is_served_in_outage(&O::ROUTE) => {}
+            Err(problem) if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(&O::ROUTE) => {}
             admitted => admitted?,
         }
         if let Some(record) = operation.authorize(caller)? {

@@ -82,7 +82,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, _, ListIssuers {}| Ok(issuers::list(&auth)))
         .on(async |auth, caller, PutIssuer { name, body }| {
             if !body.name.is_empty() && body.name != name {
-                return Err(Problem::new(Code::InvalidControl, "the body names another issuer than the path"));
+                return Err(Problem::new(Code::InvalidChange, "the body names another issuer than the path"));
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;

@@ -136,7 +136,7 @@ async fn activate(
     query: ActivateQuery,
 ) -> Result<Activation, Problem> {
     if query.tenant.is_some() && query.canary_percent.is_some() {
-        return Err(Problem::new(Code::InvalidControl, "only a bundle of the cluster can be a canary"));
+        return Err(Problem::new(Code::InvalidChange, "only a bundle of the cluster can be a canary"));
     }
     let tenant = query.tenant.as_deref();
     let percent = query.canary_percent.unwrap_or(100);

@@ -78,7 +78,7 @@ impl Reverts {
         let at_ns = time::absolute(&request.to).ok_or_else(malformed)?;
         if at_ns > self.control.env.clock.wall_ns().saturating_add(AHEAD_NS_MAX) {
             let detail = format!("{} is in the future; a time without a zone is UTC", time::rfc3339(at_ns));
-            return Err(Problem::new(Code::InvalidControl, detail));
+            return Err(Problem::new(Code::InvalidChange, detail));
         }
         Ok(at_ns)
     }

@@ -937,7 +937,7 @@ fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
 
 /// Problem for an invalid change.
 pub(crate) fn invalid(detail: impl Into<String>) -> Problem {
-    Problem::new(Code::InvalidControl, detail)
+    Problem::new(Code::InvalidChange, detail)
 }
 
 pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {

@@ -40,7 +40,7 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
         })
         .on(async |tenants, caller, PutTenant { tenant, body }| {
             if !body.tenant.is_empty() && body.tenant != tenant {
-                return Err(Problem::new(Code::InvalidControl, "the body names another tenant than the path"));
+                return Err(Problem::new(Code::InvalidChange, "the body names another tenant than the path"));
             }
             body.sla.map_or(Ok(()), |targets| targets.check())?;
             body.retention.map_or(Ok(()), |retention| retention.check())?;

@@ -44,7 +44,7 @@ fn is_drained(answer: Result<MemberList, Problem>, node: NodeId) -> Option<bool>
             Some(own.is_some_and(|view| view.member.state == MemberState::Draining))
         }
         // An invited node that has not joined yet, or one that has left.
-        Err(problem) if problem.code == Code::InvalidControl => Some(false),
+        Err(problem) if problem.code == Code::InvalidChange => Some(false),
         Err(_) => None,
     }
 }
@@ -82,7 +82,7 @@ mod tests {
             assert_eq!(is_drained(one(state), NodeId(2)), Some(false), "{state:?}");
         }
         assert_eq!(is_drained(one(MemberState::Draining), NodeId(3)), Some(false), "another node is drained");
-        assert_eq!(is_drained(Err(Problem::new(Code::InvalidControl, "it has left")), NodeId(2)), Some(false));
+        assert_eq!(is_drained(Err(Problem::new(Code::InvalidChange, "it has left")), NodeId(2)), Some(false));
         assert_eq!(is_drained(Err(Problem::new(Code::NoQuorum, "alone")), NodeId(2)), None);
     }
 }

@@ -312,9 +312,9 @@ impl HoldSpec {
     /// Refuses an order that nobody could release, or that exceeds the bounds on names.
     ///
     /// # Errors
-    /// `invalid-control`, with the field.
+    /// `invalid-change`, with the field.
     pub fn check_release(&self) -> Result<(), Problem> {
-        let refuse = |detail: String| Err(Problem::new(Code::InvalidControl, detail));
+        let refuse = |detail: String| Err(Problem::new(Code::InvalidChange, detail));
         let names: BTreeSet<&String> = self.approver_names.iter().collect();
         if usize::from(self.approvers) > HOLD_APPROVERS_MAX || names.len() > HOLD_APPROVER_NAMES_MAX {
             let most = format!("at most {HOLD_APPROVERS_MAX} approvers of {HOLD_APPROVER_NAMES_MAX} names");

@@ -20,7 +20,7 @@ word_enum! {
         /// Possibly done. Ask again with the same request id, never with a new one.
         Unknown = "unknown",
         /// The node found a defect in itself. A person must look at it.
-        Broken = "broken",
+        Internal = "internal",
     }
 }
 
@@ -73,15 +73,15 @@ codes! {
     /// The request id's time is older than the tenant's memory of requests.
     RequestTooOld = "request-too-old", Unknown, 409, "It may have been decided: look the request up in the audit trail; never send it under a new id blindly.";
     /// The tenant has used up its share of what the partition can remember for all tenants.
-    TenantFull = "tenant-full", Refused, 409, "Waiting does not help: free what the detail names.";
+    TooManyAgents = "too-many-agents", Refused, 409, "Waiting does not help: free what the detail names.";
     /// A limit would span the partitions of a spread tenant, and its kind cannot be leased to them.
-    LimitNeedsLeases = "limit-needs-leases", Refused, 422, "Give the rate a greater burst, give it a key with the agent in it, or place the tenant single.";
+    BurstTooSmall = "burst-too-small", Refused, 422, "Give the rate a greater burst, give it a key with the agent in it, or place the tenant single.";
     /// A limit is not well formed.
     InvalidLimit = "invalid-limit", Refused, 422, "Correct the field that the detail names.";
     /// A policy does not parse or does not fit the schema.
     InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column that the detail names.";
     /// A hold, tenant or other control change is not well formed.
-    InvalidControl = "invalid-control", Refused, 422, "Correct the field that the detail names.";
+    InvalidChange = "invalid-change", Refused, 422, "Correct the field that the detail names.";
     /// The action costs more than the limit's cap, so it can never pass.
     CostAboveCap = "cost-above-cap", Refused, 422, "Split the action or raise the limit; waiting will not help.";
     /// The decision reserved nothing.
@@ -97,7 +97,7 @@ codes! {
     /// This node is not the partition's leader.
     NotLeader = "not-leader", Retry, 503, "The listener retries by itself; a client sees this only when the deadline ran out.";
     /// The partition leader has not reached the control group within the revocation bound.
-    ControlStale = "control-stale", Retry, 503, "Wait for Retry-After; the control group must be reachable before anything is decided.";
+    ControlGroupUnreachable = "control-group-unreachable", Retry, 503, "Wait for Retry-After; the control group must be reachable before anything is decided.";
     /// The agent kept changing while its action was evaluated.
     StaleEvaluation = "stale-evaluation", Retry, 503, "Send it again with the same request id; fewer concurrent actions of this agent help.";
     /// No policy is active, or this node does not have the active bundle yet.
@@ -121,9 +121,9 @@ codes! {
     /// The entry has been erased or its key destroyed.
     Erased = "erased", Refused, 410, "The content is gone; its proof still verifies.";
     /// The replica found a defect and stopped its partition on this node.
-    PartitionStopped = "partition-stopped", Broken, 500, "A person must look at the node's log; other replicas go on.";
+    PartitionStopped = "partition-stopped", Internal, 500, "A person must look at the node's log; other replicas go on.";
     /// A defect in this release.
-    Internal = "internal", Broken, 500, "Report it with the request id.";
+    Internal = "internal", Internal, 500, "Report it with the request id.";
     /// The partition has spent its share of a limit and could not ask the limit's parent for more.
     LeaseUnavailable = "lease-unavailable", Retry, 503, "Wait for Retry-After, then send it again with the same request id; the limit may have capacity elsewhere.";
     /// The cluster has the maximum number of policy bundles.
@@ -141,13 +141,13 @@ codes! {
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409, "Erase it once the hold that the detail names is lifted: `nethical audit legal-hold list`.";
     /// The hold matches nobody.
-    HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the hold for what may come, with `--allow-unmatched` or `\"allow_unmatched\": true`.";
+    HoldTargetNotFound = "hold-target-not-found", Refused, 404, "Correct the name; or place the hold for what may come, with `--allow-unmatched` or `\"allow_unmatched\": true`.";
     /// The release matches no hold.
     NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
     /// The disks of most of the partition's nodes are nearly full.
     StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; holds, releases, settlements and reads go on.";
     /// The bundle would block most of what was allowed lately.
-    PolicyBlocksMost = "policy-blocks-most", Refused, 409, "Correct the rule that the detail names; or activate the bundle anyway, with `--force` or `force=true`.";
+    PolicyTooRestrictive = "policy-too-restrictive", Refused, 409, "Correct the rule that the detail names; or activate the bundle anyway, with `--force` or `force=true`.";
 }
 
 impl std::fmt::Display for Code {

@@ -231,7 +231,7 @@ pub enum InvalidApproval {
     /// It belongs to another action.
     Mismatch = 5,
     /// The policy has changed since it was opened.
-    Void = 6,
+    Invalidated = 6,
 }
 
 impl InvalidApproval {
@@ -243,7 +243,7 @@ impl InvalidApproval {
         InvalidApproval::Expired,
         InvalidApproval::Used,
         InvalidApproval::Mismatch,
-        InvalidApproval::Void,
+        InvalidApproval::Invalidated,
     ];
 }
 

@@ -41,7 +41,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// Creates or changes a tenant, and waits until the rules for its agents' homes are in force.
 ///
 /// # Errors
-/// `invalid-control` names an agent that prevents the rules. After `outcome-unknown` they may still
+/// `invalid-change` names an agent that prevents the rules. After `outcome-unknown` they may still
 /// come into force.
 pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) -> Result<ControlAck, Problem> {
     let tenant = spec.tenant.clone();

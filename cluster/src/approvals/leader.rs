@@ -79,7 +79,7 @@ async fn reach_of(
     if !request.scope.is_wide() {
         return Ok(exact);
     }
-    let refuse = |why: &str| Problem::new(Code::InvalidControl, format!("this approval cannot be widened: {why}"));
+    let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("this approval cannot be widened: {why}"));
     check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action cannot be read any more")) };
@@ -112,7 +112,7 @@ fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     let detail = format!(
         "this approval cannot be widened: {REASONS_MAX} or more rules apply to the action; approve the exact action"
     );
-    Err(Problem::new(Code::InvalidControl, detail))
+    Err(Problem::new(Code::InvalidChange, detail))
 }
 
 /// Creates the command. Person and reason are in its encrypted body.
@@ -274,6 +274,6 @@ mod tests {
             check_rules_complete(&escalated).map_err(|problem| problem.code)
         };
         assert_eq!(check(REASONS_MAX - 1), Ok(()));
-        assert_eq!(check(REASONS_MAX), Err(Code::InvalidControl));
+        assert_eq!(check(REASONS_MAX), Err(Code::InvalidChange));
     }
 }

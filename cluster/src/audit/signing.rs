@@ -57,7 +57,7 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
 /// Signers for a log's checkpoints, one per current key.
 ///
 /// # Errors
-/// `not-ready` if a current seed is missing or if the node does not sign. `control-stale` if it has
+/// `not-ready` if a current seed is missing or if the node does not sign. `control-group-unreachable` if it has
 /// not confirmed the current keys recently.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
     signer.rules.check_caught_up()?;

@@ -91,7 +91,7 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
     }
     if credential.tenant.is_empty() || credential.agents.is_empty() {
         let detail = "a home belongs to agents, not to a key: name their tenant, and the agents or their patterns";
-        return Err(Problem::new(Code::InvalidControl, detail));
+        return Err(Problem::new(Code::InvalidChange, detail));
     }
     // Rules stay for ever, so a key that will be refused must add none.
     rules::credentials::check(None, credential)?;
@@ -108,7 +108,7 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
     let held = view.credentials().get(&old).ok_or_else(none)?.clone();
     if let CredentialMatch::Certificate(name) = &held.mark {
         let detail = format!("credential {old} stands for the certificate {name:?}, which is renewed by its issuer");
-        return Err(Problem::new(Code::InvalidControl, detail));
+        return Err(Problem::new(Code::InvalidChange, detail));
     }
     let clock = &auth.env.clock;
     let left_s = held.until_ns.saturating_sub(clock.wall_ns()).div_ceil(1_000_000_000);

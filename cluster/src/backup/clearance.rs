@@ -226,10 +226,10 @@ impl BackupChecksRequestV1 {
 /// Clears the replicas on all nodes that could not reach the backup. Returns their groups.
 ///
 /// # Errors
-/// `invalid-control` if the backup has shown that disks are from the past. No word changes that.
+/// `invalid-change` if the backup has shown that disks are from the past. No word changes that.
 pub(super) async fn confirm(backups: &Backups) -> Result<Vec<GroupId>, Problem> {
     if let Some((_, why)) = ask(backups, false).await.into_values().flat_map(|answer| answer.refused).next() {
-        return Err(Problem::new(Code::InvalidControl, why));
+        return Err(Problem::new(Code::InvalidChange, why));
     }
     let confirmed: BTreeSet<GroupId> =
         ask(backups, true).await.into_values().flat_map(|answer| answer.confirmed).collect();

@@ -212,7 +212,7 @@ pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, P
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
-        _ => return Err(Problem::new(Code::InvalidControl, "name either an agent or a person")),
+        _ => return Err(Problem::new(Code::InvalidChange, "name either an agent or a person")),
     };
     Ok(ErasureV1 { tenant, subject, is_person, reason, at_ns: 0 })
 }

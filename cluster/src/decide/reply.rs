@@ -128,7 +128,11 @@ pub fn dry_run_of(
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
     let reasons = foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found));
     let obligations = obligations(view, foretold);
-    let remarks = [approvers(view, foretold), not_counted(view, foretold), not_notified(view, foretold, &obligations)];
+    let remarks = [
+        approvers(view, foretold),
+        concurrency_not_counted(view, foretold),
+        no_notification_channel(view, foretold, &obligations),
+    ];
     DryRunResult {
         request_id: request_id.to_owned(),
         is_dry_run: true,
@@ -155,7 +159,7 @@ fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
 }
 
 /// Says so if an action goes ahead under the obligation `notify`, and no channel takes that event.
-fn not_notified(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
+fn no_notification_channel(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
     obligations.iter().find(|obligation| obligation.id == Obligation::NOTIFY && recorded.is_allowed())?;
     let tenant = view.tenant_of(recorded.tenant).ok()?;
     let is_told = view
@@ -163,18 +167,18 @@ fn not_notified(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obli
         .subscribed_to(EventType::ActionNotify, &tenant.spec.tenant)
         .any(|channel| channel.spec.approvers.is_empty());
     let detail = "nobody is told, because no channel takes `action.notify`; see `nethical channel put`";
-    (!is_told).then(|| Reason { code: "not-notified".to_owned(), detail: detail.to_owned() })
+    (!is_told).then(|| Reason { code: "no-notification-channel".to_owned(), detail: detail.to_owned() })
 }
 
 /// Says so if a limit on calls in flight binds an action that takes no place under it.
-fn not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
+fn concurrency_not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     let limits = recorded.quota.iter().filter(|_| recorded.reserve_ttl_s == 0 && recorded.is_allowed());
     let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
     let limit = &limits.find(|spec| matches!(spec.kind, LimitKind::Concurrency { .. }))?.id;
     let detail = format!(
         "limit {limit} counts calls in flight, and this one takes no place: reserve `{IN_FLIGHT}` and settle it"
     );
-    Some(Reason { code: "not-counted".to_owned(), detail })
+    Some(Reason { code: "concurrency-not-counted".to_owned(), detail })
 }
 
 /// Names the model in the reason of a call that a limit of money cannot count.
@@ -352,7 +356,9 @@ fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
         InvalidApproval::Expired => ("approval-expired", "has expired"),
         InvalidApproval::Used => ("approval-used", "was used before"),
         InvalidApproval::Mismatch => ("approval-mismatch", "is for another action"),
-        InvalidApproval::Void => ("approval-void", "was opened under another policy than the one in force"),
+        InvalidApproval::Invalidated => {
+            ("approval-invalidated", "was opened under another policy than the one in force")
+        }
     };
     (code, format!("the approval of leaf {named} {words}"))
 }

@@ -38,7 +38,7 @@ impl HoldAgentRequestV1 {
 
     async fn place_or_lift(self, holds: Arc<Holds>) -> HoldAgentResponseV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
-            return Err(Problem::new(Code::InvalidControl, "only a hold on one agent goes to its partition").into());
+            return Err(Problem::new(Code::InvalidChange, "only a hold on one agent goes to its partition").into());
         };
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
         // Only a leader confirmed by a quorum can be sure that nothing is held.
@@ -117,7 +117,7 @@ fn check_adopted(old: &ReleaseApprovals, order: &HoldCommandV1) -> Result<(), Pr
         return Ok(());
     }
     let detail = "the agent's hold has other conditions for its release, which stay: place this one without approvers";
-    Err(Problem::new(Code::InvalidControl, detail))
+    Err(Problem::new(Code::InvalidChange, detail))
 }
 
 fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) -> Result<(), Problem> {
@@ -134,7 +134,7 @@ fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) 
         true => format!("approver is empty: the release needs {} different approvers", release.needed),
         false => format!("{who:?} is not among the hold's approvers"),
     };
-    Err(Problem::new(Code::InvalidControl, detail))
+    Err(Problem::new(Code::InvalidChange, detail))
 }
 
 async fn held(

@@ -243,7 +243,7 @@ pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(
             Err(problem) if problem.code == Code::NotHeld => break,
             // A remaining hold of the scope cannot be lifted with this request.
             Err(problem) if problem.code == Code::Forbidden => return Ok((ack, Some(problem.detail))),
-            Err(problem) if problem.code == Code::InvalidControl => break,
+            Err(problem) if problem.code == Code::InvalidChange => break,
             Err(problem) => return Err(problem),
         }
     }

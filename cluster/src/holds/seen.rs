@@ -52,7 +52,7 @@ const ALIKE: f64 = 0.8;
 /// search was incomplete.
 ///
 /// # Errors
-/// `hold-matches-nobody`, with the most similar names.
+/// `hold-target-not-found`, with the most similar names.
 pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>, Problem> {
     let HoldSpec { scope, allow_unmatched, .. } = spec;
     if *allow_unmatched || *scope == HoldScope::All {
@@ -113,12 +113,12 @@ async fn tenant_of(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Proble
     }
     if !sync::catch_up(&holds.control).await {
         let detail = format!("this node knows no tenant `{}`, and cannot ask the control group", name.escape_debug());
-        return Err(Problem::new(Code::ControlStale, detail).retry_after_ms(500));
+        return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(500));
     }
     let view = holds.rules.view();
     let known = view.tenants().map(|tenant| tenant.spec.tenant.clone());
     let none = || format!("there is no tenant `{}`{}", name.escape_debug(), nearest(name, known));
-    view.tenant(name).cloned().ok_or_else(|| Problem::new(Code::HoldMatchesNobody, none()))
+    view.tenant(name).cloned().ok_or_else(|| Problem::new(Code::HoldTargetNotFound, none()))
 }
 
 /// Filters for decisions within the scope.
@@ -215,7 +215,7 @@ async fn refuse_unmatched(
     let near = nearest(name, known.into_iter());
     match scope {
         HoldScope::Tool { .. } if near.is_empty() => Ok(Some(never(scope))),
-        _ => Err(Problem::new(Code::HoldMatchesNobody, format!("{}{near}", never(scope)))),
+        _ => Err(Problem::new(Code::HoldTargetNotFound, format!("{}{near}", never(scope)))),
     }
 }
 

@@ -296,7 +296,7 @@ fn decision(
 pub(super) fn agent_capacity_error() -> Problem {
     let detail = "the tenant has so many agents that are held or terminated, or were denied within the hour, \
         that the partition keeps no new one for it: release some";
-    Problem::new(Code::TenantFull, detail)
+    Problem::new(Code::TooManyAgents, detail)
 }
 
 /// Adds what made an action's rules match to the reasons of its answer.

@@ -140,12 +140,12 @@ mod tests {
     #[test]
     fn the_list_and_its_entries_are_bounded() {
         let mut state = ControlState::default();
-        assert_eq!(submit(&mut state, block("example.org", "")), Err(Code::InvalidControl));
+        assert_eq!(submit(&mut state, block("example.org", "")), Err(Code::InvalidChange));
         assert_eq!(submit(&mut state, block("10.0.0.7", &"r".repeat(NAME_BYTES_MAX + 1))), Err(Code::TooLarge));
         for at in 0..NETWORKS_MAX {
             submit(&mut state, block(&format!("10.0.{}.{}", at / 256, at % 256), "")).expect("it fits");
         }
-        assert_eq!(submit(&mut state, block("11.0.0.0", "")), Err(Code::InvalidControl));
+        assert_eq!(submit(&mut state, block("11.0.0.0", "")), Err(Code::InvalidChange));
         assert!(submit(&mut state, block("10.0.0.7", "another reason")).is_ok());
     }
 

@@ -61,7 +61,7 @@ fn a_tenants_settings_change_and_its_key_does_not() {
     let ChangeResult::Refused(problem) = change(&mut state, put(None, Some(&["mind-reader"]))) else {
         panic!("accepted")
     };
-    assert_eq!(problem.code, Code::InvalidControl);
+    assert_eq!(problem.code, Code::InvalidChange);
     assert_eq!(change(&mut state, put(None, Some(&[]))), ChangeResult::Revision(ControlRevision(4)));
 }
 
@@ -103,7 +103,7 @@ fn a_tenants_promise_is_checked_and_stays_until_another_is_named() {
     assert_eq!(last_tenant_event(&state, "t").expect("it was put").0.sla, Some(strict));
     let endless = SlaTargets { availability_ppm: 1_000_000, ..strict };
     let ChangeResult::Refused(problem) = change(&mut state, put(Some(endless))) else { panic!("accepted") };
-    assert_eq!(problem.code, Code::InvalidControl);
+    assert_eq!(problem.code, Code::InvalidChange);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
     let steep = |burst| LimitKind::Rate { amount: 60, period_s: 1, burst };
     let put = |burst| ControlCommandV1::PutLimit(LimitSpec { kind: steep(burst), ..limit("s", vec![KeyPart::Tenant]) });
     let ChangeResult::Refused(problem) = change(&mut state, put(60)) else { panic!("accepted") };
-    assert_eq!(problem.code, Code::LimitNeedsLeases);
+    assert_eq!(problem.code, Code::BurstTooSmall);
     assert!(problem.detail.ends_with("at least 61"), "{problem}");
     let exact = ControlCommandV1::PutLimit(limit("one", vec![KeyPart::Tenant]));
     assert_eq!(change(&mut state, exact.clone()), ChangeResult::Revision(ControlRevision(3)));
@@ -170,7 +170,7 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
         let ChangeResult::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(spec)) else {
             panic!("accepted")
         };
-        assert_eq!(problem.code, Code::LimitNeedsLeases, "{mode:?}");
+        assert_eq!(problem.code, Code::BurstTooSmall, "{mode:?}");
     }
 }
 

@@ -126,7 +126,7 @@ pub fn admission_bound() -> Duration {
 }
 
 fn within(bound: Duration, contact: Option<Duration>, now: Duration) -> Result<(), Problem> {
-    let stale = |detail: &str| Problem::new(Code::ControlStale, detail);
+    let stale = |detail: &str| Problem::new(Code::ControlGroupUnreachable, detail);
     match contact {
         Some(sent) if now.saturating_sub(sent) < bound => Ok(()),
         Some(_) => {

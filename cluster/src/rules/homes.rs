@@ -58,7 +58,7 @@ pub fn complete(
 /// force at once for a new tenant, and pending for any other.
 ///
 /// # Errors
-/// `invalid-control`; `not-ready` if other rules are pending.
+/// `invalid-change`; `not-ready` if other rules are pending.
 pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
     let in_force = old.and_then(|old| old.agent_homes.as_deref()).unwrap_or_default();
     let mut rules = in_force.to_vec();
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn a_rule_is_neither_changed_nor_removed() {
         let mut state = created(&[("jp-*", "tokyo")]);
-        assert_eq!(put(&mut state, &[("jp-**", "eu")]), Err(Code::InvalidControl));
+        assert_eq!(put(&mut state, &[("jp-**", "eu")]), Err(Code::InvalidChange));
         assert_eq!((put(&mut state, &[("jp-*", "tokyo")]), put(&mut state, &[])), (Ok(()), Ok(())));
         assert_eq!((state.revision().0, home(&state, "jp-1")), (1, "tokyo"));
     }

@@ -89,7 +89,7 @@ fn standing_holds_are_bounded() {
         submit(&mut state, hold(scope)).expect("there is capacity");
     }
     let refused = submit(&mut state, hold(LegalScope::Tenant)).expect_err("there is no capacity");
-    assert_eq!(refused.code, Code::InvalidControl);
+    assert_eq!(refused.code, Code::InvalidChange);
 }
 
 #[test]

@@ -71,9 +71,9 @@ fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
 #[test]
 fn rollback_goes_to_the_bundle_before_and_back_again() {
     let mut state = ControlState::default();
-    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
     submit(&mut state, put(1, 10));
-    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
     submit(&mut state, put(2, 10));
     submit(&mut state, put(3, 10));
     submit(&mut state, ControlCommandV1::RollbackPolicy);
@@ -95,7 +95,7 @@ fn the_store_is_bounded_in_number_and_candidates_never_give_way() {
     assert_eq!(before, state, "a refusal changes nothing");
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(200) })),
-        Some(Code::InvalidControl)
+        Some(Code::InvalidChange)
     );
     submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(1) });
     assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) })), Some(Code::NotFound));
@@ -128,14 +128,14 @@ fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
     submit(&mut state, put(1, 10));
     let shadow = |digest| ControlCommandV1::ShadowPolicy { digest };
     assert_eq!(code(submit(&mut state, shadow(Some(digest(2))))), Some(Code::NotFound));
-    assert_eq!(code(submit(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidControl));
+    assert_eq!(code(submit(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidChange));
     submit(&mut state, store(2, 10));
     assert_eq!(revision(submit(&mut state, shadow(Some(digest(2))))), 3);
     assert_eq!(submit(&mut state, shadow(Some(digest(2)))), ChangeResult::Unchanged(ControlRevision(3)));
     assert_eq!(bundles(&state).status(&digest(2)), ("shadow", ControlRevision(3)));
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
-        Some(Code::InvalidControl)
+        Some(Code::InvalidChange)
     );
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
     assert_eq!(bundles(&state).shadow(), None);
@@ -150,14 +150,14 @@ fn canary(number: u8, percent: u8) -> ControlCommandV1 {
 fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_passed_over() {
     let mut state = ControlState::default();
     submit(&mut state, store(1, 10));
-    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidControl), "beside nothing there is none");
+    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidChange), "beside nothing there is none");
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) });
     submit(&mut state, store(2, 10));
-    for (number, percent, refused) in [(1, 10, Code::InvalidControl), (9, 10, Code::NotFound)] {
+    for (number, percent, refused) in [(1, 10, Code::InvalidChange), (9, 10, Code::NotFound)] {
         assert_eq!(code(submit(&mut state, canary(number, percent))), Some(refused));
     }
     for percent in [0, 101, 255] {
-        assert_eq!(code(submit(&mut state, canary(2, percent))), Some(Code::InvalidControl));
+        assert_eq!(code(submit(&mut state, canary(2, percent))), Some(Code::InvalidChange));
     }
     assert_eq!(revision(submit(&mut state, canary(2, 10))), 4);
     assert_eq!(submit(&mut state, canary(2, 10)), ChangeResult::Unchanged(ControlRevision(4)));
@@ -166,14 +166,14 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
     assert_eq!((now.active(), now.status(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
-        Some(Code::InvalidControl)
+        Some(Code::InvalidChange)
     );
 
     // After a rollback the active bundle stays, and a second rollback has no earlier bundle to
     // activate.
     assert_eq!(revision(submit(&mut state, ControlCommandV1::RollbackPolicy)), 6);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(1)), None));
-    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
 
     // After promoting the canary, a rollback activates the bundle that was active beside it.
     submit(&mut state, canary(2, 100));

@@ -167,7 +167,7 @@ mod tests {
         let bad = r#"[{"when": "elevated", "actions": 0}, {"when": "violations", "count": 11, "severity": 100, "within_s": 0},
             {"when": "finding", "finding": "vibes", "severity": 0, "ttl_s": 999999999999}]"#;
         let ChangeResult::Refused(problem) = put(&mut state, "", bad) else { panic!("accepted") };
-        assert_eq!(problem.code, Code::InvalidControl);
+        assert_eq!(problem.code, Code::InvalidChange);
         for part in
             ["rule 1: actions", "rule 2: count", "rule 2: severity", "rule 2: within_s", "\"vibes\"", "rule 3: ttl_s"]
         {

@@ -338,14 +338,14 @@ mod tests {
     #[test]
     fn each_revision_has_one_bundle_and_a_rollback_of_the_first_leaves_none() {
         let mut state = with_tenant();
-        assert_eq!(change(&mut state, BundleChangeV1::Rollback), Some(Code::InvalidControl));
+        assert_eq!(change(&mut state, BundleChangeV1::Rollback), Some(Code::InvalidChange));
         for step in [BundleChangeV1::Put("a".into()), BundleChangeV1::Rollback, BundleChangeV1::Rollback] {
             assert_eq!(change(&mut state, step), None);
         }
         let known = |text: &str, until: u64| Some((text.to_owned(), until));
         let texts = [2, 3, 4, 5, 6].map(|revision| text_at(&state, revision));
         assert_eq!(texts, [known("", 2), known("a", 3), known("", 4), known("a", 5), None]);
-        assert_eq!(change(&mut state, BundleChangeV1::Remove(digest_of("a"))), Some(Code::InvalidControl));
+        assert_eq!(change(&mut state, BundleChangeV1::Remove(digest_of("a"))), Some(Code::InvalidChange));
         assert_eq!(change(&mut state, BundleChangeV1::Activate(digest_of("b"))), Some(Code::NotFound));
         assert!(TenantBundles::of(&state, "u").active().is_none() && !state.has_had_policy());
     }

@@ -110,7 +110,7 @@ impl Tasks {
         let task = tasks.get_mut(name).ok_or_else(|| unknown("task", name, "", &known))?;
         if task.kind == Kind::Writes {
             let why = format!("`{name}` writes files and is never interrupted: drain the node and restart it");
-            return Err(Problem::new(Code::InvalidControl, why));
+            return Err(Problem::new(Code::InvalidChange, why));
         }
         task.note(format!("{by} asked for it"));
         if let Some(worker) = task.worker.take() {

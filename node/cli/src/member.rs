@@ -278,7 +278,7 @@ fn no_majority(group: &PartitionStatus) -> Option<String> {
 fn refused(status: u16, text: &str) -> anyhow::Error {
     let problem: Value = serde_json::from_str(text).unwrap_or_default();
     match (problem["code"].as_str(), problem["detail"].as_str()) {
-        (Some(code), Some(detail)) if code == Code::InvalidControl.as_str() => {
+        (Some(code), Some(detail)) if code == Code::InvalidChange.as_str() => {
             let message = detail.to_owned();
             let code = Some(code.to_owned());
             ExitError { exit: Exit::Refused, message, code, retry_after_ms: None }.into()

@@ -85,7 +85,7 @@ impl Exit {
     pub fn of(class: Class) -> Self {
         match class {
             Class::Unknown => Self::Unknown,
-            Class::Retry | Class::Broken => Self::Unhealthy,
+            Class::Retry | Class::Internal => Self::Unhealthy,
             Class::Redirect => Self::Refused,
             Class::Refused => Self::Failed,
         }

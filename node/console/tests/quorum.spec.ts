@@ -29,7 +29,9 @@ test("within 15 s, a tenant's operator learns that nothing is decided", async ({
     expect.poll(status, { timeout: 15_000 }).toMatchObject(outage),
   ]);
 
-  await expect(() => expect(cluster.call("/v1/limits", undefined, key)).rejects.toThrow("control-stale")).toPass({
+  await expect(() =>
+    expect(cluster.call("/v1/limits", undefined, key)).rejects.toThrow("control-group-unreachable"),
+  ).toPass({
     timeout: 30_000,
   });
   expect(await status()).toMatchObject(outage);

@@ -157,7 +157,7 @@ impl Authorized {
     /// Fails if the caller of a stream is not admitted any more, or its address is blocked by now.
     ///
     /// # Errors
-    /// `unauthenticated`, `forbidden` or `control-stale`.
+    /// `unauthenticated`, `forbidden` or `control-group-unreachable`.
     pub fn check_still_authorized(&self) -> Result<(), Problem> {
         self.check_address(self.origin.address).and_then(|()| self.service.check_admitted(&self.caller))
     }

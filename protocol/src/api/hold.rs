@@ -21,7 +21,7 @@ operations! {
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
     /// Place a hold. If nobody has ever acted in its scope, it is refused with 404
-    /// `hold-matches-nobody`, unless `allow_unmatched` is true.
+    /// `hold-target-not-found`, unless `allow_unmatched` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
@@ -29,7 +29,7 @@ operations! {
     LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if HoldView::awaits_release;
 
-    /// Quarantine an agent. If it has never acted, this is refused with 404 `hold-matches-nobody`,
+    /// Quarantine an agent. If it has never acted, this is refused with 404 `hold-target-not-found`,
     /// unless `allow_unmatched` is true.
     QuarantineAgent: POST "/v1/agents/{tenant}/{agent}/quarantine" (tenant: String, agent: String)
         body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending();

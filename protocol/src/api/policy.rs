@@ -23,7 +23,7 @@ operations! {
 
     /// Validate a Cedar bundle and activate it.
     ///
-    /// Refused with `policy-blocks-most` if it would block most of what was allowed lately.
+    /// Refused with `policy-too-restrictive` if it would block most of what was allowed lately.
     PutPolicy: PUT "/v1/policy" query: PutPolicyQuery, body: Text String, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 
@@ -66,7 +66,7 @@ operations! {
 
     /// Activate a stored bundle, for all agents or as a canary for a share of them.
     ///
-    /// Refused with `policy-blocks-most` if it would block most of what was allowed lately.
+    /// Refused with `policy-too-restrictive` if it would block most of what was allowed lately.
     ActivatePolicy: POST "/v1/policies/{digest}/activate" (digest: String) query: ActivateQuery, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 }

@@ -26,7 +26,7 @@ pub struct Answered {
     pub tenant: String,
     /// Decisions.
     pub decided: u64,
-    /// Answers of class retry, unknown or broken.
+    /// Answers of class retry, unknown or internal.
     pub failed: u64,
     /// Time from decoding the request to its answer.
     pub took: Duration,

@@ -82,14 +82,14 @@ impl Age {
     /// Refuses an age outside its bounds. `what` names the setting.
     ///
     /// # Errors
-    /// `invalid-control` with the bounds.
+    /// `invalid-change` with the bounds.
     pub(crate) fn check(self, what: &str) -> Result<(), Problem> {
         let least = probe::knob("retention.age-s-min", RETENTION_S_MIN);
         if self == Self::FOREVER || (least..=RETENTION_S_MAX).contains(&self.0) {
             return Ok(());
         }
         let bounds = format!("{} to {}, or {FOREVER}", Self(least), Self(RETENTION_S_MAX));
-        Err(Problem::new(Code::InvalidControl, format!("{what} is {self}; it may be {bounds}")))
+        Err(Problem::new(Code::InvalidChange, format!("{what} is {self}; it may be {bounds}")))
     }
 }
 
@@ -150,7 +150,7 @@ impl RetentionSpec {
     /// Refuses times outside their bounds.
     ///
     /// # Errors
-    /// `invalid-control` with the class.
+    /// `invalid-change` with the class.
     pub fn check(&self) -> Result<(), Problem> {
         let ages = [self.routine, self.notable, self.administrative];
         RetentionClass::ALL
@@ -258,9 +258,9 @@ impl LegalHoldSpec {
     /// Refuses a hold with an invalid scope, time or text.
     ///
     /// # Errors
-    /// `invalid-control` with the field.
+    /// `invalid-change` with the field.
     pub fn check(&self) -> Result<(), Problem> {
-        let refuse = |detail: String| Err(Problem::new(Code::InvalidControl, detail));
+        let refuse = |detail: String| Err(Problem::new(Code::InvalidChange, detail));
         if !self.agent.is_empty() && !self.person.is_empty() {
             return refuse("name an agent or a person, or neither for the whole tenant".to_owned());
         }
@@ -278,7 +278,7 @@ pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::new(
-        Code::InvalidControl,
+        Code::InvalidChange,
         format!("{what} has {} bytes; at most {NAME_BYTES_MAX} are kept", text.len()),
     ))
 }

@@ -46,9 +46,9 @@ impl SlaTargets {
     /// Refuses targets that leave no error budget, and latencies in the wrong order.
     ///
     /// # Errors
-    /// `invalid-control` with the field.
+    /// `invalid-change` with the field.
     pub fn check(&self) -> Result<(), Problem> {
-        let wrong = |detail: &str| Err(Problem::new(Code::InvalidControl, format!("sla: {detail}")));
+        let wrong = |detail: &str| Err(Problem::new(Code::InvalidChange, format!("sla: {detail}")));
         if !(1..1_000_000).contains(&self.availability_ppm) {
             return wrong("availability_ppm is 1 to 999999; a promise without any failure leaves no error budget");
         }
@@ -154,7 +154,7 @@ pub struct SlaWindow {
     pub counted_s: u64,
     /// Decisions and failures together.
     pub answered: u64,
-    /// Answers of class retry, unknown or broken.
+    /// Answers of class retry, unknown or internal.
     pub failed: u64,
     /// Share of decisions in parts per million. Absent without answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -186,7 +186,7 @@ mod tests {
             SlaTargets { p95_ms: 0, ..good },
             SlaTargets { p99_ms: 30_001, ..good },
         ] {
-            assert_eq!(wrong.check().map_err(|problem| problem.code), Err(Code::InvalidControl), "{wrong:?}");
+            assert_eq!(wrong.check().map_err(|problem| problem.code), Err(Code::InvalidChange), "{wrong:?}");
         }
     }
 

@@ -37,7 +37,7 @@ impl TierAges {
     /// Refuses ages outside their bounds, and a `warm` age below the `hot` age.
     ///
     /// # Errors
-    /// `invalid-control` with the setting.
+    /// `invalid-change` with the setting.
     pub fn check(&self) -> Result<(), Problem> {
         self.hot.map_or(Ok(()), |age| age.check("tier_ages.hot"))?;
         self.warm.map_or(Ok(()), |age| age.check("tier_ages.warm"))?;
@@ -45,7 +45,7 @@ impl TierAges {
             (Some(hot), Some(warm)) if warm < hot => {
                 let detail =
                     format!("tier_ages.warm is {warm}, and tier_ages.hot {hot}: only warm records become cold");
-                Err(Problem::new(Code::InvalidControl, detail))
+                Err(Problem::new(Code::InvalidChange, detail))
             }
             _ => Ok(()),
         }

@@ -53,7 +53,8 @@ FAULTS = [
     CUT,
     *[(status, ALLOWING) for status in (201, 202, 302, 400, 403, 404, 429, 500, 503)],
     *[(200, body) for body in (b"", b"<html>", b"null", b"[]", b'"allow"', b"\xff", b'{"allowed": true}', ALLOWING)],
-    *[problem("new-code", kind, 503, allowed=True) for kind in ("refused", "retry", "redirect", "unknown", "broken", "")],
+    *[problem("new-code", kind, 503, allowed=True)
+      for kind in ("refused", "retry", "redirect", "unknown", "internal", "")],
     problem("denial-repeated", "refused", 429, repeat_of="4.1.2"),
 ]  # fmt: skip
 

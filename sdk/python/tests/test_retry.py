@@ -14,8 +14,8 @@ from nethical import Nethical, Refused, Unavailable
 @pytest.mark.parametrize(
     "first",
     [CUT, problem("no-quorum", "retry", 503, retry_after_ms=1), problem("outcome-unknown", "unknown", 504),
-     problem("internal", "broken", 500), (502, b"<html>")],
-    ids=["cut", "retry", "unknown", "broken", "gateway"],
+     problem("internal", "internal", 500), (502, b"<html>")],
+    ids=["cut", "retry", "unknown", "internal", "gateway"],
 )  # fmt: skip
 def test_the_next_node_is_asked_under_the_same_id(first: object) -> None:
     with FakeNode(first, allows) as ill, FakeNode(allows) as well:

@@ -100,7 +100,7 @@ test("the next node is asked under the same id", async (t) => {
     CUT,
     problem("no-quorum", "retry", 503, { retry_after_ms: 1 }),
     problem("outcome-unknown", "unknown", 504),
-    problem("internal", "broken", 500),
+    problem("internal", "internal", 500),
     [502, "<html>"],
   ];
   for (const trouble of troubles) {

@@ -60,7 +60,7 @@ test("no fault is leave to act", async (t) => {
     CUT,
     ...[201, 202, 302, 400, 403, 404, 429, 500, 503].map((status) => [status, allowing]),
     ...["", "<html>", "null", "[]", '"allow"', '{"allowed": true}', allowing].map((body) => [200, body]),
-    ...["refused", "retry", "redirect", "unknown", "broken", ""].map((kind) =>
+    ...["refused", "retry", "redirect", "unknown", "internal", ""].map((kind) =>
       problem("new", kind, 503, { allowed: true }),
     ),
     problem("denial-repeated", "refused", 429, { repeat_of: "4.1.2" }),

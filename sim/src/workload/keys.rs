@@ -146,5 +146,5 @@ impl Workload {
 
 /// Accepts the refusal of a rotation while another one, or its overlap, is in progress.
 fn accept_in_progress(problem: Problem) -> Result<VerifierKeys, Problem> {
-    if problem.code == Code::InvalidControl { Ok(VerifierKeys::default()) } else { Err(problem) }
+    if problem.code == Code::InvalidChange { Ok(VerifierKeys::default()) } else { Err(problem) }
 }

@@ -197,7 +197,7 @@ impl Workload {
             }
         });
         let ordered = ordered.await;
-        let is_refused = ordered.as_ref().is_err_and(|problem| problem.code == Code::InvalidControl);
+        let is_refused = ordered.as_ref().is_err_and(|problem| problem.code == Code::InvalidChange);
         sometimes!(is_refused, "an order to a member was refused");
         ordered
     }

@@ -130,7 +130,7 @@ impl Workload {
         let begun = self.now();
         let lift = spec.clone();
         let mut placed = self.place(spec.clone(), rng).await;
-        if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldMatchesNobody) {
+        if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldTargetNotFound) {
             sometimes!(true, "a hold that matched nobody was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
                 self.history.contradicted(format!("a hold on {agent:?} was refused, and {request} falls under it"));

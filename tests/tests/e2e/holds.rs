@@ -50,7 +50,7 @@ fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {
         let (status, refused) = cluster.post(2, "/v1/holds", typo.to_string().as_bytes()).expect("an answer");
-        assert_eq!((status, &refused["code"]), (404, &json!("hold-matches-nobody")), "{typo}: {refused}");
+        assert_eq!((status, &refused["code"]), (404, &json!("hold-target-not-found")), "{typo}: {refused}");
         assert!(refused["detail"].as_str().is_some_and(|why| why.contains(nearest)), "{typo}: {refused}");
         let (status, refused) =
             cluster.send("DELETE", 3, "/v1/holds", meant.to_string().as_bytes()).expect("an answer");

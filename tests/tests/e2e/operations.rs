@@ -107,7 +107,7 @@ fn a_legal_hold_needs_a_tenant_one_subject_and_a_period_that_runs_forwards() {
 fn a_member_is_refused_unless_its_region_has_a_valid_name() {
     for region in ["mars 1", ""] {
         let (status, problem) = send(shared::cluster(), "", "POST", "/v1/members", &json!({ "region": region }));
-        assert_eq!((status, &problem["code"]), (422, &json!("invalid-control")), "{region}");
+        assert_eq!((status, &problem["code"]), (422, &json!("invalid-change")), "{region}");
         assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains(&format!("{region:?}"))), "{problem}");
     }
 }

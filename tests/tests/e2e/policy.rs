@@ -140,7 +140,7 @@ async fn a_bundle_that_blocks_most_of_what_was_allowed_needs_force_and_a_rollbac
     }
     for target in ["/v1/policy", "/v1/policy?tenant=t"] {
         let (status, problem) = put(target, BLOCKS_REFUNDS);
-        assert_eq!((status, &problem["code"]), (409, &json!("policy-blocks-most")), "{problem}");
+        assert_eq!((status, &problem["code"]), (409, &json!("policy-too-restrictive")), "{problem}");
         assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains("no-refunds blocks")), "{problem}");
     }
     let (_, stored) = cluster.post(1, "/v1/policies", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
@@ -247,11 +247,11 @@ async fn whatever_is_wrong_with_a_bundle_it_is_refused_with_a_code_and_nothing_c
     for (path, code) in [
         (format!("/v1/policies/{unknown}/activate"), "not-found"),
         (format!("/v1/policies/{unknown}/activate?canary_percent=5"), "not-found"),
-        (format!("/v1/policies/{active}/activate?canary_percent=5"), "invalid-control"),
-        (format!("/v1/policies/{active}/activate?canary_percent=0"), "invalid-control"),
+        (format!("/v1/policies/{active}/activate?canary_percent=5"), "invalid-change"),
+        (format!("/v1/policies/{active}/activate?canary_percent=0"), "invalid-change"),
         (format!("/v1/policies/{active}/activate?canary_percent=256"), "malformed-request"),
         ("/v1/policies/abcd/activate".to_owned(), "malformed-request"),
-        ("/v1/policy/rollback".to_owned(), "invalid-control"),
+        ("/v1/policy/rollback".to_owned(), "invalid-change"),
     ] {
         let (status, answer) = cluster.post(2, &path, b"").expect("an answer");
         assert!((400..500).contains(&status) && answer["code"] == code, "{path}: {status} {answer}");

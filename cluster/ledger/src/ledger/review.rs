@@ -127,7 +127,7 @@ impl Ledger {
             ApprovalState::Denied => Some(InvalidApproval::Denied),
             ApprovalState::Expired | ApprovalState::Closed => Some(InvalidApproval::Expired),
             _ if is_used => Some(InvalidApproval::Used),
-            _ if known.policy_rev != decide.policy_rev => Some(InvalidApproval::Void),
+            _ if known.policy_rev != decide.policy_rev => Some(InvalidApproval::Invalidated),
             ApprovalState::Pending => Some(InvalidApproval::Pending),
             ApprovalState::Approved | ApprovalState::Used => None,
         }

@@ -39,7 +39,7 @@ const NANOS: u64 = 1_000_000_000;
 /// if this node has any.
 ///
 /// # Errors
-/// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
+/// `control-group-unreachable` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
 pub async fn at_least(
     proofs: &Arc<Proofs>,

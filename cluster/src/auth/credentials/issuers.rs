@@ -56,5 +56,5 @@ pub fn offers(auth: &Auth) -> LoginProviderList {
 pub fn check(spec: &IssuerSpec) -> Result<(), Problem> {
     let is_given = !spec.jwks.is_empty();
     let why = is_given.then(|| jwt::keys_of(spec.jwks.as_bytes()).err()).flatten();
-    why.map_or(Ok(()), |why| Err(Problem::new(Code::InvalidControl, format!("jwks: {why}"))))
+    why.map_or(Ok(()), |why| Err(Problem::new(Code::InvalidChange, format!("jwks: {why}"))))
 }

@@ -173,7 +173,7 @@ impl LeaderState {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
             let detail = "this node has not heard all rules of its partition yet";
-            return Err(Problem::new(Code::ControlStale, detail).retry_after_ms(200));
+            return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(200));
         }
         self.context.rules.contact.check_group(self.group(), applied, self.now())
     }

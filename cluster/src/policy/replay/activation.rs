@@ -40,7 +40,7 @@ const TIME_MAX: Duration = Duration::from_secs(2);
 /// decide for `percent` of the agents.
 ///
 /// # Errors
-/// `policy-blocks-most`.
+/// `policy-too-restrictive`.
 pub async fn check(
     policy: &Policies,
     tenant: Option<&str>,
@@ -185,7 +185,7 @@ impl Tally {
             if allowed >= SAMPLE_MIN && 2 * blocked * u64::from(percent.min(100)) > 100 * allowed {
                 let detail =
                     format!("the bundle would block {blocked} of {allowed} {what} that were allowed lately{by}");
-                return Err(Problem::new(Code::PolicyBlocksMost, detail));
+                return Err(Problem::new(Code::PolicyTooRestrictive, detail));
             }
         }
         let [actions, observations] = self.counts;

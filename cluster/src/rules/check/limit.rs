@@ -102,7 +102,7 @@ fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
         return Ok(());
     }
     let whose = format!("limit {} of tenant {} counts agents of several partitions together", spec.id, spec.tenant);
-    let refuse = |why: String| Err(Problem::new(Code::LimitNeedsLeases, format!("{whose}; {why}")));
+    let refuse = |why: String| Err(Problem::new(Code::BurstTooSmall, format!("{whose}; {why}")));
     match spec.kind {
         LimitKind::Rate { amount, period_s, burst } if Meter::leased(&spec.kind).cap() == 0 => {
             let spacious = Meter::leased(&LimitKind::Rate { amount, period_s, burst: u64::MAX });

@@ -24,7 +24,7 @@ pub fn issuer_prefix(name: &str) -> String {
 /// of a credential and the removal of an issuer.
 ///
 /// # Errors
-/// `forbidden` if the caller would keep the subtree that it belongs to. `invalid-control` if it
+/// `forbidden` if the caller would keep the subtree that it belongs to. `invalid-change` if it
 /// would lose its own key by revoking the one that it has rotated.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {

@@ -409,7 +409,7 @@ pub fn refusal(status: u16, text: &str) -> anyhow::Error {
     let problem: ProblemBody = serde_json::from_str(text).unwrap_or_default();
     let code = Code::ALL.iter().find(|code| code.as_str() == problem.code);
     let exit = match code {
-        Some(Code::HoldMatchesNobody | Code::NotHeld) => Exit::Nobody,
+        Some(Code::HoldTargetNotFound | Code::NotHeld) => Exit::Nobody,
         Some(code) if code.class() != Class::Refused => Exit::of(code.class()),
         _ if status == 401 || status == 403 => Exit::Refused,
         _ => Exit::Failed,
@@ -454,7 +454,7 @@ mod tests {
             (421, r#"{"code":"residency-redirect","detail":"elsewhere"}"#, 3),
             (503, r#"{"code":"no-quorum","detail":"alone","retry_after_ms":500}"#, 10),
             (404, r#"{"code":"unknown-tenant","detail":"no tenant x"}"#, 1),
-            (404, r#"{"code":"hold-matches-nobody","detail":"no agent x"}"#, 5),
+            (404, r#"{"code":"hold-target-not-found","detail":"no agent x"}"#, 5),
             (409, r#"{"code":"not-held","detail":"agent x is not held"}"#, 5),
             (401, "", 3),
             (500, "<html>", 1),

@@ -83,7 +83,7 @@ async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> 
 }
 
 fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_stale: bool) -> Result<Caller, Problem> {
-    let is_outage = may_be_stale && problem.code == Code::ControlStale;
+    let is_outage = may_be_stale && problem.code == Code::ControlGroupUnreachable;
     is_outage.then(|| server.service.identify_as_last_known(proof)).flatten().ok_or(problem)
 }
 

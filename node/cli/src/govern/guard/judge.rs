@@ -346,6 +346,6 @@ fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<
 
 /// True if the named approval will never be given, although nobody has denied it.
 fn names_void_approval(decision: &Decision) -> bool {
-    let void = ["approval-unknown", "approval-expired", "approval-used", "approval-mismatch", "approval-void"];
+    let void = ["approval-unknown", "approval-expired", "approval-used", "approval-mismatch", "approval-invalidated"];
     decision.reasons.iter().any(|reason| void.contains(&reason.code.as_str()))
 }

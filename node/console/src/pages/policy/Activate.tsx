@@ -53,7 +53,7 @@ export function ActivateButton({ label, className, source, percent, children }: 
         </>
       );
     } catch (error) {
-      if (error instanceof ApiError && error.problem.code === "policy-blocks-most") force.current?.offer();
+      if (error instanceof ApiError && error.problem.code === "policy-too-restrictive") force.current?.offer();
       throw error;
     }
   }

@@ -168,7 +168,7 @@ pub fn refusal(problem: &Problem) -> Reply {
         (_, Class::Redirect) => GrpcCode::FailedPrecondition,
         (_, Class::Retry) => GrpcCode::Unavailable,
         (_, Class::Unknown) => GrpcCode::DeadlineExceeded,
-        (_, Class::Broken) => GrpcCode::Internal,
+        (_, Class::Internal) => GrpcCode::Internal,
     };
     Reply::live(Status::new(code, problem.to_string()).into_http())
 }
