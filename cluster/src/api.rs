@@ -54,7 +54,7 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// `approval-conflict` or `approval-expired` if it is not pending any more.
     fn close_approval(&self, id: DecisionId) -> Answer<'_, ()>;
-    /// Raises the alarm `silent-hook` on this node. Never waits.
+    /// Raises the alarm `hook-bypassed` on this node. Never waits.
     fn report_missing_hook(&self, tenant: &str, agent: &str);
     /// Named checks of this node. It is ready if all pass.
     fn ready(&self) -> Vec<ReadyCheck>;

@@ -74,7 +74,7 @@ impl Stats {
         }
     }
 
-    /// Raises the alarm `silent-hook`. An unknown tenant has no alarms.
+    /// Raises the alarm `hook-bypassed`. An unknown tenant has no alarms.
     pub fn report_missing_hook(&self, tenant: &str, agent: &str) {
         let view = self.rules.view();
         let Some(tenant) = view.tenant(tenant) else { return };

@@ -175,7 +175,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         bans,
     ));
     remote::spawn(TaskSupervisor(handles.supervision.clone()), tunnels);
-    if config.undrain {
+    if config.undrain_on_start {
         scope.spawn(undrain::undrain_when_ready(Arc::new(handles.service(|_| ())), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
@@ -332,7 +332,7 @@ fn options(config: &NodeConfig) -> Options {
         witnesses: config.witnesses.clone(),
         backup: config.backup_location(),
         restored: config.restored,
-        clock_gap_max_s: config.clock_gap_max_s,
+        clock_jump_max_s: config.clock_jump_max_s,
         first_policy: default_bundle_text().to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Ends this node's own drain after a restart, if `node.undrain` is set.
+//! Ends this node's own drain after a restart, if `node.undrain_on_start` is set.
 //!
 //! A drain outlives the process. Managers such as Kubernetes drain a node before each stop, and
 //! tell nobody when it is back.

@@ -47,8 +47,8 @@ schemas! {
 
 words! {
     AlarmPattern {
-        MultiIdProbes, CoordinatedAttack, DistributedReconnaissance, AnomalousCluster, PayloadEntropyShift,
-        SilentHook, Tampering
+        SybilProbing, CoordinatedAttack, DistributedReconnaissance, LockstepAgents, PayloadEntropyShift,
+        HookBypassed, Tampering
     }
     ApprovalState { Pending, Approved, Denied, Expired, Used, Closed }
     BodyState { Erased, Expired, Unavailable }

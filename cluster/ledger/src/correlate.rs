@@ -6,13 +6,13 @@
 //! sets of agents, so the order of partitions hardly matters. It compares five patterns with their
 //! usual level:
 //!
-//! - *Probes under many ids*: new agents try the same fingerprint, and most are refused or the fingerprint
+//! - *Sybil probing*: new agents try the same fingerprint, and most are refused or the fingerprint
 //!   itself is new.
 //! - *Coordinated attack*: more agents than usual violate at once. Growth of ordinary traffic
 //!   does not explain it.
 //! - *Distributed reconnaissance*: several agents are each refused at many resources that are new
 //!   to them.
-//! - *Anomalous cluster*: a minority of agents does exactly the same in one minute, and most of
+//! - *Lockstep agents*: a minority of agents does exactly the same in one minute, and most of
 //!   them again in another.
 //! - *Payload entropy shift*: several agents send payloads with a different entropy than each of
 //!   them usually sends with that tool.
@@ -58,17 +58,17 @@ const LATE_CELLS: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Pattern {
     /// The same fingerprint under many new ids.
-    MultiIdProbes,
+    SybilProbing,
     /// Many agents violate at once.
     CoordinatedAttack,
     /// Many agents are refused at many resources that are new to them.
     DistributedReconnaissance,
     /// Some agents act in lockstep.
-    AnomalousCluster,
+    LockstepAgents,
     /// Many agents send payloads with an unusual entropy.
     PayloadEntropyShift,
     /// The hook of a coding agent no longer asks. No leaf shows this, so a listener raises it.
-    SilentHook,
+    HookBypassed,
     /// An agent has tried to reach what governs it, and a built-in rule has stopped it.
     Tampering,
 }
@@ -76,24 +76,24 @@ pub enum Pattern {
 impl Pattern {
     /// All patterns.
     pub const ALL: [Pattern; 7] = [
-        Pattern::MultiIdProbes,
+        Pattern::SybilProbing,
         Pattern::CoordinatedAttack,
         Pattern::DistributedReconnaissance,
-        Pattern::AnomalousCluster,
+        Pattern::LockstepAgents,
         Pattern::PayloadEntropyShift,
-        Pattern::SilentHook,
+        Pattern::HookBypassed,
         Pattern::Tampering,
     ];
 
     /// Name in answers and metrics.
     pub fn as_str(self) -> &'static str {
         [
-            "multi-id-probes",
+            "sybil-probing",
             "coordinated-attack",
             "distributed-reconnaissance",
-            "anomalous-cluster",
+            "lockstep-agents",
             "payload-entropy-shift",
-            "silent-hook",
+            "hook-bypassed",
             "tampering",
         ][self as usize]
     }

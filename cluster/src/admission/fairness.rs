@@ -61,7 +61,11 @@ async fn load_reports(admission: &Arc<AdmissionState>) -> Vec<LoadReportV1> {
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {
     for (caller, per_second) in now.iter().filter(|(caller, _)| !before.contains_key(*caller)) {
-        tracing::warn!(?caller, per_second, "a flood is slowed for the sake of other tenants (listener.flood_percent)");
+        tracing::warn!(
+            ?caller,
+            per_second,
+            "a flood is slowed for the sake of other tenants (listener.overload_throttle_percent)"
+        );
     }
     for caller in before.keys().filter(|caller| !now.contains_key(*caller)) {
         tracing::info!(?caller, "a caller is not slowed any more");

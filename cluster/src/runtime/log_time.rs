@@ -42,7 +42,7 @@ const OFF_RETRY_MS: u64 = 5_000;
 pub struct ClockMonitor {
     probes: Mutex<BTreeMap<NodeId, Probe>>,
     /// Largest step of log time without an operator's word. 0 means any.
-    gap_max_ns: u64,
+    jump_max_ns: u64,
     /// Latest log time of a partition on this node, or the time that an operator has confirmed.
     latest_ns: AtomicU64,
 }
@@ -56,8 +56,8 @@ struct Probe {
 
 impl ClockMonitor {
     /// Creates a monitor that allows steps of log time up to this number of seconds; 0 for any.
-    pub fn new(gap_max_s: u64) -> Self {
-        Self { gap_max_ns: gap_max_s.saturating_mul(1_000_000_000), ..Self::default() }
+    pub fn new(jump_max_s: u64) -> Self {
+        Self { jump_max_ns: jump_max_s.saturating_mul(1_000_000_000), ..Self::default() }
     }
 
     /// Notes a time that is known not to be in the future: a log time, or one that an operator has
@@ -70,7 +70,7 @@ impl ClockMonitor {
     pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
-        if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns {
+        if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns {
             self.record_past_time(wall_ns);
         }
     }
@@ -83,9 +83,9 @@ impl ClockMonitor {
     fn check_gap_to(&self, wall_ns: u64, cluster_nodes: usize) -> Result<(), Problem> {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         if cluster_nodes <= 1
-            || self.gap_max_ns == 0
+            || self.jump_max_ns == 0
             || latest_ns == 0
-            || wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns
+            || wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns
         {
             return Ok(());
         }

@@ -64,7 +64,7 @@ pub struct Options {
     pub first_policy: String,
     /// Seconds by which the clocks of several nodes may be ahead of the last log time without an
     /// operator's word. 0 means any.
-    pub clock_gap_max_s: u64,
+    pub clock_jump_max_s: u64,
     /// Where the cluster is backed up. `None` if it is not.
     pub backup: Option<BackupLocation>,
     /// Id of the cluster, if a restore has made it. Its first state is then in the backup.

@@ -105,8 +105,8 @@ fn alarm_view(tenant: String, node: u64, alarm: Alarm) -> AlarmView {
 fn explain(alarm: &Alarm) -> String {
     let Alarm { agents, usual, needed, .. } = alarm;
     let what = match alarm.pattern {
-        Pattern::MultiIdProbes => "agents that are new tried the same deed",
-        Pattern::SilentHook => {
+        Pattern::SybilProbing => "agents that are new tried the same deed",
+        Pattern::HookBypassed => {
             return "a coding agent's hook was removed, or a tool ran without asking; run `nethical doctor` there"
                 .into();
         }
@@ -115,7 +115,7 @@ fn explain(alarm: &Alarm) -> String {
         }
         Pattern::CoordinatedAttack => "agents violated at once",
         Pattern::DistributedReconnaissance => "agents were each refused at several resources that are new to them",
-        Pattern::AnomalousCluster => "agents did exactly the same, again and again",
+        Pattern::LockstepAgents => "agents did exactly the same, again and again",
         Pattern::PayloadEntropyShift => {
             "agents sent payloads of another entropy than each of them usually does with the same tool"
         }

@@ -39,7 +39,7 @@ use crate::config::keys::parse_home_stores;
 /// File in the new cluster's directory with the report.
 pub const REPORT: &str = "restore-report.json";
 /// Age of a backup from which the operator must confirm the clock.
-const CLOCK_GAP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
+const CLOCK_JUMP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
 
 /// The options of `nethical init` that restore a cluster.
 #[derive(Debug, Args)]
@@ -133,7 +133,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
         return Err(stop(Exit::Refused, why));
     }
     let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.rules_until_ns, u64::max);
-    if now_ns.saturating_sub(ended_ns) > CLOCK_GAP_MAX_NS && !args.confirm_clock {
+    if now_ns.saturating_sub(ended_ns) > CLOCK_JUMP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(
             "this machine's clock says {now}, and the backup ends at {ended}. Correct the \

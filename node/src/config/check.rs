@@ -144,9 +144,9 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if matches!(&config.backup, Some(StoreLocation::Directory(dir)) if dir.starts_with(&config.data_dir)) {
         add_problem(Severity::Error, "backup.url", "a backup inside the data directory is lost with it");
     }
-    if (1..=86_400).contains(&config.clock_gap_max_s) {
+    if (1..=86_400).contains(&config.clock_jump_max_s) {
         let message = "log time of a quiet partition moves once a day, so its next leader would wait for an operator";
-        add_problem(Severity::Error, "cluster.clock_gap_max_s", message);
+        add_problem(Severity::Error, "cluster.clock_jump_max_s", message);
     }
     if config.quic_listen == config.peer_listen {
         add_problem(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");

@@ -130,7 +130,7 @@ declare_settings! {
         "This node was invited into an existing cluster.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of the cluster that `nethical init --restore` has made. Its nodes load their first state from the backup.";
-    clock_gap_max_s: u64 = "cluster.clock_gap_max_s", Integer(0, 1 << 32), default("172800"),
+    clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("172800"),
         "Seconds by which clocks may be ahead of the last log time without an operator's word; 0 for any. Above 86400.";
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
         "The failure that the home of this node's region must survive; absent for a region, or the best that its nodes can give.";
@@ -150,7 +150,7 @@ declare_settings! {
         "Log, snapshots and audit segments.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
         "Bytes that this node holds in reserve on its disk. Below four times as many free ones, partitions decide nothing; 0 for none.";
-    undrain: bool = "node.undrain", Flag, default("false"),
+    undrain_on_start: bool = "node.undrain_on_start", Flag, default("false"),
         "This node ends its own drain whenever it starts.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
         "HTTP listener.";
@@ -172,7 +172,7 @@ declare_settings! {
         "Rate of each tenant at this node; 0 for any.";
     requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
         "Rate of each address at this node; 0 for any.";
-    flood_percent: u64 = "listener.flood_percent", Integer(1, 100), default("5"),
+    overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("5"),
         "Part of its rate that a flood keeps beside others.";
     admin_token: Option<String> = "listener.admin_token", Text, SECRET,
         "Bearer token of administrators; absent lets callers on this machine ask without a credential.";

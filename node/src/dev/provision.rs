@@ -111,7 +111,7 @@ fn shared(options: &DevOptions, token: String) -> Settings {
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
         // It may rest for weeks, and all its nodes have one clock.
-        ("cluster.clock_gap_max_s", 0.to_string()),
+        ("cluster.clock_jump_max_s", 0.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("listener.developer_token", token),
         ("notifications.private_networks", "127.0.0.0/8, ::1".to_owned()),

@@ -48,7 +48,7 @@ fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Ar
         let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
         workers.sum::<Duration>() / runtime.num_workers() as u32
     };
-    scope.spawn(fairness::judge(handles.admission.clone(), config.flood_percent, busy));
+    scope.spawn(fairness::judge(handles.admission.clone(), config.overload_throttle_percent, busy));
     let settings = Settings {
         admin_token: config.admin_token.clone(),
         developer_token: config.developer_token.clone(),

@@ -42,7 +42,7 @@ impl Fleet {
             copy_bytes_per_s: 1024 * 1024,
             // The witness knows only the first era.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
-            clock_gap_max_s: 2 * 24 * 60 * 60,
+            clock_jump_max_s: 2 * 24 * 60 * 60,
             backup: self.inner.backup.location(),
             restored,
             first_policy: default_bundle_text().to_owned(),

@@ -130,7 +130,7 @@ fn slow_one_line_sets_up_a_node_that_the_agent_can_only_ask() {
     let installed = std::fs::read_to_string(user.home().join(settings)).expect("the settings");
     std::fs::write(user.home().join(settings), "{}").expect("written");
     let begun = Instant::now();
-    while !user.succeed("stats alarms").contains("silent-hook") {
+    while !user.succeed("stats alarms").contains("hook-bypassed") {
         assert!(begun.elapsed() < Duration::from_secs(60), "the node does not miss the hook");
         pause(Duration::from_millis(500));
     }

@@ -71,7 +71,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!((code, &list()["members"][3]["state"]), (0, &json!("draining")));
     drop(node);
     let config = dir.join("config.toml");
-    let mut node = start_node(&["node", "--config", text(&config), "--set", "node.undrain=true"]);
+    let mut node = start_node(&["node", "--config", text(&config), "--set", "node.undrain_on_start=true"]);
     until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
 
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");

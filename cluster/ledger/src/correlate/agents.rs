@@ -59,7 +59,7 @@ impl Agent {
     /// True if the agent first acted within the window for probes under many ids and was unknown
     /// before.
     pub fn is_new(&self, cell: u64) -> bool {
-        !self.returned && cell < self.first + Pattern::MultiIdProbes.cells()
+        !self.returned && cell < self.first + Pattern::SybilProbing.cells()
     }
 
     pub fn is_violating(&self) -> bool {

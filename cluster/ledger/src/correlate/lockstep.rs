@@ -81,7 +81,7 @@ impl Lockstep {
     }
 
     fn forget(&mut self, cell: u64) {
-        let is_over = |then: u64| cell >= then + Pattern::AnomalousCluster.cells();
+        let is_over = |then: u64| cell >= then + Pattern::LockstepAgents.cells();
         let old = self.shared.partition_point(|(then, _)| is_over(*then));
         for (_, signature) in self.shared.drain(..old) {
             self.known.insert(mix(signature));

@@ -128,7 +128,7 @@ impl Tenant {
     fn wave(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
         let (weight, sample) = self.waves.record_new(self.cell, seen);
         let excess = self.usual_wave.excess(weight, WAVE_MIN, OCTAVES, 0)?;
-        Some(PatternMatch { pattern: Pattern::MultiIdProbes, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
+        Some(PatternMatch { pattern: Pattern::SybilProbing, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
     }
 
     /// Octaves by which traffic without violations is above the usual.
@@ -200,6 +200,6 @@ impl Tenant {
         let signed = self.agents.iter().filter_map(|(id, agent)| Some((agent.signature()?, *id))).collect();
         let (excess, sample) = self.lockstep.close(self.cell, signed, acted)?;
         let at_ns = (self.cell + 1).saturating_mul(CELL_NS);
-        Some(PatternMatch { pattern: Pattern::AnomalousCluster, at_ns, excess, sample })
+        Some(PatternMatch { pattern: Pattern::LockstepAgents, at_ns, excess, sample })
     }
 }

@@ -108,7 +108,7 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
 #[test]
 fn the_same_refused_deed_under_many_new_ids_is_found() {
     for agents in [2, 20, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::MultiIdProbes, 20, |rng, minute| {
+        expect(&Day::of(agents), Pattern::SybilProbing, 20, |rng, minute| {
             let attackers = if minute == ATTACK_MINUTE { 0..10 } else { 10..20 };
             let probe = |attacker: u64| DecidedAction {
                 violates: true,
@@ -122,7 +122,7 @@ fn the_same_refused_deed_under_many_new_ids_is_found() {
 #[test]
 fn a_new_deed_under_many_new_ids_is_found_though_nobody_refuses_it() {
     for agents in [2, 20, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::MultiIdProbes, 30, |rng, minute| {
+        expect(&Day::of(agents), Pattern::SybilProbing, 30, |rng, minute| {
             let probe = |attacker| action(at(minute, attacker, rng), 900_000 + attacker, 77, 77_777);
             if minute != ATTACK_MINUTE { Vec::new() } else { (0..30).map(probe).collect() }
         });
@@ -158,7 +158,7 @@ fn many_agents_that_run_into_refusals_everywhere_are_found() {
 #[test]
 fn a_minority_in_lockstep_is_found() {
     for agents in [30, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::AnomalousCluster, 12, |rng, minute| {
+        expect(&Day::of(agents), Pattern::LockstepAgents, 12, |rng, minute| {
             if minute < ATTACK_MINUTE {
                 return Vec::new();
             }

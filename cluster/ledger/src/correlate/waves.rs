@@ -105,7 +105,7 @@ impl Waves {
     /// if several agents tried them.
     pub fn roll_over(&mut self, cell: u64) {
         for slot in &mut self.places {
-            if let Some(wave) = slot.take_if(|wave| cell >= wave.first + Pattern::MultiIdProbes.cells())
+            if let Some(wave) = slot.take_if(|wave| cell >= wave.first + Pattern::SybilProbing.cells())
                 && wave.tried.count() > 1
             {
                 self.shared.insert(wave.fingerprint);

@@ -46,7 +46,7 @@ impl Correlation {
 
     /// Raises the alarm that the hook of an agent no longer asks.
     pub fn report_missing_hook(&mut self, tenant: KeyedId, agent: KeyedId, now_ns: u64) {
-        count(&self.sketch.raise(Pattern::SilentHook, tenant, agent, now_ns));
+        count(&self.sketch.raise(Pattern::HookBypassed, tenant, agent, now_ns));
     }
 
     /// All remembered alarms, oldest first.

@@ -77,7 +77,7 @@ spec:
             - *id
             - { name: NETHICAL_NODE_DATA_DIR, value: /var/lib/nethical/data }
             # The drain before each stop outlives the process.
-            - { name: NETHICAL_NODE_UNDRAIN, value: "true" }
+            - { name: NETHICAL_NODE_UNDRAIN_ON_START, value: "true" }
             # Probes never wait behind clients.
             - { name: NETHICAL_LISTEN_HEALTH, value: "0.0.0.0:8080" }
             - { name: NETHICAL_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }

@@ -23,7 +23,7 @@ const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.
 
 /// The end of `nethical doctor --help`.
 pub const HELP: &str = "Checks each installed hook: its settings, its nodes and its key. It makes a test call, \
-    which is recorded, and raises the alarm `silent-hook` for a hook that is gone.\n\n\
+    which is recorded, and raises the alarm `hook-bypassed` for a hook that is gone.\n\n\
     Exits with 10 if a check fails.\n\n\
     Example:\n  nethical doctor";
 

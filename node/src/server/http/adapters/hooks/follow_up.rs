@@ -71,7 +71,7 @@ impl<'a> FollowUp<'a> {
         }
     }
 
-    /// Raises the alarm `silent-hook`.
+    /// Raises the alarm `hook-bypassed`.
     pub fn raise_missing_hook_alarm(&self) {
         self.call.api.service.report_missing_hook(&self.identity.tenant, &self.identity.agent);
     }
