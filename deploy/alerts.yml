@@ -12,14 +12,14 @@ groups:
           action: "Run `nethical status` against another node; one node of three may be missing, two may not."
           runbook: docs/runbook.md#nethicalnodedown
 
-      - alert: NethicalSilent
-        expr: absent(nethical_control_silent_seconds)
+      - alert: NethicalMetricsAbsent
+        expr: absent(nethical_control_last_contact_seconds)
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "no node reports: all agents wait, or Prometheus cannot reach the nodes"
           action: "Run `nethical status`. If nobody answers, start the nodes again."
-          runbook: docs/runbook.md#nethicalsilent
+          runbook: docs/runbook.md#nethicalmetricsabsent
 
       - alert: NethicalPartitionsWithoutLeader
         expr: max(nethical_partitions_without_leader) > 0
@@ -30,14 +30,14 @@ groups:
           action: "`nethical status` says in its first line whom this concerns, and names the next command."
           runbook: docs/runbook.md#nethicalpartitionswithoutleader
 
-      - alert: NethicalControlSilent
-        expr: nethical_control_silent_seconds > 10
+      - alert: NethicalControlGroupUnreachable
+        expr: nethical_control_last_contact_seconds > 10
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} cannot reach the control group and decides nothing"
           action: "Run `nethical status`. If it names other nodes as gone, start them; else look at this node's network."
-          runbook: docs/runbook.md#nethicalcontrolsilent
+          runbook: docs/runbook.md#nethicalcontrolgroupunreachable
 
       # What stops agents has alerts of its own, which page.
       - alert: NethicalDegraded
@@ -59,7 +59,7 @@ groups:
           runbook: docs/runbook.md#nethicalunderreplicated
 
       - alert: NethicalReplicaBehind
-        expr: min_over_time(nethical_partition_replicas_behind[10m]) > 0
+        expr: min_over_time(nethical_replica_lag_entries[10m]) > 0
         for: 5m
         labels: { severity: warn }
         annotations:
@@ -67,14 +67,14 @@ groups:
           action: "Find the node that is not ready with `nethical status`. Look at its disk and network."
           runbook: docs/runbook.md#nethicalreplicabehind
 
-      - alert: NethicalMovesWait
-        expr: min(min_over_time(nethical_moves_open[1h])) > 0
+      - alert: NethicalPartitionMoveStalled
+        expr: min(min_over_time(nethical_partition_moves_in_progress[1h])) > 0
         for: 5m
         labels: { severity: warn }
         annotations:
           summary: "partitions have been on their way to other nodes for over an hour"
           action: "`nethical node list` says what each of them waits for."
-          runbook: docs/runbook.md#nethicalmoveswait
+          runbook: docs/runbook.md#nethicalpartitionmovestalled
 
       - alert: NethicalLatencyP95
         expr: histogram_quantile(0.95, sum by (le) (rate(nethical_latency_seconds_bucket[5m]))) > 0.2
@@ -128,14 +128,14 @@ groups:
           action: "Compare the witness's last checkpoint with /log/cluster/checkpoint; docs/audit-proofs.md says what it keeps."
           runbook: docs/runbook.md#nethicalwitnessconflict
 
-      - alert: NethicalAuditDamaged
+      - alert: NethicalAuditCorruption
         expr: max by (instance) (nethical_audit_damaged_leaves) > 0
         for: 15m
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has damaged audit entries and cannot repair them"
           action: "`nethical audit fsck --status` names the entries and why no other replica could repair them."
-          runbook: docs/runbook.md#nethicalauditdamaged
+          runbook: docs/runbook.md#nethicalauditcorruption
 
       - alert: NethicalAuditMovesFail
         expr: sum by (instance) (increase(nethical_audit_warm_moves_failed_total[1h]) + increase(nethical_audit_offload_failed_total[1h])) > 3
@@ -173,17 +173,17 @@ groups:
           action: "Plan the disk. audit.warm_after_s, audit.cold_after_s and tenants' retention say what becomes of old segments; docs/audit-storage.md."
           runbook: docs/runbook.md#nethicalstoragegrows
 
-      - alert: NethicalDiskFills
+      - alert: NethicalDiskFillingUp
         expr: predict_linear(nethical_storage_free_bytes[6h], 3 * 86400) < 0
         for: 1h
         labels: { severity: warn }
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within three days"
           action: "Give the node a larger disk, or move old records away: docs/audit-storage.md."
-          runbook: docs/runbook.md#nethicaldiskfills
+          runbook: docs/runbook.md#nethicaldiskfillingup
 
       - alert: NethicalDiskFull
-        expr: nethical_storage_short > 0
+        expr: nethical_storage_low > 0
         for: 1m
         labels: { severity: page }
         annotations:
@@ -191,13 +191,13 @@ groups:
           action: "Free space on it now; `df -h` and `nethical audit storage` show what takes it."
           runbook: docs/runbook.md#nethicaldiskfull
 
-      - alert: NethicalCertificateEnds
+      - alert: NethicalCertificateExpiring
         expr: nethical_certificate_seconds_left < 14 * 86400
         labels: { severity: warn }
         annotations:
           summary: "a certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           action: "Put a new one in the place of its files; the node takes it over by itself."
-          runbook: docs/runbook.md#nethicalcertificateends
+          runbook: docs/runbook.md#nethicalcertificateexpiring
 
       - alert: NethicalAddressesBanned
         expr: nethical_listener_banned_addresses > 0
@@ -233,31 +233,31 @@ groups:
           action: "`nethical node tasks` names the task and the reason. Report it."
           runbook: docs/runbook.md#nethicaltaskpanics
 
-      - alert: NethicalDeliveriesWait
+      - alert: NethicalNotificationsDelayed
         expr: max(nethical_deliveries_oldest_seconds) > 600
         for: 5m
         labels: { severity: warn }
         annotations:
           summary: "a notification has waited for more than ten minutes"
           action: "`nethical channel list` names the channel and the error."
-          runbook: docs/runbook.md#nethicaldeliverieswait
+          runbook: docs/runbook.md#nethicalnotificationsdelayed
 
-      - alert: NethicalDeliveriesFail
+      - alert: NethicalNotificationsDropped
         expr: sum(increase(nethical_deliveries_total{result="failed"}[1h])) > 0
         labels: { severity: warn }
         annotations:
           summary: "notifications were given up"
           action: "`nethical channel list` names their audit entries and the errors."
-          runbook: docs/runbook.md#nethicaldeliveriesfail
+          runbook: docs/runbook.md#nethicalnotificationsdropped
 
-      - alert: NethicalApprovalsWait
+      - alert: NethicalApprovalsPending
         expr: max(nethical_approvals_oldest_seconds) > 1800
         for: 1m
         labels: { severity: warn }
         annotations:
           summary: "an approval has waited for more than half an hour"
           action: "`nethical approval list` shows what waits."
-          runbook: docs/runbook.md#nethicalapprovalswait
+          runbook: docs/runbook.md#nethicalapprovalspending
 
       - alert: NethicalBudgetExhausted
         expr: max(nethical_budget_counters{state="exhausted"}) > 0

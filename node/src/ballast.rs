@@ -15,7 +15,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 use nethical_os::disk::shrink_reserve;
 
-use crate::telemetry::metrics::{FREE_BYTES, SHORT};
+use crate::telemetry::metrics::{FREE_BYTES, STORAGE_LOW};
 
 /// Name of the file in the data directory.
 pub const FILE: &str = "ballast.bin";
@@ -65,7 +65,7 @@ impl Ballast {
         self.is_short = is_short(free, self.bytes, self.is_short);
         self.is_full = left == 0 && free < self.bytes / 4;
         gauge!(FREE_BYTES).set(free as f64);
-        gauge!(SHORT).set(f64::from(u8::from(self.is_short)));
+        gauge!(STORAGE_LOW).set(f64::from(u8::from(self.is_short)));
         if left < self.bytes && free >= self.bytes.saturating_mul(6) && !self.is_refused {
             self.restore()?;
         }

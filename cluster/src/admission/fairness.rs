@@ -70,5 +70,5 @@ fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {
     for caller in before.keys().filter(|caller| !now.contains_key(*caller)) {
         tracing::info!(?caller, "a caller is not slowed any more");
     }
-    metrics::gauge!("nethical_listener_slowed_tenants").set(now.len() as f64);
+    metrics::gauge!("nethical_listener_throttled_tenants").set(now.len() as f64);
 }

@@ -175,7 +175,7 @@ impl Batcher {
         let capacity = Vec::with_capacity(batch.bytes + 1_024);
         let bytes =
             rkyv::api::high::to_bytes_in::<_, Error>(&entry, capacity).expect("encoding into memory cannot fail");
-        metrics::histogram!("nethical_entry_commands").record(entry.commands.len() as f64);
+        metrics::histogram!("nethical_raft_entry_commands").record(entry.commands.len() as f64);
         sometimes!(entry.commands.len() > 1, "an entry held several commands");
         nethical_env::pass(&*self.clock, "propose.before").await;
         let dones = batch.dones;

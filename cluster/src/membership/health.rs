@@ -21,13 +21,13 @@ pub const WITHOUT_LEADER: &str = "nethical_partitions_without_leader";
 /// Groups led by this node with too few copies on nodes that can be reached.
 pub const UNDER_REPLICATED: &str = "nethical_partitions_under_replicated";
 /// Entries that the slowest replica lacks, of the groups led by this node.
-pub const REPLICAS_BEHIND: &str = "nethical_partition_replicas_behind";
+pub const REPLICA_LAG_ENTRIES: &str = "nethical_replica_lag_entries";
 /// Members by state.
 pub const MEMBERS: &str = "nethical_members";
 /// Groups that are on their way to other nodes.
-pub const MOVES_OPEN: &str = "nethical_moves_open";
+pub const MOVES_IN_PROGRESS: &str = "nethical_partition_moves_in_progress";
 /// Time since this node reached the control group.
-pub const CONTROL_SILENT_SECONDS: &str = "nethical_control_silent_seconds";
+pub const CONTROL_LAST_CONTACT_SECONDS: &str = "nethical_control_last_contact_seconds";
 /// The degradation level as this node sees it, from 0 to 4.
 pub const DEGRADATION_LEVEL: &str = "nethical_degradation_level";
 
@@ -50,10 +50,10 @@ impl Health {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
         }
-        gauge!(MOVES_OPEN).set(topology.changes_in_progress() as f64);
+        gauge!(MOVES_IN_PROGRESS).set(topology.changes_in_progress() as f64);
         let silent_for = membership.rules.contact.silent_for(now);
         let silent_for = silent_for.unwrap_or_else(|| now.saturating_sub(*self.since.get_or_insert(now)));
-        gauge!(CONTROL_SILENT_SECONDS).set(silent_for.as_secs_f64());
+        gauge!(CONTROL_LAST_CONTACT_SECONDS).set(silent_for.as_secs_f64());
         self.publish_groups(membership, &topology);
     }
 
@@ -88,7 +88,7 @@ impl Health {
         gauge!(DEGRADATION_LEVEL).set(level as u8);
         gauge!(WITHOUT_LEADER).set(f64::from(headless));
         gauge!(UNDER_REPLICATED).set(f64::from(thin));
-        gauge!(REPLICAS_BEHIND).set(behind as f64);
+        gauge!(REPLICA_LAG_ENTRIES).set(behind as f64);
     }
 }
 

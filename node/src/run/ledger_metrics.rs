@@ -16,7 +16,7 @@ use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::control::LimitKind;
 
-use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HELD_AGENTS, HOLDS};
+use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS};
 
 /// Pause between two counts.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
     let oldest_ns = opened_ns.iter().min().map_or(0, |at_ns| now_ns.saturating_sub(*at_ns));
     gauge!(APPROVALS_WAITING).set(opened_ns.len() as f64);
     gauge!(APPROVALS_OLDEST_SECONDS).set(Duration::from_nanos(oldest_ns).as_secs_f64());
-    gauge!(HELD_AGENTS).set(held as f64);
+    gauge!(QUARANTINED_AGENTS).set(held as f64);
     gauge!(HOLDS).set(stats.rules.view().holds(now_ns).count() as f64);
 }
 

@@ -59,9 +59,9 @@ pub async fn update_metrics(
         metrics::gauge!(QUEUE_DEPTH, "queue" => "segment_writer").set(unwritten as f64);
         metrics::gauge!("nethical_active_agents").set(agents as f64);
         let log = replicas.wal.stats();
-        metrics::gauge!("nethical_log_live_segments").set(log.live_segments as f64);
-        metrics::counter!("nethical_log_syncs_total").absolute(log.batches);
-        metrics::counter!("nethical_log_written_bytes_total").absolute(log.written_bytes);
+        metrics::gauge!("nethical_wal_live_segments").set(log.live_segments as f64);
+        metrics::counter!("nethical_wal_syncs_total").absolute(log.batches);
+        metrics::counter!("nethical_wal_written_bytes_total").absolute(log.written_bytes);
         nethical_cluster::stats::sla::publish(&stats);
         health.publish(&membership);
         bans.publish();

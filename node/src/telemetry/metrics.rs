@@ -27,7 +27,8 @@ use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
 use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
 use nethical_cluster::decide::observers::scores::{SCORERS, SCORES_TOTAL};
 use nethical_cluster::membership::health::{
-    CONTROL_SILENT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
+    CONTROL_LAST_CONTACT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_IN_PROGRESS, REPLICA_LAG_ENTRIES, UNDER_REPLICATED,
+    WITHOUT_LEADER,
 };
 use nethical_cluster::notifications::dispatch::{
     DELIVERIES_TOTAL, OLDEST_SECONDS as DELIVERIES_OLDEST_SECONDS, WAITING as DELIVERIES_WAITING,
@@ -44,7 +45,7 @@ use nethical_protocol::topology::MemberState;
 #[cfg(test)]
 pub const ALWAYS_EXPORTED: [&str; 38] = [
     FREE_BYTES,
-    SHORT,
+    STORAGE_LOW,
     BANNED,
     BAD_TOTAL,
     TAKEN_TOTAL,
@@ -77,10 +78,10 @@ pub const ALWAYS_EXPORTED: [&str; 38] = [
     CONFLICTS_TOTAL,
     WITHOUT_LEADER,
     UNDER_REPLICATED,
-    REPLICAS_BEHIND,
+    REPLICA_LAG_ENTRIES,
     MEMBERS,
-    MOVES_OPEN,
-    CONTROL_SILENT_SECONDS,
+    MOVES_IN_PROGRESS,
+    CONTROL_LAST_CONTACT_SECONDS,
 ];
 
 /// The type of a metric.
@@ -123,12 +124,12 @@ declare_metrics! {
     Gauge FREE_BYTES = "nethical_storage_free_bytes",
         "Bytes that are free on the disk of the node's data directory",
         zero();
-    Gauge SHORT = "nethical_storage_short",
+    Gauge STORAGE_LOW = "nethical_storage_low",
         "1 if that disk is nearly full; most nodes of a partition like this decide nothing",
         zero();
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left", "Time until a certificate of this node ends, by its use";
     Gauge BANNED = "nethical_listener_banned_addresses", "Addresses that the listeners ignore at present", zero();
-    Gauge "nethical_listener_slowed_tenants", "Tenants whose flood the listeners slow at present";
+    Gauge "nethical_listener_throttled_tenants", "Tenants whose flood the listeners slow at present";
     Counter THROTTLED_TOTAL = "nethical_listener_throttled_total",
         "Requests refused because their callers had used up their CPU time";
     Counter BAD_TOTAL = "nethical_listener_bad_requests_total",
@@ -146,12 +147,12 @@ declare_metrics! {
         zero();
     Gauge WITHOUT_LEADER, "Partitions with a replica on this node that have no leader: their agents wait", zero();
     Gauge UNDER_REPLICATED, "Partitions led by this node with too few copies on nodes that can be reached", zero();
-    Gauge REPLICAS_BEHIND,
+    Gauge REPLICA_LAG_ENTRIES,
         "Entries that the slowest replica has lacked for seconds, of partitions led by this node",
         zero();
     Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
-    Gauge MOVES_OPEN, "Partitions that are on their way to other nodes", zero();
-    Gauge CONTROL_SILENT_SECONDS,
+    Gauge MOVES_IN_PROGRESS, "Partitions that are on their way to other nodes", zero();
+    Gauge CONTROL_LAST_CONTACT_SECONDS,
         "Time since this node reached the control group; from 10 on it decides nothing",
         zero();
     Gauge DEGRADATION_LEVEL, "Degradation level as this node sees it, from 0 to 4", zero();
@@ -176,7 +177,7 @@ declare_metrics! {
     Gauge APPROVALS_WAITING = "nethical_approvals_waiting", "Pending approvals in partitions led by this node", zero();
     Gauge APPROVALS_OLDEST_SECONDS = "nethical_approvals_oldest_seconds", "Age of the oldest of these", zero();
     Gauge HOLDS = "nethical_holds", "Holds in force on more than one agent, in the whole cluster", zero();
-    Gauge HELD_AGENTS = "nethical_held_agents", "Quarantined agents in partitions led by this node", zero();
+    Gauge QUARANTINED_AGENTS = "nethical_quarantined_agents", "Quarantined agents in partitions led by this node", zero();
     Gauge BUDGETS = "nethical_budget_counters",
         "Counters of budgets in partitions led by this node: warning from 80 % spent, exhausted from 99 %",
         zero("state" => ["warning", "exhausted"]);
@@ -197,9 +198,9 @@ declare_metrics! {
     Counter SCORES_TOTAL,
         "Scores held against the rules', by scorer and whether they agree within 100",
         zero("scorer" => SCORERS, "agrees" => ["true", "false"]);
-    Histogram "nethical_entry_commands", "Commands in one entry of a partition's log";
+    Histogram "nethical_raft_entry_commands", "Commands in one entry of a partition's log";
     Counter "nethical_repeated_denials_total", "Denials by limits that were repeated from memory";
-    Counter "nethical_policy_memo_total", "Evaluations of policy, by whether memory had the result";
+    Counter "nethical_policy_cache_lookups_total", "Evaluations of policy, by whether memory had the result";
     Counter "nethical_stale_evaluations_total", "Evaluations made again because policy or the agent had changed";
     Counter "nethical_canary_verdicts_total", "Decisions under a canary, by the bundle that decided and verdict";
     Counter "nethical_shadow_verdicts_total",
@@ -211,9 +212,9 @@ declare_metrics! {
     Counter ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action", zero();
     Counter PANICS_TOTAL, "Panics and other failures of background tasks, which were started again", zero();
     Counter "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand";
-    Gauge "nethical_log_live_segments", "Segments of the write-ahead log that are needed";
-    Counter "nethical_log_syncs_total", "Batches of the write-ahead log made durable, one sync each";
-    Counter "nethical_log_written_bytes_total", "Bytes written to the write-ahead log";
+    Gauge "nethical_wal_live_segments", "Segments of the write-ahead log that are needed";
+    Counter "nethical_wal_syncs_total", "Batches of the write-ahead log made durable, one sync each";
+    Counter "nethical_wal_written_bytes_total", "Bytes written to the write-ahead log";
 }
 
 /// Buckets from half a millisecond to the longest deadline. Alerts use the thresholds 0.2 and 0.5.

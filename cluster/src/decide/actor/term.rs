@@ -67,7 +67,8 @@ pub(super) struct MemoCounters {
 
 impl MemoCounters {
     fn new() -> Self {
-        let counter = |result: &'static str| metrics::counter!("nethical_policy_memo_total", "result" => result);
+        let counter =
+            |result: &'static str| metrics::counter!("nethical_policy_cache_lookups_total", "result" => result);
         Self { hits: counter("hit"), misses: counter("miss") }
     }
 
