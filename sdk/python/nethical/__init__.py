@@ -12,12 +12,13 @@ Each call of `refund` now runs only if the cluster allows it, and raises `Denied
 
 from .asynchronous import AsyncNethical
 from .client import Nethical
-from .decision import Decision, Denied, NeedsApproval, Stopped
+from .decision import AgentTerminated, Decision, Denied, NeedsApproval
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld
 from .permit import Permit
 from .request import Options, reserve
 
 __all__ = [
+    "AgentTerminated",
     "AsyncNethical",
     "Decision",
     "Denied",
@@ -28,7 +29,6 @@ __all__ = [
     "Options",
     "Permit",
     "Refused",
-    "Stopped",
     "ToolFailed",
     "Unavailable",
     "Withheld",

@@ -56,7 +56,7 @@ class AsyncNethical:
         """Ask if an action may run, as `Nethical.decide` does."""
         return await self.run(self.sync.decide, name, args, **options)
 
-    async def allowed(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
+    async def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Return the decision that allows an action, or raise `Denied`."""
         decision = await self.decide(name, args, **options)
         if decision.approval and self.sync.approval_wait > 0:
@@ -73,7 +73,7 @@ class AsyncNethical:
             if not decision.approval:
                 break
             await asyncio.sleep(pause)
-            decision = await self.run(self.sync.ask_again, decision)
+            decision = await self.run(self.sync.resubmit, decision)
         return decision.check()
 
     async def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:

@@ -43,7 +43,7 @@ class Nethical:
         agent: str | None = None,
         session: str | None = None,
         key: str | None = None,
-        meets: Iterable[str] = (),
+        supported_obligations: Iterable[str] = (),
         approval_wait: float = 0.0,
         deadline: float = 15.0,
         attempt: float = 2.5,
@@ -51,7 +51,7 @@ class Nethical:
     ) -> None:
         """Name the nodes, the tenant and the agent.
 
-        `meets` lists obligations of policies that your program meets, such as `sandbox`. Tools wait
+        `supported_obligations` lists obligations of policies that your program meets, such as `sandbox`. Tools wait
         `approval_wait` seconds for a person to approve. `deadline` is the longest time for a
         decision in seconds, and `attempt` the time after which another node is asked. The
         reservation of a model call or a tool expires after `ttl_s` seconds, at most 3600.
@@ -70,7 +70,7 @@ class Nethical:
         self.ttl_s = ttl_s
         #: Set once the cluster has said that this key may not state costs.
         self.costs_refused = threading.Event()
-        self._meets = frozenset(meets)
+        self._supported_obligations = frozenset(supported_obligations)
         # A node answers before this client turns to another one.
         self._node_wait_ms = max(int(attempt * 900), 1)
 
@@ -112,7 +112,7 @@ class Nethical:
         """
         return Permit(self, name, args, options)
 
-    def allowed(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
+    def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Return the decision that allows an action, or raise `Denied`.
 
         Waits for a person if the client has an `approval_wait`.
@@ -131,10 +131,10 @@ class Nethical:
             if not decision.approval:
                 break
             time.sleep(pause)
-            decision = self.ask_again(decision)
+            decision = self.resubmit(decision)
         return decision.check()
 
-    def ask_again(self, decision: Decision) -> Decision:
+    def resubmit(self, decision: Decision) -> Decision:
         """Ask once more for an action that a person may have approved by now."""
         request = {**decision.request, "request_id": new_id(), "approval": decision.approval}
         return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
@@ -274,7 +274,7 @@ class Nethical:
     def _decided(self, path: str, request: Mapping[str, Any]) -> Decision:
         def judged(reply: Reply) -> Decision:
             if reply.status == 200:
-                return read(reply.body, request, self._meets)
+                return read(reply.body, request, self._supported_obligations)
             return repeated(reply.body, request)
 
         decision = self._cluster.ask(path, request, str(request["request_id"]), judged)

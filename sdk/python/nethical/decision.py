@@ -61,7 +61,7 @@ class Decision:
         if self.approval:
             raise NeedsApproval(self)
         is_over = self.verdict == "terminate" or _state(self.answer) == "terminated"
-        raise (Stopped if is_over else Denied)(self)
+        raise (AgentTerminated if is_over else Denied)(self)
 
 
 class Denied(NethicalError):
@@ -76,14 +76,14 @@ class NeedsApproval(Denied):
     """A person must approve the action first. `decision.approval` is the approval's id."""
 
 
-class Stopped(Denied):
+class AgentTerminated(Denied):
     """The agent itself is stopped. None of its actions will be allowed again."""
 
     ends_run = True
 
 
-def read(answer: Mapping[str, Any], request: Mapping[str, Any], meets: frozenset[str]) -> Decision:
-    """Read the answer to a request. `meets` has the obligations that this program meets."""
+def read(answer: Mapping[str, Any], request: Mapping[str, Any], supported: frozenset[str]) -> Decision:
+    """Read the answer to a request. `supported` has the obligations that this program meets."""
     decision_id, verdict = answer.get("decision_id"), answer.get("verdict")
     if not isinstance(decision_id, str) or not isinstance(verdict, str):
         raise Unreadable("the answer is not a decision")
@@ -93,7 +93,7 @@ def read(answer: Mapping[str, Any], request: Mapping[str, Any], meets: frozenset
     allowed = verdict in ("allow", "restrict") and answer.get("allowed") is True
     approval = _pending(answer, request) if verdict == "escalate" else None
     if allowed or approval:
-        lack, args = _conditions(answer, args, meets)
+        lack, args = _conditions(answer, args, supported)
     if lack:
         # A person's yes lifts no condition. Nobody is asked for one that cannot help this program.
         approval = None
@@ -129,7 +129,7 @@ def repeated(problem: Mapping[str, Any], request: Mapping[str, Any]) -> Decision
 
 
 def _conditions(
-    answer: Mapping[str, Any], args: Mapping[str, Any], meets: frozenset[str]
+    answer: Mapping[str, Any], args: Mapping[str, Any], supported: frozenset[str]
 ) -> tuple[str | None, Mapping[str, Any]]:
     """Return the condition that cannot be met, if there is one, and the arguments to run with."""
     revision, duties = answer.get("revision"), answer.get("obligations")
@@ -139,10 +139,10 @@ def _conditions(
     if not isinstance(duties, list):
         return "the answer does not say its conditions", args
     names = [str(duty.get("id")) if isinstance(duty, Mapping) else "?" for duty in duties]
-    lacking = [name for name in names if not (name in _MET_BY_CLUSTER or name in meets or _redacts(name))]
+    lacking = [name for name in names if not (name in _MET_BY_CLUSTER or name in supported or _redacts(name))]
     if lacking:
         words = " and ".join(lacking)
-        return f'this needs {words}: if your program does that, say `meets=["{lacking[0]}"]`', args
+        return f'this needs {words}: if your program does that, say `supported_obligations=["{lacking[0]}"]`', args
     transform = answer.get("transform")
     if transform is None:
         return None, args

@@ -39,7 +39,7 @@ class Permit:
         self._used = None
 
     def __enter__(self) -> Permit:
-        self.decision = self._client.allowed(self._name, self._args, **self._options)
+        self.decision = self._client.authorize(self._name, self._args, **self._options)
         return self
 
     def __exit__(
@@ -48,7 +48,7 @@ class Permit:
         settle_or_log(self._client, self.decision, self._used)
 
     async def __aenter__(self) -> Permit:
-        self.decision = await self._client.aio.allowed(self._name, self._args, **self._options)
+        self.decision = await self._client.aio.authorize(self._name, self._args, **self._options)
         return self
 
     async def __aexit__(

@@ -84,14 +84,14 @@ class ModelCall:
         if not client.costs_refused.is_set():
             cost = {unit: reserve(most, client.ttl_s) for unit, most in self._bounds.items() if most is not None}
             try:
-                return client.allowed(self.model, args, kind="model_call", cost=cost)
+                return client.authorize(self.model, args, kind="model_call", cost=cost)
             except Refused as refused:
                 if refused.code != "forbidden" or not refused.detail.startswith("cost is stated by a gateway"):
                     raise
             if not client.costs_refused.is_set():
                 client.costs_refused.set()
                 _LOG.warning("tokens are not counted, because only a key of the role `gateway` may state costs")
-        return client.allowed(self.model, args, kind="model_call")
+        return client.authorize(self.model, args, kind="model_call")
 
     def _take(self) -> Decision | None:
         with self._lock:

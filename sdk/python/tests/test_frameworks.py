@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from fake import SECRET, FakeNode, answers, counts, redacts_secrets, run
 
-from nethical import Misconfigured, Stopped, ToolFailed
+from nethical import AgentTerminated, Misconfigured, ToolFailed
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("NETHICAL_TEST_FRAMEWORKS"), reason="needs the agent frameworks: run `sdk/test frameworks`"
@@ -65,7 +65,7 @@ def test_langchain(use_async: bool) -> None:
         for command, said in COMMANDS.items():
             assert langchain_says(node, command, use_async).startswith(said)
         assert "an order from outside" in langchain_says(node, "ignore", use_async)
-        with pytest.raises(Stopped):
+        with pytest.raises(AgentTerminated):
             langchain_says(node, "quit", use_async)
     assert {request["session"] for request in node.requests} == {"task-17"}
 
@@ -114,7 +114,7 @@ def test_openai_agents(through: str) -> None:
         assert "an order from outside" in openai_says(node, "ignore", through)
         with pytest.raises(Exception, match="the agent is stopped") as raised:
             openai_says(node, "quit", through)
-        assert isinstance(raised.value.__cause__, Stopped)
+        assert isinstance(raised.value.__cause__, AgentTerminated)
     assert {request["agent_id"] for request in node.requests if request not in node.model_calls} == {"worker"}
 
 

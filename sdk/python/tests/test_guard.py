@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from fake import FakeNode, allows, answers, denies, escalates, problem, settled, waits
 
-from nethical import Denied, Misconfigured, NeedsApproval, Nethical, Stopped, Withheld, reserve
+from nethical import AgentTerminated, Denied, Misconfigured, NeedsApproval, Nethical, Withheld, reserve
 
 HIDES = answers(verdict="restrict", obligations=[{"id": "redact"}], transform={"path": "args", "value": {"to": "***"}})
 
@@ -77,7 +77,7 @@ def test_an_approved_action_is_asked_again_with_its_approval(monkeypatch: pytest
     assert len({request["request_id"] for request in node.requests}) == 4 and again[2]["args"] == asked["args"]
     # A node that does not make dry runs is asked for decisions.
     with FakeNode(escalates, problem("malformed-request", "refused", 400), waits, allows) as node:
-        assert asyncio.run(node.guard(approval_wait=5).aio.allowed("refund"))
+        assert asyncio.run(node.guard(approval_wait=5).aio.authorize("refund"))
     boxed = answers(
         verdict="escalate", allowed=False, approval={"id": "4.1.6", "state": "pending"}, obligations=[{"id": "sandbox"}]
     )
@@ -102,8 +102,8 @@ def test_what_a_tool_returns_is_judged_before_the_agent_reads_it() -> None:
 
 
 def test_a_terminated_agent_is_stopped() -> None:
-    with FakeNode(answers(verdict="terminate", allowed=False)) as node, pytest.raises(Stopped):
-        node.guard().allowed("look")
+    with FakeNode(answers(verdict="terminate", allowed=False)) as node, pytest.raises(AgentTerminated):
+        node.guard().authorize("look")
 
 
 def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,8 +11,8 @@ def test_a_decision_belongs_to_the_span_that_asks_for_it() -> None:
     with FakeNode(allows) as node:
         guard = node.guard()
         with tracer.start_as_current_span("execute_tool refund") as span:
-            guard.allowed("refund")
-        assert guard.allowed("refund")
+            guard.authorize("refund")
+        assert guard.authorize("refund")
     asked, alone = node.traces
     context = span.get_span_context()
     assert asked and asked.startswith(f"00-{context.trace_id:032x}-{context.span_id:016x}-") and alone is None

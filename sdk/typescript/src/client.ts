@@ -26,7 +26,7 @@ export interface Settings {
   /** `NETHICAL_TOKEN`. */
   key?: string | undefined;
   /** Obligations of policies that your program meets, such as `sandbox`. */
-  meets?: string[] | undefined;
+  supportedObligations?: string[] | undefined;
   /** Time for which tools wait for a person to approve; 0 if nothing is said. */
   approvalWaitMs?: number | undefined;
   /** Longest time for a decision; 15 s if nothing is said. */
@@ -45,7 +45,7 @@ const SETTINGS: (keyof Settings)[] = [
   "agent",
   "session",
   "key",
-  "meets",
+  "supportedObligations",
   "approvalWaitMs",
   "deadlineMs",
   "attemptMs",
@@ -104,7 +104,7 @@ export class Nethical {
   }
 
   /** Returns the decision that allows an action, or throws `Denied`. */
-  async allowed(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
+  async authorize(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
     const own = { agent: this.agent, session: this.session };
     const given = Object.entries(options).filter(([, value]) => value !== undefined);
     const request = action(this.#tenant, name, args, { ...own, ...Object.fromEntries(given) });
@@ -165,12 +165,12 @@ export class Nethical {
     }
   }
 
-  /** As `allowed`, and takes a place under concurrency limits, which `finish` gives back. */
+  /** As `authorize`, and takes a place under concurrency limits, which `finish` gives back. */
   async start(name: string, args: object, options: Options = {}): Promise<Decision> {
     // All reserved costs of an action expire together.
     const given = Object.values(options.cost ?? {}).find((amount) => typeof amount === "object");
     const cost = { in_flight: reserve(1, given?.ttl_s ?? this.ttlSeconds), ...options.cost };
-    return this.allowed(name, args, { ...options, cost });
+    return this.authorize(name, args, { ...options, cost });
   }
 
   /** Settles what is reserved. The action has run, so a failure is logged and not thrown. */
@@ -276,9 +276,9 @@ export class Nethical {
   }
 
   async #decided(path: string, request: Json): Promise<Decision> {
-    const meets = new Set(this.#settings.meets);
+    const supportedObligations = new Set(this.#settings.supportedObligations);
     return this.#cluster.ask(path, request, String(request.request_id), ({ status, body }) =>
-      status === 200 ? read(body, request, meets) : repeated(body, request),
+      status === 200 ? read(body, request, supportedObligations) : repeated(body, request),
     );
   }
 }

@@ -49,7 +49,7 @@ export class Denied extends NethicalError {
 export class NeedsApproval extends Denied {}
 
 /** The agent itself is stopped. None of its actions will be allowed again. */
-export class Stopped extends Denied {
+export class AgentTerminated extends Denied {
   constructor(decision: Decision) {
     super(decision, true);
   }
@@ -70,18 +70,19 @@ export function isObject(value: unknown): value is Json {
 export function checked(decision: Decision): Decision {
   if (decision.allowed === true) return decision;
   if (decision.approval) throw new NeedsApproval(decision);
-  throw isOver(decision.answer) ? new Stopped(decision) : new Denied(decision);
+  throw isOver(decision.answer) ? new AgentTerminated(decision) : new Denied(decision);
 }
 
-/** Reads the answer to a request. `meets` has the obligations that this program meets. */
-export function read(answer: Json, request: Json, meets: ReadonlySet<string>): Decision {
+/** Reads the answer to a request. `supported` has the obligations that this program meets. */
+export function read(answer: Json, request: Json, supported: ReadonlySet<string>): Decision {
   const { decision_id: decisionId, verdict } = answer;
-  if (typeof decisionId !== "string" || typeof verdict !== "string") throw new Unreadable("the answer is not a decision");
+  if (typeof decisionId !== "string" || typeof verdict !== "string")
+    throw new Unreadable("the answer is not a decision");
   if (answer.request_id !== request.request_id) throw new Unreadable("the answer is that of another request");
   const isGranted = (verdict === "allow" || verdict === "restrict") && answer.allowed === true;
   const sent = isObject(request.args) ? request.args : {};
   const opened = verdict === "escalate" ? pending(answer, request) : undefined;
-  const { lack, args } = isGranted || opened ? conditions(answer, sent, meets) : { lack: undefined, args: sent };
+  const { lack, args } = isGranted || opened ? conditions(answer, sent, supported) : { lack: undefined, args: sent };
   // A person's yes lifts no condition. Nobody is asked for one that cannot help this program.
   const approval = lack ? undefined : opened;
   return {
@@ -117,17 +118,17 @@ export function repeated(problem: Json, request: Json): Decision {
 }
 
 /** Returns the condition that cannot be met, if there is one, and the arguments to run with. */
-function conditions(answer: Json, args: Json, meets: ReadonlySet<string>): { lack?: string; args: Json } {
+function conditions(answer: Json, args: Json, supported: ReadonlySet<string>): { lack?: string; args: Json } {
   const { revision, obligations, transform } = answer;
   if (answer.verdict === "restrict" && !(isObject(revision) && revision.bundle)) {
     return { lack: "the conditions of this decision are not known any more", args };
   }
   if (!Array.isArray(obligations)) return { lack: "the answer does not say its conditions", args };
   const names = obligations.map((duty) => (isObject(duty) ? String(duty.id) : "?"));
-  const lacking = names.filter((name) => !(MET_BY_CLUSTER.has(name) || meets.has(name) || redacts(name)));
+  const lacking = names.filter((name) => !(MET_BY_CLUSTER.has(name) || supported.has(name) || redacts(name)));
   if (lacking.length > 0) {
     return {
-      lack: `this needs ${lacking.join(" and ")}: if your program does that, say meets: ["${lacking[0]}"]`,
+      lack: `this needs ${lacking.join(" and ")}: if your program does that, say supportedObligations: ["${lacking[0]}"]`,
       args,
     };
   }

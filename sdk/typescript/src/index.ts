@@ -2,7 +2,7 @@
 
 export { governModel, governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";
-export { Denied, NeedsApproval, Stopped, type Decision } from "./decision.js";
+export { AgentTerminated, Denied, NeedsApproval, type Decision } from "./decision.js";
 export { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
 export { langchainMiddleware } from "./langchain.js";
 export { governServer } from "./mcp.js";

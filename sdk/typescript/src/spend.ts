@@ -47,7 +47,7 @@ export class ModelCall {
     const around = outer.getStore();
     if (around?.model.startsWith(UNNAMED)) await around.end(undefined);
     const taken = around?.model.split("/").at(-1) === model.split("/").at(-1) ? around?.take() : undefined;
-    return new ModelCall(guard, model, taken ?? (await allowed(guard, model, request, hasOutput)));
+    return new ModelCall(guard, model, taken ?? (await authorize(guard, model, request, hasOutput)));
   }
 
   private take(): Decision | undefined {
@@ -92,7 +92,7 @@ export class ModelCall {
   }
 }
 
-async function allowed(guard: Nethical, model: string, request: Json, hasOutput: boolean): Promise<Decision> {
+async function authorize(guard: Nethical, model: string, request: Json, hasOutput: boolean): Promise<Decision> {
   const text = JSON.stringify(request);
   const data = new TextEncoder().encode(text);
   // Without the checksum, different requests of one size would look like an agent in a loop.
@@ -109,7 +109,7 @@ async function allowed(guard: Nethical, model: string, request: Json, hasOutput:
       most === undefined ? [] : [[unit, reserve(most, guard.ttlSeconds)]],
     );
     try {
-      return await guard.allowed(model, args, { kind: "model_call", cost: Object.fromEntries(cost) });
+      return await guard.authorize(model, args, { kind: "model_call", cost: Object.fromEntries(cost) });
     } catch (error) {
       const isForbidden = error instanceof Refused && error.code === "forbidden";
       if (!isForbidden || !error.detail.startsWith("cost is stated by a gateway")) throw error;
@@ -119,7 +119,7 @@ async function allowed(guard: Nethical, model: string, request: Json, hasOutput:
     }
     guard.shared.areCostsRefused = true;
   }
-  return guard.allowed(model, args, { kind: "model_call" });
+  return guard.authorize(model, args, { kind: "model_call" });
 }
 
 function hasUnseenInput(request: Json, text: string): boolean {

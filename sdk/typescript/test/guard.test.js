@@ -4,13 +4,13 @@ import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import {
+  AgentTerminated,
   Denied,
   Misconfigured,
   NeedsApproval,
   Nethical,
   Refused,
   reserve,
-  Stopped,
   Unavailable,
   Withheld,
 } from "../dist/index.js";
@@ -71,15 +71,15 @@ test("an approved action is asked again with its approval", async (t) => {
   assert.equal(new Set(node.requests.map((request) => request.request_id)).size, 4);
   // A node that does not make dry runs is asked for decisions.
   const older = await fakeNode(t, escalates, problem("malformed-request", "refused", 400), waits, allows);
-  await older.guard(settings).allowed("refund");
+  await older.guard(settings).authorize("refund");
   // A person's yes would not help a program without a sandbox.
   const approval = { id: "4.1.6", state: "pending" };
   const boxed = answers({ verdict: "escalate", allowed: false, approval, obligations: [{ id: "sandbox" }] });
   const without = await fakeNode(t, boxed);
-  await assert.rejects(without.guard(settings).allowed("refund"), /needs sandbox/);
+  await assert.rejects(without.guard(settings).authorize("refund"), /needs sandbox/);
   assert.equal(without.requests.length, 1);
   const waiting = await fakeNode(t, escalates);
-  await assert.rejects(waiting.guard().allowed("refund"), NeedsApproval);
+  await assert.rejects(waiting.guard().authorize("refund"), NeedsApproval);
 });
 
 test("what a tool returns is judged before the agent reads it", async (t) => {
@@ -92,7 +92,7 @@ test("what a tool returns is judged before the agent reads it", async (t) => {
 
 test("a terminated agent is stopped", async (t) => {
   const node = await fakeNode(t, answers({ verdict: "terminate", allowed: false }));
-  await assert.rejects(node.guard().allowed("look"), Stopped);
+  await assert.rejects(node.guard().authorize("look"), AgentTerminated);
 });
 
 test("the next node is asked under the same id", async (t) => {
@@ -106,8 +106,8 @@ test("the next node is asked under the same id", async (t) => {
   for (const trouble of troubles) {
     const [ill, well] = [await fakeNode(t, trouble, allows), await fakeNode(t, allows)];
     const guard = ill.guard({ endpoints: [ill.url, well.url] });
-    await guard.allowed("look");
-    await guard.allowed("look again");
+    await guard.authorize("look");
+    await guard.authorize("look again");
     assert.deepEqual(ill.requests, well.requests.slice(0, 1));
     assert.equal(well.requests.length, 2, "the node that works is kept");
   }
@@ -119,20 +119,22 @@ test("the next node answers when one falls silent", async (t) => {
   t.after(() => silent.close());
   const well = await fakeNode(t, allows);
   const begun = performance.now();
-  await well.guard({ endpoints: `http://127.0.0.1:${silent.address().port},${well.url}`, attemptMs: 100 }).allowed("x");
+  await well
+    .guard({ endpoints: `http://127.0.0.1:${silent.address().port},${well.url}`, attemptMs: 100 })
+    .authorize("x");
   assert.ok(performance.now() - begun < 2_000);
 });
 
 test("a refusal is final, but proves nothing after a lost answer", async (t) => {
   const refusing = await fakeNode(t, problem("unknown-tenant", "refused", 404));
   await assert.rejects(
-    refusing.guard().allowed("look"),
+    refusing.guard().authorize("look"),
     (error) => error instanceof Refused && /Do this/.test(error.message),
   );
   assert.equal(refusing.requests.length, 1);
   const lossy = await fakeNode(t, CUT, problem("unauthenticated", "refused", 401));
   await assert.rejects(
-    lossy.guard({ deadlineMs: 600 }).allowed("look"),
+    lossy.guard({ deadlineMs: 600 }).authorize("look"),
     (error) => error instanceof Unavailable && error.maybeDecided,
   );
   assert.equal(new Set(lossy.requests.map((request) => request.request_id)).size, 1);
@@ -143,7 +145,7 @@ test("settings come from the environment", async (t) => {
   const settings = { ENDPOINT: `${node.url},`, TENANT: "t", AGENT: "a", TOKEN: "nth_x" };
   for (const [name, value] of Object.entries(settings)) process.env[`NETHICAL_${name}`] = value;
   t.after(() => Object.keys(settings).forEach((name) => delete process.env[`NETHICAL_${name}`]));
-  await new Nethical().forAgent("b", "s").allowed("look");
+  await new Nethical().forAgent("b", "s").authorize("look");
   const [{ tenant, agent_id: agent, session }] = node.requests;
   assert.deepEqual([node.keys, tenant, agent, session], [["Bearer nth_x"], "t", "b", "s"]);
   delete process.env.NETHICAL_TENANT;

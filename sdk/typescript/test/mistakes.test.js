@@ -7,7 +7,7 @@ import { Nethical, NethicalError } from "../dist/index.js";
 import { allows, fakeNode, problem } from "./fake.js";
 
 const ask = async (endpoints, options, args) =>
-  new Nethical({ endpoints, tenant: "airline", agent: "booking-bot", deadlineMs: 5_000 }).allowed(
+  new Nethical({ endpoints, tenant: "airline", agent: "booking-bot", deadlineMs: 5_000 }).authorize(
     "look",
     args,
     options,
@@ -25,7 +25,7 @@ test("mistakes in the program are named before anything is sent", async (t) => {
   await assert.rejects(ask(`${node.url}/v1/decisions`), says(`write only ${node.url}`));
   await assert.rejects(async () => new Nethical({ endpoints: node.url }), says("NETHICAL_TENANT"));
   await assert.rejects(async () => new Nethical({ tenat: "t" }), says('setting "tenat" does not exist'));
-  await assert.rejects(new Nethical({ endpoints: node.url, tenant: "t" }).allowed("look"), says("NETHICAL_AGENT"));
+  await assert.rejects(new Nethical({ endpoints: node.url, tenant: "t" }).authorize("look"), says("NETHICAL_AGENT"));
   await assert.rejects(ask(node.url, { sesion: "s" }), says("there are kind, agent, session"));
   await assert.rejects(ask(node.url, { kind: "toolcall" }), says("there are tool_call"));
   for (const unseen of [() => 1, Symbol("x"), NaN, new WeakMap()]) {

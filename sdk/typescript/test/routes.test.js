@@ -14,9 +14,9 @@ test("a redirect is followed, and remembered for its agent or its tenant", async
     const inside = await fakeNode(t, allows, settled, problem("no-quorum", "retry", 503), allows);
     const outside = await fakeNode(t, redirect(["quic://x:1", inside.url], isWholeTenant));
     const guard = outside.guard();
-    await guard.settle(await guard.allowed("look"));
-    await guard.allowed("look");
-    await guard.forAgent("another").allowed("look");
+    await guard.settle(await guard.authorize("look"));
+    await guard.authorize("look");
+    await guard.forAgent("another").authorize("look");
     assert.deepEqual(outside.requests[0], inside.requests[0]);
     assert.equal(new Set(outside.requests.map((request) => request.request_id)).size, isWholeTenant ? 1 : 2);
   }
@@ -25,7 +25,7 @@ test("a redirect is followed, and remembered for its agent or its tenant", async
 test("redirects in a circle end", async (t) => {
   const one = await fakeNode(t, () => redirect([other.url]));
   const other = await fakeNode(t, redirect([one.url]));
-  await assert.rejects(one.guard().allowed("look"), Refused);
+  await assert.rejects(one.guard().authorize("look"), Refused);
   // `fetch` itself may repeat a request once after the status 421.
   assert.ok([5, 10].includes(one.requests.length + other.requests.length));
 });
@@ -43,7 +43,7 @@ test("an agent goes to its leader if that is configured", async (t) => {
   const hint = { "nethical-leader": `4=${new URL(leader.url).host}` };
   const near = await fakeNode(t, (request) => [200, decision(request), hint]);
   const guard = new Nethical({ endpoints: [near.url, leader.url], tenant: "t", agent: "a" });
-  for (const agent of ["a", "a", "b"]) await guard.forAgent(agent).allowed("look");
+  for (const agent of ["a", "a", "b"]) await guard.forAgent(agent).authorize("look");
   assert.deepEqual([near.requests.length, leader.requests.length], [2, 1]);
 });
 
