@@ -211,7 +211,7 @@ impl Cluster {
                 let pem = std::fs::read(self.data.path().join("ca").join("ca.pem"))?;
                 let authority = nethical_client::quic::certificates_from_pem(&pem)?;
                 let servers = nodes.iter().map(|node| format!("127.0.0.1:{}", self.quic_base + node));
-                Ok(builder.endpoints(servers).authority("localhost", authority).build()?)
+                Ok(builder.endpoints(servers).root_certificates("localhost", authority).build()?)
             }
         }
     }

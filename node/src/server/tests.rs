@@ -104,7 +104,7 @@ async fn the_sdk_speaks_with_the_quic_listener() {
     let script = script();
     let (endpoint, certificate) = quic_server(script.clone(), &scope, stop);
     let client = Client::builder().endpoints([endpoint]).protocol(Protocol::Quic);
-    check(client.authority("localhost", vec![certificate]).build().expect("a client"), script).await;
+    check(client.root_certificates("localhost", vec![certificate]).build().expect("a client"), script).await;
 }
 
 #[tokio::test]

@@ -20,8 +20,8 @@ use crate::error::ClientError;
 use crate::http::HttpTransport;
 use crate::quic::{Credential, QuicTransport};
 use crate::retry::{Attempt, Policy, ServerPool, SettleAttempt, Transport};
+use crate::ruling::observation::{Source, observations, ruling_for_observation};
 use crate::ruling::result::{readable, source_of};
-use crate::ruling::shown::{Source, reports, ruling_for_observation};
 
 /// Maximum size of a batch's texts, so that the batch with its field names fits the HTTP listener's
 /// default body.
@@ -68,7 +68,7 @@ pub struct Builder {
     deadline: Duration,
     attempt: Duration,
     server_name: String,
-    authority: Vec<CertificateDer<'static>>,
+    root_certificates: Vec<CertificateDer<'static>>,
     key: Option<String>,
     follows_leaders: bool,
 }
@@ -81,7 +81,7 @@ impl Default for Builder {
             deadline: Duration::from_secs(30),
             attempt: Duration::from_millis(DEADLINE_DEFAULT_MS),
             server_name: "localhost".to_owned(),
-            authority: Vec::new(),
+            root_certificates: Vec::new(),
             key: None,
             follows_leaders: true,
         }
@@ -119,9 +119,13 @@ impl Builder {
 
     /// Sets the trusted authorities for QUIC and `https://`. `server_name` is the name in the
     /// nodes' certificates, for QUIC.
-    pub fn authority(mut self, server_name: impl Into<String>, authority: Vec<CertificateDer<'static>>) -> Self {
+    pub fn root_certificates(
+        mut self,
+        server_name: impl Into<String>,
+        root_certificates: Vec<CertificateDer<'static>>,
+    ) -> Self {
         self.server_name = server_name.into();
-        self.authority = authority;
+        self.root_certificates = root_certificates;
         self
     }
 
@@ -144,7 +148,7 @@ impl Builder {
         if self.endpoints.is_empty() {
             return Err(BuildError::NoEndpoints);
         }
-        if self.protocol == Protocol::Quic && self.authority.is_empty() {
+        if self.protocol == Protocol::Quic && self.root_certificates.is_empty() {
             return Err(BuildError::NoAuthority);
         }
         let servers = self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.server(endpoint)?)));
@@ -180,7 +184,7 @@ impl Builder {
         let refuse = |why: String| BuildError::Endpoint { endpoint: endpoint.to_owned(), why };
         match self.protocol {
             Protocol::Http => {
-                let server = HttpTransport::new(endpoint, &self.authority, self.key.as_deref());
+                let server = HttpTransport::new(endpoint, &self.root_certificates, self.key.as_deref());
                 Ok(Box::new(server.map_err(|error| refuse(error.to_string()))?))
             }
             Protocol::Quic => {
@@ -234,7 +238,7 @@ impl Client {
     /// # Errors
     /// A text for the model that says why the result is withheld, also if no node answers.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
-        let answers = self.decide(reports(&source_of(call, failed), Source::External, result)).await;
+        let answers = self.decide(observations(&source_of(call, failed), Source::External, result)).await;
         readable(result, ruling_for_observation(&answers, true))
     }
 
@@ -307,12 +311,12 @@ struct LazyQuic {
 
 impl LazyQuic {
     async fn connected(&self, deadline: Duration) -> Result<&QuicTransport, ClientError> {
-        let Builder { server_name, authority, key, .. } = &self.options;
+        let Builder { server_name, root_certificates, key, .. } = &self.options;
         let credential = || Credential { certificate: None, key: key.clone() };
         let dial = || async {
             let found = tokio::net::lookup_host(&self.address).await.ok().and_then(|mut found| found.next());
             let address = found.ok_or_else(|| ClientError::NotSent(format!("{} has no address", self.address)))?;
-            QuicTransport::connect_as(address, server_name, authority.clone(), credential()).await
+            QuicTransport::connect_as(address, server_name, root_certificates.clone(), credential()).await
         };
         let server = tokio::time::timeout(deadline, self.server.get_or_try_init(dial)).await;
         server.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
@@ -394,7 +398,7 @@ mod tests {
         assert!(matches!(https, Err(BuildError::Endpoint { .. })));
         let quic = || Client::builder().protocol(Protocol::Quic).endpoints(["localhost"]);
         assert!(matches!(quic().build(), Err(BuildError::NoAuthority)));
-        let trusting = quic().authority("localhost", vec![CertificateDer::from(vec![0])]);
+        let trusting = quic().root_certificates("localhost", vec![CertificateDer::from(vec![0])]);
         assert!(matches!(trusting.build(), Err(BuildError::Endpoint { .. })));
     }
 }

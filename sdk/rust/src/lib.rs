@@ -6,7 +6,7 @@
 //!
 //! ```no_run
 //! # async fn example(actions: Vec<nethical_client::Action>) -> Result<(), Box<dyn std::error::Error>> {
-//! use nethical_client::ruling::{Capabilities, rule};
+//! use nethical_client::ruling::{Capabilities, ruling_for};
 //! use nethical_client::{Client, Protocol};
 //!
 //! let client = Client::builder()
@@ -15,7 +15,7 @@
 //!     .build()?;
 //! for answer in client.decide(actions).await {
 //!     // `Decision::allowed` alone is not enough: a decision can have obligations.
-//!     let (ruling, why) = rule(&answer, &Capabilities::default());
+//!     let (ruling, why) = ruling_for(&answer, &Capabilities::default());
 //!     println!("{} may run: {}. {why}", answer.request_id, ruling.allows());
 //! }
 //! # Ok(()) }

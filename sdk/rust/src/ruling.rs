@@ -9,8 +9,8 @@ use nethical_protocol::ids::DecisionId;
 
 use crate::request::json::check_object;
 
+pub mod observation;
 pub mod result;
-pub mod shown;
 mod waiting;
 
 pub use waiting::PendingApprovals;
@@ -60,7 +60,7 @@ impl Ruling {
 
 /// Returns the ruling on an answer, and a text about it for a model or a person. The text has the
 /// decision's id.
-pub fn rule(answer: &ItemAnswer, can: &Capabilities) -> (Ruling, String) {
+pub fn ruling_for(answer: &ItemAnswer, can: &Capabilities) -> (Ruling, String) {
     match &answer.result {
         Ok(decision) => decided(decision, can),
         Err(problem) => undecided(problem, &answer.request_id),

@@ -176,7 +176,7 @@ impl TargetArgs {
         let mut builder = token.into_iter().fold(Client::builder(), Builder::key);
         let is_quic = self.protocol() == Protocol::Quic;
         if is_quic || self.endpoint.iter().any(|endpoint| endpoint.starts_with("https://")) {
-            builder = builder.authority(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
+            builder = builder.root_certificates(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
         }
         let mut endpoints = self.endpoint.clone();
         if is_quic {

@@ -9,7 +9,7 @@ use crate::request::json::check_object;
 /// Bytes of a call's arguments that the report of its result repeats. Longer ones are left out.
 pub const CALL_BYTES_MAX: usize = 32 * 1024;
 
-/// Returns the source of a call's result, for [`reports`](super::shown::reports). Its context has
+/// Returns the source of a call's result, for [`observations`](super::observation::observations). Its context has
 /// the call's arguments as `call.args`, and `failed`. Costs and approvals belong to the call alone.
 pub fn source_of(call: &Action, failed: bool) -> Action {
     let whole = format!(r#"{{"call":{{"args":{}}},"failed":{failed}}}"#, call.args_json);

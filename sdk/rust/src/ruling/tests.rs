@@ -103,7 +103,7 @@ fn nothing_becomes_leave_to_act_that_is_none() {
     let mut all = 0;
     every_case(|decision, can| {
         let answer = ItemAnswer { request_id: "r".into(), result: Ok(decision.clone()) };
-        let (ruling, text) = rule(&answer, can);
+        let (ruling, text) = ruling_for(&answer, can);
         assert_eq!(ruling.allows().then(|| ruling.clone()), leave(decision, can), "{decision:?} {can:?}");
         assert!(text.contains(&ID.to_string()), "{text}");
         assert_eq!(text.starts_with("Allowed"), ruling.allows(), "{text}");
@@ -119,7 +119,7 @@ fn nothing_becomes_leave_to_act_that_is_none() {
 fn no_problem_is_leave_to_act() {
     for code in Code::ALL {
         let answer = ItemAnswer { request_id: "call_7".into(), result: Err(Problem::new(*code, "d")) };
-        let (ruling, text) = rule(&answer, &callers()[4]);
+        let (ruling, text) = ruling_for(&answer, &callers()[4]);
         let is_denial = *code == Code::DenialRepeated;
         assert_eq!(matches!(ruling, Ruling::No { .. }), is_denial, "{code}");
         assert_eq!(matches!(ruling, Ruling::Fault(_)), !is_denial, "{code}");
@@ -130,7 +130,11 @@ fn no_problem_is_leave_to_act() {
 #[test]
 fn a_mistake_comes_with_advice() {
     let rule_on = |code| {
-        rule(&ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) }, &Capabilities::default()).1
+        ruling_for(
+            &ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) },
+            &Capabilities::default(),
+        )
+        .1
     };
     assert!(rule_on(Code::Unauthenticated).contains("no. Send a key as `Authorization: Bearer nth_…`"));
     assert_eq!(rule_on(Code::NoQuorum), "Denied, because nobody has decided: no (no-quorum, request r).");
@@ -139,7 +143,7 @@ fn a_mistake_comes_with_advice() {
 #[test]
 fn texts_say_who_must_do_what() {
     let rule_on = |decision: Decision, can: &Capabilities| {
-        rule(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1
+        ruling_for(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1
     };
     let asks = Decision { approval: approvals()[1].clone(), ..decision(Verdict::Escalate) };
     let boxed = Decision { obligations: duties(&["sandbox"]), ..decision(Verdict::Restrict) };

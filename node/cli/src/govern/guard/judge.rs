@@ -13,9 +13,9 @@ use tokio::sync::OnceCell;
 
 use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
+use nethical_client::ruling::observation::{Source, observations, ruling_for_observation};
 use nethical_client::ruling::result::{NOT_REPLACED, readable};
-use nethical_client::ruling::shown::{Source, reports, ruling_for_observation};
-use nethical_client::ruling::{Capabilities, PendingApprovals, Ruling, rule};
+use nethical_client::ruling::{Capabilities, PendingApprovals, Ruling, ruling_for};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::limits::NAME_BYTES_MAX;
@@ -79,7 +79,7 @@ impl Judge {
         let client = Client::builder().endpoints(origins).deadline(DEADLINE).attempt_deadline(ATTEMPT);
         let client = args.token.iter().fold(client, |client, key| client.key(key));
         let has_tls = args.endpoint.iter().any(|server| server.starts_with("https://"));
-        let client = if has_tls { client.authority("localhost", trusted()?) } else { client };
+        let client = if has_tls { client.root_certificates("localhost", trusted()?) } else { client };
         let client = client.build().map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port")))?;
         let pins = args.pins(&directory()?.join("pins"));
         Ok(Self { servers, ..Self::with(Arc::new(client), args, pins) })
@@ -122,7 +122,7 @@ impl Judge {
             let Some(mut answer) = answer else { return unanswered() };
             match self.waiting.learn(&action, &mut answer) {
                 Some(named) => action = named,
-                None => return rule(&answer, &self.can),
+                None => return ruling_for(&answer, &self.can),
             }
         }
     }
@@ -145,7 +145,7 @@ impl Judge {
     /// Reports a JSON text of the server. Returns what the model may read, or why it is withheld.
     pub async fn observe(&self, source: &Action, content: &str) -> Result<String, String> {
         let mut asked = Vec::new();
-        for report in reports(source, Source::External, content) {
+        for report in observations(source, Source::External, content) {
             asked.push(self.waiting.named(report));
         }
         let mut answers = self.cluster.decide(asked.clone()).await;
@@ -169,7 +169,7 @@ impl Judge {
         let mut all = Vec::new();
         let mut counts = Vec::new();
         for (source, content) in &described {
-            let parts = reports(source, Source::ToolDescription, content);
+            let parts = observations(source, Source::ToolDescription, content);
             counts.push(parts.len());
             all.extend(parts);
         }
@@ -224,7 +224,7 @@ impl Judge {
             let batch: Vec<Action> = asked.iter().map(|(_, action)| action.clone()).collect();
             let answers: Vec<ItemAnswer> = self.cluster.decide(batch).await;
             for ((index, action), answer) in asked.into_iter().zip(answers) {
-                rulings[index] = rule(&answer, &self.can);
+                rulings[index] = ruling_for(&answer, &self.can);
                 let Ok(decision) = &answer.result else { continue };
                 if let Some(approval) = approval_in(decision, &action, &rulings[index].0) {
                     learnt.push((digest_of(&action), Some(approval)));

@@ -12,8 +12,8 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use nethical_client::request::{id, refuse};
+use nethical_client::ruling::observation::ruling_for_observation;
 use nethical_client::ruling::result::{NOT_REPLACED, content_in};
-use nethical_client::ruling::shown::ruling_for_observation;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};

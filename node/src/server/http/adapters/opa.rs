@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use nethical_analysis::names::with_server;
 use nethical_client::request::id;
-use nethical_client::ruling::{Capabilities, Ruling, rule};
+use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
@@ -179,7 +179,7 @@ enum Outcome<'a> {
 
 impl<'a> Answer<'a> {
     fn of(answer: &'a ItemAnswer, path: &str) -> Result<Self, Problem> {
-        let (ruling, reason) = rule(answer, &Capabilities::default());
+        let (ruling, reason) = ruling_for(answer, &Capabilities::default());
         if let Ruling::Fault(problem) = ruling {
             return Err(problem);
         }

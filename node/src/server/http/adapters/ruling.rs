@@ -4,7 +4,7 @@ use std::time::Duration;
 
 pub use nethical_client::ruling::{Capabilities, Ruling};
 
-use nethical_client::ruling::rule;
+use nethical_client::ruling::ruling_for;
 use nethical_protocol::decision::ItemAnswer;
 
 use crate::server::http::call::Call;
@@ -23,7 +23,7 @@ pub struct EnforcedDecision {
 impl EnforcedDecision {
     /// Rules on an answer for a caller with these abilities.
     pub fn new(answer: ItemAnswer, can: &Capabilities) -> Self {
-        let (ruling, text) = rule(&answer, can);
+        let (ruling, text) = ruling_for(&answer, can);
         Self { answer, ruling, text }
     }
 

@@ -5,7 +5,7 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, rule};
+use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, ruling_for};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
@@ -83,7 +83,7 @@ impl Evaluation {
             Ok(decision) => decision,
             Err(problem) => return Self::failed(problem),
         };
-        let (ruling, text) = rule(answer, &capabilities(question, &decision.obligations));
+        let (ruling, text) = ruling_for(answer, &capabilities(question, &decision.obligations));
         let agent = &question.action.agent;
         let is_over = decision.verdict == Verdict::Terminate;
         let stop =

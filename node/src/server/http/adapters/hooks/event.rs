@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use nethical_client::request::id;
 use nethical_client::request::json::{check_object, malformed};
-use nethical_client::ruling::shown::{Source, reports};
+use nethical_client::ruling::observation::{Source, observations};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::shown;
@@ -184,7 +184,7 @@ impl<'a> Event<'a> {
         Ok(match self.moment()? {
             HookPhase::Before => vec![self.action(identity)],
             HookPhase::Shown(from) => {
-                reports(&self.source(identity), from, self.content().map_or("null", RawValue::get))
+                observations(&self.source(identity), from, self.content().map_or("null", RawValue::get))
             }
             HookPhase::Other => Vec::new(),
         })

@@ -7,7 +7,7 @@
 use futures::future::join_all;
 use serde::Deserialize;
 
-use nethical_client::ruling::shown::Source;
+use nethical_client::ruling::observation::Source;
 use nethical_protocol::action::Action;
 
 use super::super::ruling::EnforcedDecision;

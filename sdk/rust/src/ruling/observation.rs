@@ -5,7 +5,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
 
-use super::{Capabilities, Ruling, rule};
+use super::{Capabilities, Ruling, ruling_for};
 use crate::request::id;
 use crate::request::json::check_object;
 
@@ -25,7 +25,7 @@ pub enum Source {
 
 /// Returns the report of a JSON text that an agent's model is about to be shown. `about` names the
 /// agent, its session and the source, and its context may tell of the call.
-pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
+pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> {
     let from = match from {
         Source::User => "user",
         Source::External => "external",
@@ -56,7 +56,7 @@ pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
 /// arguments with another `content`.
 pub fn ruling_for_observation(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
     let can = Capabilities { transform: can_change && answers.len() == 1, ..Capabilities::default() };
-    let ruled = answers.iter().map(|answer| rule(answer, &can));
+    let ruled = answers.iter().map(|answer| ruling_for(answer, &can));
     // A denial comes before a fault, and a fault before leave.
     let first = ruled.min_by_key(|(ruling, _)| (ruling.allows(), matches!(ruling, Ruling::Fault(_))));
     first.unwrap_or((Ruling::Go, String::new()))
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn long_content_is_reported_whole_in_parts_that_fit() {
         let content = format!("\"{}\"", "é\\n\\\"".repeat(120_000));
-        let reports = reports(&Action::default(), Source::External, &content);
+        let reports = observations(&Action::default(), Source::External, &content);
         assert!(reports.len() > 1 && reports.iter().all(|report| report.args_json.len() < ACTION_BYTES_MAX));
         let texts = reports.iter().map(|report| {
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn content_that_a_listener_would_refuse_is_reported_as_a_text() {
         for content in [r#"{"a":1,"a":2}"#.to_owned(), "[".repeat(200) + &"]".repeat(200)] {
-            let report = reports(&Action::default(), Source::External, &content).remove(0);
+            let report = observations(&Action::default(), Source::External, &content).remove(0);
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
             assert_eq!(args["content"], content);
         }
