@@ -25,7 +25,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const USAGE: &str = "usage: storage_files body-dictionary|leaf-dictionary FILE";
 /// Training texts for the body dictionary. They must not overlap with the corpus of the tests.
 const TRAINING_DOCUMENTS: [&str; 5] =
-    ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/errors.md", "docs/policy.md"];
+    ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/reference/errors.md", "docs/how-to/policies.md"];
 /// Size of the dictionary for leaves. It is small compared with a frame of 64 KiB.
 const LEAF_DICTIONARY_BYTES: usize = 16 * 1024;
 

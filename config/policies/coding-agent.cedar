@@ -6,7 +6,7 @@
 @reason("reading, editing, testing and asking are the agent's work")
 permit (principal, action, resource);
 
-// docs/policy.md explains each danger. Beside these rules, every bundle has built-in ones that protect Nethical itself.
+// docs/how-to/policies.md explains each danger. Beside these rules, every bundle has built-in ones that protect Nethical itself.
 
 // ---- A person decides ---------------------------------------------------------------------------------------------
 

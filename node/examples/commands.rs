@@ -16,7 +16,7 @@ const COMMON_FROM: usize = 10;
 const HEAD: &str = "# Commands
 
 This page is generated from the same definitions as `nethical COMMAND --help`.
-[Output for programs](../output.md) describes exit codes, time formats and the output of `-o json`.
+[Output for programs](cli-output.md) describes exit codes, time formats and the output of `-o json`.
 ";
 
 fn main() -> anyhow::Result<()> {

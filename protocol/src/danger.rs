@@ -45,7 +45,7 @@ macro_rules! dangers {
     };
 }
 
-// Records contain the positions, so new dangers are appended. docs/policy.md lists them all.
+// Records contain the positions, so new dangers are appended. docs/how-to/policies.md lists them all.
 dangers! {
     /// Destroys a system, a disk or a home directory.
     DestroysSystem = "destroys_system", BLOCKED;

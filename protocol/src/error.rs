@@ -135,7 +135,7 @@ codes! {
     /// The approval expired before anybody decided.
     ApprovalExpired = "approval-expired", Refused, 409, "Have the agent ask again; decide sooner, or let the rule give more time with @approval_ttl.";
     /// Noisy counts were requested, but no limit counts their privacy cost.
-    NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/privacy.md shows one.";
+    NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/concepts/differential-privacy.md shows one.";
     /// A policy, hold or limit denied an export of noisy counts.
     ExportDenied = "export-denied", Refused, 403, "If the privacy budget is exhausted, request a smaller epsilon or wait for it to reset.";
     /// A legal hold covers data that the request would erase.

@@ -83,7 +83,7 @@ def guard(directory):
 
 def envoy(directory):
     """Stock Envoy, with the filters of our own page."""
-    filters = (ROOT / "docs/connect/envoy.md").read_text().split("```yaml\n")[1].split("```")[0]
+    filters = (ROOT / "docs/how-to/connect/envoy.md").read_text().split("```yaml\n")[1].split("```")[0]
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     settings = directory / "envoy.yaml"

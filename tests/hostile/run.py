@@ -47,7 +47,7 @@ MEMBERS = {"member": (over_quic.member, 0.20, 6)}
 WRONG_ANSWERS = {"500", "hangs", "admitted", "panicked"}
 ROUNDS = 8
 # What a node may gain in the second half of a phase: for threads and caches, and for each record,
-# whose request it remembers for an hour (docs/operate.md).
+# whose request it remembers for an hour (docs/operations/administration.md).
 SLACK_MB, RECORD_MB = 64, 0.002
 
 

@@ -1,4 +1,4 @@
-//! Deletes all disks under load, and restores the cluster as docs/disasters.md says.
+//! Deletes all disks under load, and restores the cluster as docs/operations/disaster-recovery.md says.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time and real files")]
 
 use std::path::Path;

@@ -79,7 +79,7 @@ macro_rules! detectors {
 }
 
 // Number, name, label and class of each detector. Leaves and policies contain the numbers and
-// names, so they never change; new ones are appended. docs/detect.md says how to add one.
+// names, so they never change; new ones are appended. docs/concepts/detectors.md says how to add one.
 detectors! {
     /// E-mail addresses.
     EMAIL = 1, "email", "EMAIL_ADDRESS", Contact;

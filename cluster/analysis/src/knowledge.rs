@@ -1,7 +1,7 @@
 //! What is known about programs, paths, tools and secrets, as data.
 //!
 //! The files in `config/knowledge/` are part of the program. A bundle may add entries of the same
-//! form, which then count beside them. Entries carry their own examples. `docs/knowledge.md`
+//! form, which then count beside them. Entries carry their own examples. `docs/how-to/knowledge-base.md`
 //! explains the fields to those who write entries.
 
 pub mod entries;

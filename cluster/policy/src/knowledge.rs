@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn the_bundle_in_the_docs_is_valid() {
-        let page = include_str!("../../../docs/knowledge.md");
+        let page = include_str!("../../../docs/how-to/knowledge-base.md");
         let text = page.split("```").find_map(|block| block.strip_prefix("cedar")).expect("a bundle");
         assert!(Bundle::parse(text).expect("it is valid").has_knowledge());
     }

@@ -30,7 +30,8 @@ const OTHERS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Interval between two questions about them.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The next step after a refusal.
-const WAY_OUT: &str = "stop all nodes, and run `nethical init NEW --restore URL --cluster DIR` (docs/disasters.md)";
+const WAY_OUT: &str =
+    "stop all nodes, and run `nethical init NEW --restore URL --cluster DIR` (docs/operations/disaster-recovery.md)";
 
 /// Compares a new leader's state with its group's backup, and clears or refuses the replica.
 /// Returns the newest head.

@@ -216,8 +216,9 @@ impl Offline {
             };
             let advice = |error| {
                 refused(format!(
-                    "partition {group} cannot be restored: {error}. Unless a node is left to save (docs/disasters.md), \
-                     --without-partition {group} gives up all its records, counters and holds"
+                    "partition {group} cannot be restored: {error}. Unless a node is left to save \
+                     (docs/operations/disaster-recovery.md), --without-partition {group} gives up all its records, \
+                     counters and holds"
                 ))
             };
             partitions.insert(group, replayed.await.map_err(advice)?);

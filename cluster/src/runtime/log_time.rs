@@ -248,7 +248,7 @@ impl LogTimeStamper {
             sometimes!(true, "log time was ahead of a new leader's clock");
             let detail = format!(
                 "log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it. If log time is \
-                 wrong, a restore sets it back (docs/disasters.md)"
+                 wrong, a restore sets it back (docs/operations/disaster-recovery.md)"
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }

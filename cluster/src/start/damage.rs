@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 /// State of a replica whose log is missing.
 const LOG_MISSING: &str = "has no log, and waits for a quorum of other replicas. If there is none, see \
-                           docs/disasters.md";
+                           docs/operations/disaster-recovery.md";
 
 /// Opens the write-ahead log. A damaged one starts over: each replica then has a salvage, or is
 /// lost. Returns all groups of which the node has a log or a salvage.

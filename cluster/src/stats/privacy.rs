@@ -8,7 +8,7 @@
 //!    Policies, holds, limits and approvals therefore apply, and the audit trail records it.
 //! 3. **Add noise**, derived from the tenant's key and the audit record of the charge.
 //!
-//! Exact counts never leave this module. `docs/privacy.md` states the guarantee.
+//! Exact counts never leave this module. `docs/concepts/differential-privacy.md` states the guarantee.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-// Rules by category and by OWASP id (docs/taxonomy.md). Try them with
+// Rules by category and by OWASP id (docs/reference/finding-categories.md). Try them with
 // `nethical policy test categories.cedar categories.cases.toml`.
 
 @id("permit-all")

@@ -54,7 +54,7 @@ storage:
   # get them in turns, which keeps each pod in its node's zone.
   zoneClassNames: []
 
-# Memory grows with load (docs/operate.md, "Measured"). A limit of CPU would delay heartbeats.
+# Memory grows with load (docs/operations/administration.md, "Measured"). A limit of CPU would delay heartbeats.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }

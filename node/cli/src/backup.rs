@@ -25,7 +25,10 @@ pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -
     let status = endpoint.call(GetBackup { query: BackupQuery { wait } }).await?;
     let Some(url) = &status.url else {
         format.print(&status, || Ok(()))?;
-        return Err(stop(Exit::Unhealthy, "the cluster has no backup: set backup.url on every node (docs/backup.md)"));
+        return Err(stop(
+            Exit::Unhealthy,
+            "the cluster has no backup: set backup.url on every node (docs/operations/backups.md)",
+        ));
     };
     format.print(&status, || print(&status, url, wait))?;
     match status.partitions.iter().find_map(|of| Some((of.partition, fault(of, wait)?))) {

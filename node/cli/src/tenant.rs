@@ -25,9 +25,9 @@ pub enum TenantCommand {
     #[command(
         after_help = "--placement single puts all agents into one partition. Every limit is exact, and the tenant \
             has the throughput of one partition. --placement spread uses all partitions of its homes. They \
-            share limits that span them (docs/limits.md).\n\n\
+            share limits that span them (docs/concepts/shared-limits.md).\n\n\
             --home and --agent-home say where agents get their verdicts, and where their records stay \
-            (docs/regions.md).\n\n\
+            (docs/concepts/regions.md).\n\n\
             --storage-redaction cuts personal data out of actions before they are stored in the audit \
             trail. What was stored before stays.\n\n\
             --detectors-off hides findings from policy and risk. Redaction still uses all detectors.\n\n\

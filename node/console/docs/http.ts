@@ -41,7 +41,7 @@ This page is generated from the [OpenAPI 3.1 document](openapi.json), which ever
 - A route's **access** is the verb that the caller's role must have. [Callers](#callers) lists the verbs of each role.
   Send the API key as \`Authorization: Bearer nth_…\`. A development cluster needs no key for requests from its own
   machine.
-- A failed request returns a [problem document](#problem) (RFC 9457). [Errors](../errors.md) explains each code.
+- A failed request returns a [problem document](#problem) (RFC 9457). [Errors](errors.md) explains each code.
 - Unknown fields and unknown query parameters are rejected.`;
 
 /** The heading for each tag, in the order of the page. */

@@ -26,7 +26,7 @@ use crate::config::check::token_weakness;
     each directory to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
     One node is enough to begin. Each partition has three replicas as soon as there are three nodes.\n\n\
     Hosts, regions and zones are used in turns. Regions that are named once each all get every zone. \
-    Each region gets a home (docs/regions.md).\n\n\
+    Each region gets a home (docs/concepts/regions.md).\n\n\
     Exits with 3 if the nodes cannot meet --survive or --residency.\n\n\
     The first node on a host has the ports 8000 (HTTP), 9000 \
     and 9100 (UDP).\n\n\

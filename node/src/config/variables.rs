@@ -32,7 +32,7 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_ENABLE_QUOTA", "configured limits are always applied"),
     ("NETHICAL_ENABLE_SHADOW_MODE", "shadow scoring is always enabled"),
     ("NETHICAL_ENABLE_SLA_MONITORING", "service levels are always measured"),
-    ("NETHICAL_EPSILON", "epsilon is chosen per query (docs/privacy.md)"),
+    ("NETHICAL_EPSILON", "epsilon is chosen per query (docs/concepts/differential-privacy.md)"),
     ("NETHICAL_LOGICAL_DOMAIN", "use tenants to separate workloads"),
     ("NETHICAL_REDIS_URL", "quotas are replicated by the cluster itself, without Redis"),
     ("NETHICAL_REQUESTS_PER_SECOND", "set a rate limit with `nethical limit set`"),

@@ -48,7 +48,7 @@ operations! {
     /// Declare an issuer of OpenID Connect tokens, or replace its declaration.
     ///
     /// Nodes fetch its keys beside their other work.
-    /// [Callers and their keys](../callers.md#tokens-of-your-identity-provider) explains the
+    /// [Callers and their keys](../how-to/authentication.md#tokens-of-your-identity-provider) explains the
     /// grants.
     PutIssuer: PUT "/v1/issuers/{name}" (name: String) body: Json IssuerSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;

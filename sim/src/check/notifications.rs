@@ -1,5 +1,5 @@
 //! Every event reaches the channel at least once, always under the same id, and a budget that
-//! partitions share is noticed once (docs/notifications.md).
+//! partitions share is noticed once (docs/how-to/notifications.md).
 //!
 //! The channel is the cluster's, and is in force before the first action.
 

@@ -1,5 +1,5 @@
 //! Bodies expire at their retention time and stay expired, unless a legal hold covers them
-//! (docs/audit.md, "How long records are kept"). This is an independent model: it walks through
+//! (docs/how-to/audit-trail.md, "How long records are kept"). This is an independent model: it walks through
 //! the times at which each log applied retention times and holds, for each body.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The risk in a leaf follows from the leaf alone (docs/scores.md). It is the rules' score of its
+//! The risk in a leaf follows from the leaf alone (docs/concepts/risk-scores.md). It is the rules' score of its
 //! terms, or in the gray zone the blend with the model's score that a reason names. A blend of 700
 //! and more is never allowed without restriction.
 

@@ -1,5 +1,5 @@
 //! Tests backups and restores on real processes. The ways back are the commands of
-//! `docs/disasters.md`, which these tests read and run.
+//! `docs/operations/disaster-recovery.md`, which these tests read and run.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use nethical_tests::machines::Machines;
 use nethical_tests::required_path;
 
-const PAGE: &str = include_str!("../../../docs/disasters.md");
+const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
 const ALL: &[u32] = &[1, 2, 3];
 /// The first words of `status` for a healthy cluster.
 const HEALTHY: &str = r#""condition": "healthy""#;

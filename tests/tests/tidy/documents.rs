@@ -19,13 +19,13 @@ pub fn missing_codes(book: &str) -> Vec<String> {
         // Lines may be wrapped anywhere.
         let page = page_of(book, code.as_str()).map(|page| page.split_whitespace().collect::<Vec<_>>().join(" "));
         let Some(page) = page else {
-            complaints.push(format!("docs/errors.md: no section `## {code}`"));
+            complaints.push(format!("docs/reference/errors.md: no section `## {code}`"));
             continue;
         };
         let class = format!("{:?}", code.class()).to_lowercase();
         for line in [format!("Class: {class}. HTTP status: {}.", code.status()), code.advice().to_owned()] {
             if !page.contains(&line) {
-                complaints.push(format!("docs/errors.md: `## {code}` does not say {line:?}"));
+                complaints.push(format!("docs/reference/errors.md: `## {code}` does not say {line:?}"));
             }
         }
     }
@@ -33,7 +33,8 @@ pub fn missing_codes(book: &str) -> Vec<String> {
     let order: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
     if complaints.is_empty() && titles != order {
         complaints.push(
-            "docs/errors.md: sections beyond the codes, or in another order than protocol/src/error.rs".to_owned(),
+            "docs/reference/errors.md: sections beyond the codes, or in another order than protocol/src/error.rs"
+                .to_owned(),
         );
     }
     complaints
@@ -58,7 +59,7 @@ pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String
     broken.map(|target| format!("{path}: links to `{target}`, which does not exist")).collect()
 }
 
-/// Finds links in a source file of the console, such as `/docs/errors.html`, to pages that do not exist.
+/// Finds links in a source file of the console, such as `/docs/reference/errors.html`, to pages that do not exist.
 pub fn broken_console_links(path: &str, text: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let urls = text.split("/docs/").skip(1).filter_map(|rest| rest.split(['"', '`', '#', '\n']).next());
     let pages = urls.filter_map(|url| url.strip_suffix(".html")).map(|name| format!("docs/{name}.md"));
@@ -148,16 +149,16 @@ pub fn unexplained_alerts(alerts: &str, runbook: &str) -> Vec<String> {
     for rule in alerts.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap_or_default().trim();
         names.insert(name);
-        let link = format!("runbook: docs/runbook.md#{}", name.to_lowercase());
+        let link = format!("runbook: docs/operations/runbook.md#{}", name.to_lowercase());
         if !rule.lines().any(|line| line.trim() == link) {
             complaints.push(format!("deploy/alerts.yml: {name} has no line `{link}`"));
         }
         let entry = page_of(runbook, name).unwrap_or_default();
         let missing = ["**For agents:**", "**Look:**", "**Do:**"].into_iter().filter(|part| !entry.contains(part));
-        complaints.extend(missing.map(|part| format!("docs/runbook.md: `## {name}` has no {part}")));
+        complaints.extend(missing.map(|part| format!("docs/operations/runbook.md: `## {name}` has no {part}")));
     }
     let titles = runbook.lines().filter_map(|line| line.strip_prefix("## ")).filter(|title| !names.contains(title));
-    complaints.extend(titles.map(|title| format!("docs/runbook.md: `## {title}` is not an alert")));
+    complaints.extend(titles.map(|title| format!("docs/operations/runbook.md: `## {title}` is not an alert")));
     complaints
 }
 
@@ -196,9 +197,9 @@ fn only_the_generated_pages_may_be_missing() {
 
 #[test]
 fn a_console_link_to_a_moved_page_is_reported() {
-    let source = "<a href={`/docs/errors.html#${code}`}> <a href=\"/docs/\">";
-    assert!(broken_console_links("A.tsx", source, |page| page == "docs/errors.md").is_empty());
-    assert_eq!(broken_console_links("A.tsx", source, |page| page == "docs/reference/errors.md").len(), 1);
+    let source = "<a href={`/docs/reference/errors.html#${code}`}> <a href=\"/docs/\">";
+    assert!(broken_console_links("A.tsx", source, |page| page == "docs/reference/errors.md").is_empty());
+    assert_eq!(broken_console_links("A.tsx", source, |page| page == "docs/how-to/errors.md").len(), 1);
 }
 
 #[test]
@@ -231,7 +232,7 @@ fn a_reference_to_nothing_is_told() {
 
 #[test]
 fn an_alert_without_an_entry_is_told() {
-    let alerts = "- alert: NodeDown\n  runbook: docs/runbook.md#nodedown\n";
+    let alerts = "- alert: NodeDown\n  runbook: docs/operations/runbook.md#nodedown\n";
     let entry = "# Runbook\n\n## NodeDown\n\n**For agents:** x\n**Look:** x\n**Do:** x\n";
     assert_eq!(unexplained_alerts(alerts, entry), Vec::<String>::new());
     assert_eq!(unexplained_alerts(alerts, "# Runbook\n").len(), 3);

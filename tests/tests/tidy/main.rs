@@ -103,7 +103,7 @@ fn every_dependency_has_its_reason_beside_it() {
 
 #[test]
 fn every_error_code_has_its_page() {
-    expect_none(documents::missing_codes(&read("docs/errors.md")));
+    expect_none(documents::missing_codes(&read("docs/reference/errors.md")));
 }
 
 #[test]
@@ -149,5 +149,5 @@ fn dashboards_and_alerts_use_metrics_that_exist() {
 
 #[test]
 fn every_alert_has_its_entry_in_the_runbook() {
-    expect_none(documents::unexplained_alerts(&read("deploy/alerts.yml"), &read("docs/runbook.md")));
+    expect_none(documents::unexplained_alerts(&read("deploy/alerts.yml"), &read("docs/operations/runbook.md")));
 }

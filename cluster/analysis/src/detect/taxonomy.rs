@@ -2,7 +2,7 @@
 //!
 //! Findings come from text detectors, behaviour detectors and dangers. An audit entry lists all three
 //! by number: text detectors from 1, dangers from 64 and behaviour detectors from 128. The entry does
-//! not store categories; they are derived from these numbers. docs/taxonomy.md has the full table.
+//! not store categories; they are derived from these numbers. docs/reference/finding-categories.md has the full table.
 
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::DetectionV1;
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_documentation_lists_every_finding_in_its_row() {
-        let page = include_str!("../../../../docs/taxonomy.md");
+        let page = include_str!("../../../../docs/reference/finding-categories.md");
         for finding in (0..=u8::MAX).filter_map(describe) {
             let owasp = finding.owasp.map_or("none", OwaspId::as_str);
             let row = format!("| `{}` | {owasp} |", finding.category.as_str());

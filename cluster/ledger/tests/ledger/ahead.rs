@@ -456,7 +456,7 @@ fn costs_beyond_all_bounds_overflow_nothing() {
     }
 }
 
-/// Prints the figures in docs/limits.md.
+/// Prints the figures in docs/concepts/shared-limits.md.
 #[test]
 fn figures() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {

@@ -136,7 +136,7 @@ async fn refuse_stale_disks(proofs: &Proofs, witness: &str) -> bool {
     }
     let why = format!(
         "the disks are from the past: the witness {witness} has signed another history. Stop all nodes, and restore \
-         the cluster (docs/disasters.md). If the witness is wrong, start them without it"
+         the cluster (docs/operations/disaster-recovery.md). If the witness is wrong, start them without it"
     );
     tell_all(proofs, Some(why)).await;
     true

@@ -1,7 +1,7 @@
 //! `nethical policy test`: lets a bundle decide on actions with known verdicts, without a cluster.
 //!
 //! Detectors, policy and composition are those of the cluster. Limits and holds are not part
-//! of a bundle and have no effect here. A case sets the agent's status and risk. docs/policy.md
+//! of a bundle and have no effect here. A case sets the agent's status and risk. docs/how-to/policies.md
 //! describes the file.
 
 use std::collections::BTreeMap;
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
     use nethical_policy::default_bundle_text;
 
-    const CASES: &str = include_str!("../../../../docs/policy-cases.toml");
+    const CASES: &str = include_str!("../../../../docs/how-to/policy-cases.toml");
 
     fn failures(text: &str, is_toml: bool) -> Vec<Failure> {
         let bundle = Bundle::parse(default_bundle_text()).expect("the default bundle parses");

@@ -13,7 +13,7 @@ export function Failure({ error }: { error: Error | null | undefined }) {
     <Notice tone="bad">
       <Text>{sentence(error.message)}</Text>
       {kind === "unknown" && " It may have taken effect."} <Elsewhere endpoints={endpoints ?? []} />{" "}
-      {code && <a href={`/docs/errors.html#${code}`}>What this means</a>}
+      {code && <a href={`/docs/reference/errors.html#${code}`}>What this means</a>}
     </Notice>
   );
 }

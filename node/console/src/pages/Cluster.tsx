@@ -43,7 +43,7 @@ function Details({ status }: { status: Status }) {
   return (
     <>
       {(status.details.length > 0 || status.next_command) && (
-        <Card title="What to do now" actions={<a href="/docs/runbook.html">Runbook</a>}>
+        <Card title="What to do now" actions={<a href="/docs/operations/runbook.html">Runbook</a>}>
           <p className="muted">The cluster is at degradation level {status.level}.</p>
           {status.next_command && <Snippet label="The next command">{status.next_command}</Snippet>}
           <ul className="list">
@@ -156,7 +156,7 @@ function Node({ node, isAsked }: { node: Schemas["NodeStatus"]; isAsked: boolean
 
 function Backup() {
   return (
-    <Card title="Backup" actions={<a href="/docs/backup.html">About backups</a>}>
+    <Card title="Backup" actions={<a href="/docs/operations/backups.html">About backups</a>}>
       <Loaded from={useRead(["backup"], () => ok(api.GET("/v1/backup")))}>
         {({ url, verified_ns, partitions }) => {
           if (!url) {

@@ -22,7 +22,7 @@ const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }> = {
   curl: {
-    docs: "/docs/develop.html",
+    docs: "/docs/getting-started/integrate-an-agent.html",
     code: ({ endpoint, tenant, needsKey }) => {
       const action = { tenant, agent_id: "my-agent", kind: "tool_call", name: "search", args: { query: "hello" } };
       const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_TOKEN" \\\n` : "";
@@ -30,7 +30,7 @@ const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }
     },
   },
   Python: {
-    docs: "/docs/connect/python.html",
+    docs: "/docs/how-to/connect/python.html",
     code: ({ endpoint, tenant }) => `# pip install ./sdk/python
 from nethical import Nethical
 
@@ -43,7 +43,7 @@ def search(query: str) -> str:
 print(search("hello"))`,
   },
   TypeScript: {
-    docs: "/docs/connect/typescript.html",
+    docs: "/docs/how-to/connect/typescript.html",
     code: ({ endpoint, tenant }) => `// npm install ./sdk/typescript
 import { Nethical } from "nethical";
 
@@ -53,12 +53,12 @@ const search = guard.tool("search", async ({ query }) => "results for " + query)
 console.log(await search({ query: "hello" }));`,
   },
   "Coding agent": {
-    docs: "/docs/connect/claude-code.html",
+    docs: "/docs/how-to/connect/claude-code.html",
     code: ({ endpoint, tenant, needsKey }) =>
       `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${needsKey ? " --token-variable NETHICAL_TOKEN" : ""}`,
   },
   "MCP server": {
-    docs: "/docs/connect/mcp.html",
+    docs: "/docs/how-to/connect/mcp.html",
     code: ({ endpoint, tenant }) =>
       `nethical guard --endpoint ${endpoint} --tenant ${quoted(tenant)} -- npx YOUR-SERVER`,
   },

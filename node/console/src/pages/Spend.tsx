@@ -41,7 +41,7 @@ export function Spend() {
                 <Incomplete of={[stats]} />
                 {units.length === 0 && isComplete(stats) && (
                   <Empty>
-                    No money was charged. <a href="/docs/budgets.html">Count your model calls</a>
+                    No money was charged. <a href="/docs/how-to/budgets.html">Count your model calls</a>
                   </Empty>
                 )}
                 {units.map((unit) => (

@@ -4,7 +4,7 @@
 //! A decision uses two profiles: `security_control` for the verdict and `ai_operation` for the
 //! agent. Every other kind of entry is an API Activity too. Attributes that the schema lacks go
 //! below `unmapped`, so that nothing is lost. Missing values are omitted, or called unknown if the
-//! schema requires them; none is made up. The tables are in `docs/audit.md`.
+//! schema requires them; none is made up. The tables are in `docs/how-to/audit-trail.md`.
 
 use itertools::Itertools;
 use serde_json::{Value, json};

@@ -32,7 +32,7 @@ pub const TENANT: &str = "coding";
 const BUNDLE: &str = include_str!("../../../../../config/policies/coding-agent.cedar");
 /// The cluster's first bundle. Its `forbid` would win over the tenant's, so it has none.
 const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `nethical policy show --tenant coding`.
-// Knowledge about your own programs, paths and sources belongs here (docs/knowledge.md).
+// Knowledge about your own programs, paths and sources belongs here (docs/how-to/knowledge-base.md).
 
 @id("leave-it-to-the-tenant")
 permit (principal, action, resource)

@@ -71,7 +71,7 @@ export function EditorCard({
     <Card title="Draft" actions={buttons}>
       <p className="muted">
         A <code>permit</code> allows actions. A <code>forbid</code> blocks them, or has a person asked.{" "}
-        <a href="/docs/policy.html">How to write rules</a>
+        <a href="/docs/how-to/policies.html">How to write rules</a>
       </p>
       <Editor
         ref={editor}

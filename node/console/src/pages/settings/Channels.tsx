@@ -84,7 +84,7 @@ async function put(values: Values, data: FormData, old?: Channel) {
       <Snippet label="The webhook's secret">{answer.secret}</Snippet>
       <p>
         With it, the receiver checks that a request comes from this cluster.{" "}
-        <a href="/docs/notifications.html#webhooks" target="_blank" rel="noreferrer">
+        <a href="/docs/how-to/notifications.html#webhooks" target="_blank" rel="noreferrer">
           How to check
         </a>
       </p>

@@ -1,6 +1,6 @@
 //! Maps verdicts, risks and kinds to the scales of OCSF 1.9.0.
 //!
-//! Numbers and captions are those of the class API Activity at schema.ocsf.io. `docs/audit.md` has
+//! Numbers and captions are those of the class API Activity at schema.ocsf.io. `docs/how-to/audit-trail.md` has
 //! the same tables: change both together.
 
 use nethical_protocol::api::EntryView;
