@@ -100,8 +100,8 @@ pub fn split(
             continue;
         };
         let decided_ns = record["decided_at_ns"].as_u64().context("a decision has no time")?;
-        losses.decisions = losses.decisions + 1;
-        losses.allowed = losses.allowed + allowed;
+        losses.decisions += 1;
+        losses.allowed += allowed;
         losses.longest_s = losses.longest_s.max(restore.disaster_ms as f64 / 1e3 - decided_ns as f64 / 1e9);
         if gap.until_ns.is_some_and(|until_ns| decided_ns + COMMIT_NS < until_ns) {
             losses.too_early.get_or_insert_with(|| id.to_owned());

@@ -187,7 +187,7 @@ impl Round<'_> {
         let rejected_since = self.progress.rejected_since.remove(&first.index).unwrap_or(now);
         let Err(DeliveryError { why, outlook }) = result else {
             counter!(DELIVERIES_TOTAL, "result" => "delivered").increment(count);
-            cursor.delivered = cursor.delivered + count;
+            cursor.delivered += count;
             cursor.error = String::new();
             return None;
         };

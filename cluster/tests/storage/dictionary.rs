@@ -23,8 +23,8 @@ fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
             body::seal(&keys, BodyKeyIds { generation: 0, person: None }, &body::command_id(1, 2, number as u64), body);
         assert!(sealed.len() <= body.len() + OVERHEAD_BYTES);
         assert_eq!(body::open(&keys, &sealed).map(|(opened, _)| opened).as_ref(), Ok(body));
-        raw = raw + body.len();
-        stored = stored + sealed.len();
+        raw += body.len();
+        stored += sealed.len();
     }
     let mean = raw / bodies.len();
     println!("{} bodies of {mean} B: {:.2}:1 with keys and tags", bodies.len(), raw as f64 / stored as f64);

@@ -484,8 +484,8 @@ mod tests {
             assert!(plan.healed_at() + Duration::from_secs(2) <= plan.length(), "seed {seed}");
             let is_lying = |entry: &Entry| matches!(entry.fault, Fault::LyingDisk { .. });
             assert!(!plan.faults.iter().any(is_lying), "a disk may lose more than the cluster promises to survive");
-            faults = faults + plan.faults.len();
-            seconds = seconds + 60;
+            faults += plan.faults.len();
+            seconds += 60;
         }
         assert!(faults >= 3 * seconds / 2, "{faults} faults in {seconds} s are too few to find anything");
     }

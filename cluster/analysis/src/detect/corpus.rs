@@ -410,8 +410,8 @@ impl Report for Work {
     fn found(&mut self, _: u8, _: u16, _: usize, _: usize) {}
 
     fn count_scanned(&mut self, bytes: usize) {
-        self.bytes = self.bytes + bytes;
-        self.checks = self.checks + 1;
+        self.bytes += bytes;
+        self.checks += 1;
     }
 }
 

@@ -135,8 +135,8 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
         if byte.is_ascii_digit() {
             let Some(place) = digits.get_mut(count) else { break };
             *place = byte - b'0';
-            count = count + 1;
-            end = end + 1;
+            count += 1;
+            end += 1;
             continue;
         }
         if count >= CARD_DIGITS_MIN && ends(text, end) && is_card(text, at, &digits[..count]) {

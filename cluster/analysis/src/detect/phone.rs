@@ -104,8 +104,8 @@ impl Groups {
             self.bracketed = Some(self.count);
         }
         self.plus |= plus;
-        self.count = self.count + 1;
-        self.digits = self.digits + size;
+        self.count += 1;
+        self.digits += size;
         Some(start + size + usize::from(open))
     }
 

@@ -129,7 +129,7 @@ fn base32(run: &[u8]) -> Option<Vec<u8>> {
             _ => return None,
         };
         bits = bits << 5 | u32::from(value);
-        held = held + 5;
+        held += 5;
         if held >= 8 {
             held -= 8;
             decoded.push(Some((bits >> held) as u8).filter(|byte| matches!(byte, b' '..=b'~' | b'\n'))?);

@@ -94,8 +94,8 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
                 reported.len() as u64 * 100 <= of_day.max(100),
                 "{day:?} seed {seed}: {reported:?} in {of_day} windows"
             );
-            windows = windows + of_day;
-            alarms = alarms + reported.len() as u64;
+            windows += of_day;
+            alarms += reported.len() as u64;
             days += minutes - 15;
         }
     }

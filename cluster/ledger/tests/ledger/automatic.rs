@@ -78,7 +78,7 @@ proptest! {
             if is_released && model.held.is_some() {
                 bench.apply(HeaderV1::LiftHold(bench.order("a", HoldEffect::Block, 0)));
                 model = Model::default();
-                epoch = epoch + 1;
+                epoch += 1;
             }
             let mut decide = bench.decision("a");
             if severity > 0 {

@@ -127,7 +127,7 @@ impl Sampler {
                 }
             });
             end = start;
-            wanted = wanted - leaves.len();
+            wanted -= leaves.len();
         }
         Ok(())
     }

@@ -112,8 +112,8 @@ mod tests {
             let found = seen.get(&x).copied().unwrap_or(0.0);
             let expected = probability(scale, x) * draws as f64;
             statistic += (found - expected).powi(2) / expected;
-            inside = inside + found;
-            inside_expected = inside_expected + expected;
+            inside += found;
+            inside_expected += expected;
         }
         let beyond = draws as f64 - inside;
         let expected = draws as f64 - inside_expected;

@@ -231,7 +231,7 @@ impl Request {
         {
             let Some(response) = follow(&client, &request, redirected(request.url(), problem)).await? else { break };
             answer = Answer::of(response).await?;
-            redirects = redirects + 1;
+            redirects += 1;
         }
         Ok(answer)
     }

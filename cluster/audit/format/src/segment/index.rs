@@ -102,7 +102,7 @@ impl FrameSpan {
             let (leaf, body, length) = read_record(rest).ok()?;
             let record = Record { leaf_index: next, leaf, body };
             rest = &rest[length..];
-            next = next + 1;
+            next += 1;
             Some(record)
         });
         // A leaf before the frame is not in it.

@@ -161,9 +161,9 @@ fn read_rows(raw: &[u8]) -> Option<Vec<RecordOffsets>> {
             rest: rest_at..rest_at + rest,
             checksum,
         });
-        leaf_at = leaf_at + leaf;
-        head_at = head_at + head;
-        rest_at = rest_at + rest;
+        leaf_at += leaf;
+        head_at += head;
+        rest_at += rest;
     }
     (leaf_at == raw.len() && count > 0).then_some(records)
 }
