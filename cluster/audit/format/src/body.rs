@@ -1,30 +1,39 @@
-//! Encrypted bodies: the personal data of an action, encrypted before it is proposed (ARCHITECTURE
-//! 4).
+//! Encryption of audit record bodies. A body contains the personal data of an action, and is
+//! encrypted before it is proposed to Raft.
 //!
-//! Replicas, logs, snapshots and segments hold only the output of [`seal`]. The leaf holds the
-//! commitment. Destroying the agent's key, or the person's, makes the body unreadable. It also
-//! makes the commitment impossible to guess, because the salt is lost too. All proofs stay valid.
+//! Replicas, logs, snapshots and segments store only the output of [`seal`], and the leaf stores a
+//! hash commitment to the plaintext. Destroying the key of the agent, or of the person that the
+//! action concerns, makes the body unreadable (crypto-shredding). The commitment's salt is lost
+//! with the key, so guesses of the plaintext can no longer be tested against the commitment. All
+//! proofs remain valid.
 //!
 //! ```text
-//! 0   form        1   0 = plain, 1 = about an agent, 2 = about an agent and a person
+//! 0   form        1   0 = plaintext, 1 = about an agent, 2 = about an agent and a person
 //! 1   generation  4   of the agent's key, little endian                   forms 1 and 2
 //! 5   command id  24  unique, see below                                   forms 1 and 2
 //! 29  person      16  keyed id                                            form 2
 //! 45  generation  4   of the person's key, little endian                  form 2
-//! 29|49 ciphertext    AES-256-GCM of codec ‖ body; associated data = everything before
+//! 29|49 ciphertext    AES-256-GCM of codec ‖ body; associated data = all preceding bytes
 //! ..  tag         16
 //! ```
-//! A plain body is form ‖ codec ‖ body. An empty value means that there never was a body. Form
-//! 3 marks a body that was dropped ([`mod@dropped`]).
-//! data key = HKDF(subject keys, "nethical body key 1" ‖ command id); salt = HKDF(subject keys,
-//! "nethical body salt 1" ‖ command id); commitment = SHA-256(salt ‖ body), for a plain body
-//! SHA-256(body). The codec names the compression ([`pack`]). It is outside the commitment, so that
-//! a body can be compressed again without changing its leaf.
 //!
-//! **The nonce is fixed, and this is safe.** AES-GCM breaks if one key encrypts two texts under one
-//! nonce. Here every data key belongs to one command id, and every command id to one text.
-//! [`command_id`] combines the proposing node, a random number of its process, and a counter. A
-//! repeated evaluation of an action seals under a new command id.
+//! A plaintext body is stored as form ‖ codec ‖ body. An empty value means that the record never
+//! had a body. Form 3 is the placeholder for a dropped body ([`mod@dropped`]).
+//!
+//! The key and the commitment are computed as follows:
+//!
+//! - data key = HKDF(subject keys, "nethical body key 1" ‖ command id)
+//! - salt = HKDF(subject keys, "nethical body salt 1" ‖ command id)
+//! - commitment = SHA-256(salt ‖ body), or SHA-256(body) for a plaintext body
+//!
+//! The codec byte identifies the compression ([`pack`]). The commitment does not cover it, so a
+//! body can be recompressed without changing its leaf.
+//!
+//! **The nonce is fixed, and this is safe.** AES-GCM is insecure if two plaintexts are encrypted
+//! with the same key and nonce. Here each data key is derived from one command id, and each command
+//! id is used for only one plaintext. [`command_id`] combines the id of the proposing node, a
+//! random number chosen by its process, and a counter. If an action is evaluated again, its body is
+//! encrypted with a new command id.
 
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 use sha2::{Digest, Sha256};
@@ -41,9 +50,9 @@ use crate::field::{Field, put};
 use crate::keys::{BodyKeys, NonceBytes, TAG_BYTES, aead_key, open_copy};
 use crate::reader::Reader;
 
-/// Bytes of a command id.
+/// Length of a command id in bytes.
 pub const COMMAND_ID_BYTES: usize = 24;
-/// Bytes that sealing adds to a body without a person.
+/// Number of bytes that encryption adds to a body that does not concern a person.
 pub const OVERHEAD_BYTES: usize = AGENT_HEAD_BYTES + 1 + TAG_BYTES;
 
 const FORM_PLAIN: u8 = 0;
@@ -54,25 +63,25 @@ const KEY_PURPOSE: &[u8] = b"nethical body key 1";
 const SALT_PURPOSE: &[u8] = b"nethical body salt 1";
 const FIXED_NONCE: NonceBytes = [0; NONCE_LEN];
 
-/// Reason why a body cannot be read.
+/// An error from decoding or decrypting a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// Erased, or never existed.
-    #[error("there is no body")]
+    /// The body was erased or never existed.
+    #[error("the audit record has no body")]
     Absent,
-    /// The bytes do not have the form of a body.
-    #[error("the bytes are not a body of ours")]
+    /// The bytes are not in the format of a stored body.
+    #[error("the stored body is malformed")]
     Malformed,
-    /// Wrong subject keys, or changed bytes.
-    #[error("the body does not open under these subject keys")]
+    /// Decryption failed, because the subject keys are wrong or the bytes were modified.
+    #[error("cannot decrypt the body: the subject keys are wrong or the data was modified")]
     Sealed,
-    /// This release does not know the codec.
-    #[error("codec {0} is not known here")]
+    /// This release does not support the compression codec.
+    #[error("the body uses compression codec {0}, which this release does not support")]
     Codec(u8),
 }
 
-/// Builds a unique command id: the proposer's node id (never reused), 64 random bits of its
-/// process, and a counter that never repeats within that process.
+/// Builds a unique command id from the id of the proposing node (which is never reused), 64 random
+/// bits chosen by its process, and a counter that never repeats within that process.
 pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_ID_BYTES] {
     let mut id = [0; COMMAND_ID_BYTES];
     id[..8].copy_from_slice(&node.to_le_bytes());
@@ -86,7 +95,8 @@ pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_
 pub struct BodyKeyIds {
     /// Generation of the agent's key.
     pub generation: u32,
-    /// The person whom the body concerns, and the generation of that person's key. Usually none.
+    /// The keyed id of the person that the body concerns, and the generation of that person's key.
+    /// This is `None` for most bodies.
     pub person: Option<(KeyedId, u32)>,
 }
 
@@ -101,7 +111,7 @@ impl BodyKeyIds {
     }
 }
 
-/// Fields in front of the ciphertext.
+/// An encrypted body, split into its unencrypted header fields and its ciphertext.
 struct Head<'a> {
     sealed_for: BodyKeyIds,
     command_id: [u8; COMMAND_ID_BYTES],
@@ -125,8 +135,10 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Encrypts a body. Returns the stored bytes and the commitment for the leaf. `command_id` must be
-/// unique, see above. Costs about 2 µs for 500 B and two allocations, plus the compression.
+/// Compresses and encrypts a body. Returns the bytes to store and the commitment for the leaf.
+///
+/// `command_id` must never be reused, because the nonce is fixed (see the module documentation).
+/// Apart from compression, a 500-byte body takes about 2 µs and two allocations.
 pub fn seal(
     keys: &BodyKeys,
     sealed_for: BodyKeyIds,
@@ -147,22 +159,24 @@ pub fn seal(
     (out, encrypted_commitment(keys, command_id, plaintext))
 }
 
-/// Encodes a body without personal data. Returns the stored bytes and the commitment.
+/// Encodes a body that contains no personal data, without encrypting it. Returns the bytes to store
+/// and the commitment.
 pub fn plain(body: &[u8]) -> (Vec<u8>, [u8; 32]) {
     ([&[FORM_PLAIN, pack::RAW], body].concat(), Sha256::digest(body).into())
 }
 
-/// Identifies the keys of a stored body. `None` for a plain, absent or invalid body.
+/// Returns the ids of the keys that a stored body was encrypted with, or `None` if the body is
+/// plaintext, absent or invalid.
 pub fn sealed_for(stored: &[u8]) -> Option<BodyKeyIds> {
     Head::read(stored).map(|head| head.sealed_for)
 }
 
-/// True for a body that is not encrypted.
+/// Returns `true` if the stored body is not encrypted.
 pub fn is_plain(stored: &[u8]) -> bool {
     stored.first() == Some(&FORM_PLAIN)
 }
 
-/// Reads a plain body. Returns the body and its commitment.
+/// Decodes a plaintext body. Returns the body and its commitment.
 pub fn open_plain(stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyError> {
     match stored {
         [] => Err(BodyError::Absent),
@@ -175,8 +189,8 @@ pub fn open_plain(stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyError> {
     }
 }
 
-/// Opens a stored body, sealed or plain. Returns the body and its commitment. The caller must
-/// compare the commitment with the leaf's.
+/// Decodes a stored body, and decrypts it if it is encrypted. Returns the body and its commitment,
+/// which the caller must compare with the commitment in the leaf.
 pub fn open(keys: &BodyKeys, stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyError> {
     if stored.is_empty() || is_plain(stored) {
         return open_plain(stored);
@@ -206,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_body_is_pinned_and_opens() {
+    fn an_encrypted_body_has_the_expected_bytes_and_decrypts() {
         let id = command_id(1, 2, 3);
         let (stored, commitment) = seal(&keys(), AGENT, &id, b"hello");
         assert_eq!(
@@ -220,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_about_a_person_opens_under_both_keys_only() {
+    fn decrypting_a_body_about_a_person_requires_both_keys() {
         let both = BodyKeys::new(&[1; 32], Some(&[2; 32]));
         let (stored, commitment) = seal(&both, PERSON, &command_id(1, 2, 3), b"hello");
         assert_eq!((sealed_for(&stored), stored.len()), (Some(PERSON), 5 + OVERHEAD_BYTES + 20));
@@ -237,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_byte_and_every_cut_is_refused() {
+    fn a_modified_or_truncated_body_is_rejected() {
         for sealed_for in [AGENT, PERSON] {
             let (stored, _) = seal(&keys(), sealed_for, &command_id(1, 2, 3), b"hello");
             for at in 0..stored.len() {
@@ -263,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_body_opens_to_what_was_sealed(body in proptest::collection::vec(any::<u8>(), 0..2_000), counter: u64) {
+        fn encryption_round_trips(body in proptest::collection::vec(any::<u8>(), 0..2_000), counter: u64) {
             let (stored, commitment) = seal(&keys(), AGENT, &command_id(9, 9, counter), &body);
             prop_assert_eq!(open(&keys(), &stored), Ok((body, commitment)));
         }

@@ -1,9 +1,9 @@
-//! C2SP checkpoints (c2sp.org/tlog-checkpoint v1.0.0): origin, size and root of a log, as a signed
-//! note.
+//! C2SP checkpoints (c2sp.org/tlog-checkpoint v1.0.0). A checkpoint is a signed note that contains
+//! the origin (name), size and root hash of a log.
 //!
-//! Any replica may sign a prefix that it has applied (ARCHITECTURE 10). The caller must ensure
-//! that. Checkpoints here have no extension lines. Those with extension lines are refused, because
-//! nothing audits them.
+//! Any replica may sign a checkpoint for a prefix of the log that it has applied. The caller must
+//! ensure that the prefix has been applied. This module writes no extension lines, and rejects
+//! checkpoints that have them, because their content would not be audited.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,62 +11,62 @@ use base64::engine::general_purpose::STANDARD;
 use crate::note::{KeyKind, Note, NoteError, Signer, VerifierKey};
 use crate::tree::Hash;
 
-/// Size and root of a log.
+/// The size and root hash of a log at one point in its history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Name of the log: `<cluster>/p/<partition>/<era>`, see `LogId::origin`.
     pub origin: String,
-    /// Leaves covered.
+    /// Number of leaves that the checkpoint covers.
     pub size: u64,
-    /// RFC 6962 root of the leaves covered.
+    /// RFC 6962 root hash of the first `size` leaves.
     pub root: Hash,
 }
 
-/// Reason why a checkpoint is refused.
+/// An error from parsing or verifying a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    /// Not a note, or not signed by a known key.
+    /// The input is not a valid note, or is not signed by a known key.
     #[error(transparent)]
     Note(#[from] NoteError),
-    /// The note's text is not three lines of origin, size and root.
+    /// The note's text does not consist of exactly three lines: origin, size and root.
     #[error("not a checkpoint: {0}")]
     Malformed(&'static str),
-    /// It belongs to another log.
-    #[error("the checkpoint is of log {found:?}, not of {wanted:?}")]
+    /// The checkpoint belongs to a different log.
+    #[error("the checkpoint belongs to log {found:?}, expected {wanted:?}")]
     Origin {
-        /// Origin of the wanted log.
+        /// The expected origin.
         wanted: String,
-        /// The checkpoint's origin.
+        /// The origin in the checkpoint.
         found: String,
     },
 }
 
 impl Checkpoint {
-    /// The note's text.
+    /// Returns the text to be signed: origin, size and root, each on its own line.
     pub fn text(&self) -> String {
         format!("{}\n{}\n{}\n", self.origin, self.size, STANDARD.encode(self.root))
     }
 
-    /// The signed note. The signer's name is the origin.
+    /// Returns the checkpoint as a signed note. Panics if the signer's name is not the origin.
     pub fn sign(&self, signer: &Signer) -> String {
         assert_eq!(signer.name(), self.origin, "a log's checkpoints are signed under its own origin");
         signer.sign(&self.text())
     }
 
-    /// Signs with several keys of the log, one line for each, in the order of the keys. None
-    /// without a key.
+    /// Returns the checkpoint as a note with one signature line per signer, in the given order.
+    /// Returns `None` if `signers` is empty.
     pub fn sign_by(&self, signers: &[Signer]) -> Option<String> {
         let (first, others) = signers.split_first()?;
         let text = self.text();
         Some(others.iter().fold(self.sign(first), |note, signer| note + &signer.line(&text)))
     }
 
-    /// Reads a note's text.
+    /// Parses the text of a checkpoint, without its signature lines.
     pub fn parse_text(text: &str) -> Result<Self, CheckpointError> {
         let refuse = CheckpointError::Malformed;
         let body = text.strip_suffix('\n').ok_or(refuse("it does not end in a newline"))?;
         let [origin, size, root] = body.splitn(4, '\n').collect::<Vec<_>>()[..] else {
-            return Err(refuse("three lines are wanted: origin, size, root"));
+            return Err(refuse("expected three lines: origin, size and root"));
         };
         if origin.is_empty() {
             return Err(refuse("the origin is empty"));
@@ -76,8 +76,8 @@ impl Checkpoint {
         Ok(Self { origin: origin.to_owned(), size, root })
     }
 
-    /// Verifies a signed checkpoint of the log `origin`. One of `keys` with that name must have
-    /// signed it.
+    /// Parses and verifies a signed checkpoint of the log named `origin`. The checkpoint must be
+    /// signed by one of the `keys` whose name is `origin`.
     pub fn open(note: &str, origin: &str, keys: &[VerifierKey]) -> Result<Self, CheckpointError> {
         let note = Note::parse(note)?;
         let own: Vec<VerifierKey> =
@@ -90,8 +90,8 @@ impl Checkpoint {
         Ok(claimed)
     }
 
-    /// Reads a checkpoint without checking signatures. Use it only to choose keys, never to trust
-    /// the content.
+    /// Parses a checkpoint without verifying its signatures. The result must not be trusted; use it
+    /// only to select the verification keys.
     pub fn parse_unverified(note: &str) -> Result<Self, CheckpointError> {
         Self::parse_text(Note::parse(note)?.text_unverified())
     }
@@ -103,16 +103,16 @@ pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
     if canonical { text.parse().ok() } else { None }
 }
 
-/// A hash in standard base64.
+/// Parses a hash encoded in standard base64.
 fn parse_hash(text: &str) -> Option<Hash> {
     STANDARD.decode(text).ok()?.try_into().ok()
 }
 
-/// Hashes in a proof. Enough for 2^63 leaves.
+/// Maximum number of hashes in a proof. This is enough for a tree of 2^63 leaves.
 pub const HASHES_MAX: usize = 63;
 
-/// Completes the text of a proof after its first lines: one hash a line, an empty line, and the
-/// signed checkpoint.
+/// Appends the remainder of a proof to its header lines in `text`: one hash per line, an empty
+/// line, and the signed checkpoint.
 pub(crate) fn proof_text(mut text: String, hashes: &[Hash], checkpoint: &str) -> String {
     for hash in hashes {
         text += &STANDARD.encode(hash);
@@ -121,7 +121,7 @@ pub(crate) fn proof_text(mut text: String, hashes: &[Hash], checkpoint: &str) ->
     text + "\n" + checkpoint
 }
 
-/// Parses the hashes of a proof, one a line.
+/// Parses the hashes of a proof, one per line.
 pub(crate) fn parse_hashes<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<Hash>, &'static str> {
     let hashes: Option<Vec<Hash>> = lines.take(HASHES_MAX + 1).map(parse_hash).collect();
     let hashes = hashes.ok_or("a line is not a base64 SHA-256 value")?;
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_reads_back_as_signed() {
+    fn a_signed_checkpoint_round_trips() {
         let text = checkpoint().text();
         assert_eq!(text, "demo/p/2/1\n20852163\nCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQk=\n");
         let signed = checkpoint().sign(&signer());
@@ -159,7 +159,7 @@ mod tests {
         let wrong = NoteError::WrongSignature("demo/p/2/1".into());
         let changed = signed.replace("20852163", "20852164");
         assert_eq!(Checkpoint::open(&changed, "demo/p/2/1", &keys), Err(wrong.into()));
-        // A key of the same cluster for another log does not count here.
+        // A signature is not accepted if its key belongs to another log of the same cluster.
         let stranger = Signer::from_seed("demo/p/9/1", &[7; 32]).expect("a good name");
         let by_stranger = stranger.sign(&checkpoint().text());
         let both = [keys[0].clone(), stranger.verifier_key()];

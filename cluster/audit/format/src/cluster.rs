@@ -1,8 +1,8 @@
-//! Leaves of the cluster log. Each is the checkpoint of a partition's log, verbatim, with only that
-//! log's own signature line.
+//! Leaves of the cluster log, which records the checkpoints of all partitions. Each leaf is a
+//! verbatim checkpoint of one partition's log, with only that log's own signature line.
 //!
-//! This module checks the form and finds the log. A signature needs the log's key to verify, a root
-//! needs the log itself.
+//! Decoding validates the format and identifies the partition's log. Verifying the signature also
+//! requires that log's key, and verifying the root requires the log itself.
 
 use nethical_protocol::ids::LogId;
 use nethical_protocol::limits::LEAF_BYTES_MAX;
@@ -13,39 +13,40 @@ use crate::note::{Note, NoteError, VerifierKey};
 /// A parsed leaf of the cluster log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterLeaf {
-    /// The partition's log.
+    /// The partition's log that the checkpoint belongs to.
     pub log: LogId,
-    /// The checkpoint. Not verified.
+    /// The checkpoint. Decoding does not verify it.
     pub checkpoint: Checkpoint,
-    /// Id of the key that signed it.
+    /// Id of the key that signed the checkpoint.
     pub key_id: u32,
 }
 
-/// Reason why bytes are not a leaf of the cluster log.
+/// An error from parsing or verifying a leaf of the cluster log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterLeafError {
-    /// Too long, or not text.
-    #[error("the leaf is not a text of at most {LEAF_BYTES_MAX} bytes")]
+    /// The leaf is too long or is not valid UTF-8.
+    #[error("the leaf is not valid UTF-8 or is longer than {LEAF_BYTES_MAX} bytes")]
     Text,
-    /// Not a checkpoint, or not signed by a known key.
+    /// The leaf is not a checkpoint, or is not signed by a known key.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// Its origin is not a partition's log of this cluster.
-    #[error("{0:?} is not a partition's log of this cluster")]
+    /// The checkpoint's origin is not the log of a partition in this cluster.
+    #[error("{0:?} is not the log of a partition in this cluster")]
     Origin(String),
     /// The checkpoint covers no leaves.
-    #[error("the checkpoint covers no leaf")]
+    #[error("the checkpoint covers no leaves")]
     Empty,
-    /// It has signature lines other than the log's own.
-    #[error("the note has other signature lines than its log's own")]
+    /// The note has signature lines other than the log's own signature.
+    #[error("the checkpoint must have exactly one signature line, from its own log")]
     Lines,
 }
 
 impl ClusterLeaf {
-    /// Parses a leaf. Pure, so that all replicas get the same result.
+    /// Parses a leaf without verifying its signature. The result depends only on the arguments, so
+    /// it is the same on all replicas.
     ///
     /// # Errors
-    /// If the bytes do not have the exact form of a leaf.
+    /// Returns an error if the bytes are not the canonical encoding of a leaf.
     pub fn decode(cluster: &str, bytes: &[u8]) -> Result<Self, ClusterLeafError> {
         let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() <= LEAF_BYTES_MAX);
         let text = text.ok_or(ClusterLeafError::Text)?;
@@ -57,17 +58,17 @@ impl ClusterLeaf {
             return Err(ClusterLeafError::Empty);
         }
         let [signature] = note.signatures() else { return Err(ClusterLeafError::Lines) };
-        // Encoding it again must give the same bytes, so that one checkpoint has one leaf.
+        // Re-encoding must reproduce the input, so that a checkpoint has only one valid leaf.
         let is_own = signature.name == checkpoint.origin
             && text.strip_prefix(note.text_unverified()).and_then(|rest| rest.strip_prefix('\n'))
                 == Some(signature.line().as_str());
         if is_own { Ok(Self { log, checkpoint, key_id: signature.key_id }) } else { Err(ClusterLeafError::Lines) }
     }
 
-    /// Parses a leaf and verifies that one of `keys` with its log's name signed it.
+    /// Parses a leaf and verifies that it is signed by one of the `keys` named after its log.
     ///
     /// # Errors
-    /// As [`Self::decode`], and if no known key signed it.
+    /// Returns the errors of [`Self::decode`], or an error if no known key signed the leaf.
     pub fn open(cluster: &str, bytes: &[u8], keys: &[VerifierKey]) -> Result<Self, ClusterLeafError> {
         let leaf = Self::decode(cluster, bytes)?;
         let text = std::str::from_utf8(bytes).map_err(|_| ClusterLeafError::Text)?;
@@ -75,12 +76,13 @@ impl ClusterLeaf {
         Ok(leaf)
     }
 
-    /// Builds the leaf for a published checkpoint: its text and its log's own signature line,
-    /// without cosignatures.
+    /// Builds the leaf for a published checkpoint. The leaf contains the checkpoint's text and the
+    /// log's own signature line, without cosignatures. If several of `keys` signed the checkpoint,
+    /// the signature of the first key is used.
     ///
     /// # Errors
-    /// If the note is not a checkpoint of a partition's log signed by one of `keys`. The first key
-    /// that signed is used.
+    /// Returns an error if the note is not a checkpoint of a partition's log, or is not signed by
+    /// one of `keys`.
     pub fn of_note(cluster: &str, note: &str, keys: &[VerifierKey]) -> Result<(Self, String), ClusterLeafError> {
         let note = Note::parse(note).map_err(CheckpointError::from)?;
         let text = keys.iter().find_map(|key| note.only(key));
@@ -102,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_published_checkpoint_makes_one_leaf_whoever_vouched_for_it() {
+    fn a_published_checkpoint_yields_the_same_leaf_regardless_of_cosignatures() {
         let (note, key) = signed("demo/p/3/1", 5);
         let text = note.split_once("\n\n").expect("a note").0.to_owned() + "\n";
         let vouched = note.clone() + &Cosigner::from_seed("demo/n/1", &[3; 32]).expect("a good name").cosign(&text, 1);
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_partitions_checkpoint_is_refused() {
+    fn anything_but_a_partition_checkpoint_is_rejected() {
         for origin in
             ["demo/cluster/1", "demo/p/1/1", "demo/p/0/1", "demo/p/03/1", "other/p/3/1", "demo/p/3", "demo/p/3/1/1"]
         {

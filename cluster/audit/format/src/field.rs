@@ -8,7 +8,7 @@ use crate::reader::Reader;
 
 /// A value with exactly one encoding.
 pub(crate) trait Field: Sized {
-    /// Appends the encoding.
+    /// Appends the encoded value to `out`.
     fn write_to(&self, out: &mut Vec<u8>);
     /// Decodes a value. Returns `None` if there are too few bytes.
     fn read_from(reader: &mut Reader<'_>) -> Option<Self>;
@@ -20,7 +20,8 @@ impl Reader<'_> {
         T::read_from(self)
     }
 
-    /// Reads `count` values. Memory grows with the bytes read, not with `count`.
+    /// Reads `count` values. Memory use grows with the bytes that are actually read, so an
+    /// untrusted `count` cannot cause a large allocation.
     pub(crate) fn list<T: Field>(&mut self, count: usize) -> Option<Vec<T>> {
         (0..count).map(|_| self.field()).collect()
     }
@@ -33,7 +34,7 @@ macro_rules! put {
     }};
 }
 
-/// Implements `Field` for a struct. The fields are listed in the order of their bytes.
+/// Implements `Field` for a struct. The fields are encoded in the order in which they are listed.
 macro_rules! layout {
     ($name:ident: $($field:tt),+) => {
         impl Field for $name {
@@ -106,7 +107,8 @@ impl<A: Field, B: Field, C: Field> Field for (A, B, C) {
     }
 }
 
-/// A short list, after one byte with its length. The caller bounds the length.
+/// Encodes a short list as a one-byte count followed by the items. The caller must ensure that the
+/// list has at most 255 items.
 impl<T: Field> Field for Vec<T> {
     fn write_to(&self, out: &mut Vec<u8>) {
         out.push(u8::try_from(self.len()).expect("the caller bounds the list"));

@@ -1,48 +1,50 @@
-//! Filters for audit entries, applied exactly to the decoded leaf. Search indexes only narrow down
-//! the candidates.
+//! Search filters for audit records. A filter is evaluated exactly against the decoded leaf; search
+//! indexes only narrow down the candidates.
 //!
-//! Pure code. Callers convert names to keyed ids and hashes first.
+//! This module performs no I/O. Callers must first convert names to keyed ids and hashes.
 
 use nethical_protocol::ids::KeyedId;
 
 use crate::leaf::{LeafEvent, LeafV1};
 
-/// Highest risk in a leaf.
+/// Maximum risk score in a leaf.
 pub const RISK_MAX: u16 = 1_000;
 
-/// A leaf must match every field that is set. An empty filter matches every leaf.
+/// Search criteria for audit records. A leaf must match every field that is set, so an empty filter
+/// matches every leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Filter {
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: Option<KeyedId>,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: Option<KeyedId>,
-    /// Session of a decision.
+    /// Keyed id of a decision's session.
     pub session: Option<KeyedId>,
-    /// Action name of a decision.
+    /// Keyed id of a decision's action name.
     pub tool: Option<KeyedId>,
-    /// Cohort of a decision. Not indexed.
+    /// Keyed id of a decision's cohort. This field is not indexed.
     pub cohort: Option<KeyedId>,
-    /// Region of a decision. Not indexed.
+    /// Keyed id of a decision's region. This field is not indexed.
     pub region: Option<KeyedId>,
-    /// First log time, nanoseconds since 1970.
+    /// Start of the log time range (inclusive), in nanoseconds since the Unix epoch.
     pub from_ns: Option<u64>,
-    /// End of the log time, excluded.
+    /// End of the log time range (exclusive), in nanoseconds since the Unix epoch.
     pub to_ns: Option<u64>,
-    /// Final verdict of a decision, as position in `Verdict::ALL`.
+    /// Final verdict of a decision, as an index into `Verdict::ALL`.
     pub verdict: Option<u8>,
-    /// Lowest risk of a decision, 0..=1000.
+    /// Minimum risk score of a decision (inclusive), from 0 to 1000.
     pub risk_min: Option<u16>,
-    /// Highest risk, included.
+    /// Maximum risk score of a decision (inclusive).
     pub risk_max: Option<u16>,
-    /// One of a decision's rules: first 8 bytes of SHA-256 of its id.
+    /// A rule that the decision must list, given as the first 8 bytes of the SHA-256 of the rule's
+    /// id.
     pub rule: Option<[u8; 8]>,
-    /// Kind byte of the leaf.
+    /// The kind of leaf, as its encoded kind byte.
     pub kind: Option<u8>,
 }
 
 impl Filter {
-    /// True if the leaf matches.
+    /// Returns `true` if the leaf matches the filter.
     pub fn matches(&self, leaf: &LeafV1) -> bool {
         let (tenant, agent) = owner_of(&leaf.event);
         self.is_time(leaf.now_ns)
@@ -52,23 +54,23 @@ impl Filter {
             && (!self.is_about_decisions() || self.matches_decision(&leaf.event))
     }
 
-    /// True if a field is set that only decisions have.
+    /// Returns `true` if the filter sets a field that only decisions have.
     pub fn is_about_decisions(&self) -> bool {
         let ids = [self.session, self.tool, self.cohort, self.region].iter().any(Option::is_some);
         ids || self.rule.is_some() || self.verdict.is_some() || self.filters_risk()
     }
 
-    /// True if the filter sets a risk bound.
+    /// Returns `true` if the filter sets a minimum or maximum risk score.
     pub fn filters_risk(&self) -> bool {
         self.risk_min.is_some() || self.risk_max.is_some()
     }
 
-    /// The range of risks, both ends included.
+    /// Returns the inclusive range of matching risk scores.
     pub fn risks(&self) -> (u16, u16) {
         (self.risk_min.unwrap_or(0), self.risk_max.unwrap_or(RISK_MAX))
     }
 
-    /// The range of log times, both ends included. `None` if it is empty.
+    /// Returns the inclusive range of matching log times, or `None` if the range is empty.
     pub fn times(&self) -> Option<(u64, u64)> {
         let first = self.from_ns.unwrap_or(0);
         let last = self.to_ns.map_or(Some(u64::MAX), |to| to.checked_sub(1))?;
@@ -92,7 +94,8 @@ impl Filter {
     }
 }
 
-/// Tenant and agent of an event, or [`KeyedId::NONE`] for both.
+/// Returns the tenant and agent of an event. Both are [`KeyedId::NONE`] if the event does not
+/// concern an agent.
 pub fn owner_of(event: &LeafEvent) -> (KeyedId, KeyedId) {
     event.agent().map_or((KeyedId::NONE, KeyedId::NONE), |(_, tenant, agent)| (tenant, agent))
 }

@@ -1,10 +1,12 @@
-//! Tenant keys. They turn names into keyed ids for leaves and state, and travel only encrypted
-//! ("wrapped").
+//! Tenant keys, which turn names into keyed ids (HMAC pseudonyms) for use in leaves and state. A
+//! tenant key is transmitted only in encrypted ("wrapped") form.
 //!
-//! A tenant key is 32 secret bytes. Logs contain it only wrapped under the cluster's key-encryption
-//! key. That key is in the [`keyring::Keyring`] file and never in a log. Bodies are encrypted under
-//! their subjects' keys ([`subject`]), which have key-encryption keys of their own (ARCHITECTURE
-//! 4). This module creates no random numbers: keys and nonces are arguments.
+//! A tenant key is a 32-byte secret. Logs contain it only wrapped with the cluster's key-encryption
+//! key (KEK). The KEK is stored in the [`keyring::Keyring`] file and never in a log. Bodies are
+//! encrypted with the keys of their data subjects instead ([`subject`]), which are wrapped with
+//! separate KEKs.
+//!
+//! This module generates no random numbers. The caller passes in all keys and nonces.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{hkdf, hmac};
@@ -23,50 +25,53 @@ pub mod subject;
 pub use keyring::{Keyring, KeyringError};
 pub use subject::BodyKeys;
 
-/// Bytes of every secret key in this crate.
+/// Length in bytes of every secret key in this crate.
 pub const KEY_BYTES: usize = 32;
-/// Bytes of an AES-256-GCM tag.
+/// Length in bytes of an AES-256-GCM authentication tag.
 pub const TAG_BYTES: usize = 16;
-/// Bytes of a wrapped tenant key: key id, nonce, key, tag.
+/// Length in bytes of a wrapped tenant key: KEK id, nonce, encrypted key and tag.
 pub const WRAPPED_BYTES: usize = 4 + NONCE_LEN + KEY_BYTES + TAG_BYTES;
-/// A random nonce. Never used twice under one key.
+/// A random AES-GCM nonce. A nonce must never be used twice with the same key.
 pub type NonceBytes = [u8; NONCE_LEN];
 
-/// Purpose of [`TenantKeys::content_mac`].
+/// Domain separation string for [`TenantKeys::content_mac`].
 const CONTENT_PURPOSE: &str = "request content";
-/// Associated data of every wrapped key, together with its key id.
+/// Prefix of the associated data of every wrapped key. The id of the key-encryption key follows it.
 const WRAP_LABEL: &[u8] = b"nethical tenant key 1";
-/// Salt of the extraction that [`TenantKeys::derive`] expands from.
+/// Salt of the HKDF-Extract step whose output [`TenantKeys::derive`] expands.
 const DERIVE_LABEL: &[u8] = b"nethical subject key 1";
 
-/// A prepared tenant key. A keyed id costs one HMAC, a derived key one HKDF expansion.
+/// A tenant key with precomputed HMAC and HKDF state. Computing a keyed id takes one HMAC, and
+/// deriving a key takes one HKDF expansion.
 #[derive(Clone)]
 pub struct TenantKeys {
     mac: hmac::Key,
     prk: hkdf::Prk,
 }
 
-/// Reason why a wrapped key cannot be opened.
+/// An error from unwrapping a tenant key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WrapError {
-    /// Wrong length.
-    #[error("a wrapped key has {WRAPPED_BYTES} bytes; these are {0}")]
+    /// The wrapped key has the wrong length.
+    #[error("the wrapped key is {0} bytes long, expected {WRAPPED_BYTES}")]
     Length(usize),
-    /// Wrong key-encryption key, or changed bytes.
-    #[error("the wrapped key does not open under this key-encryption key")]
+    /// Decryption failed, because the key-encryption key is wrong or the bytes were modified.
+    #[error("cannot decrypt the wrapped key: the key-encryption key is wrong or the data was modified")]
     Sealed,
 }
 
 impl TenantKeys {
-    /// Prepares a key.
+    /// Precomputes the HMAC and HKDF state for a tenant key.
     pub fn new(tenant_key: &[u8; KEY_BYTES]) -> Self {
         let prk = hkdf::Salt::new(hkdf::HKDF_SHA256, DERIVE_LABEL).extract(tenant_key);
         Self { mac: hmac::Key::new(hmac::HMAC_SHA256, tenant_key), prk }
     }
 
-    /// Computes the id that replaces `name` in leaves and state. HMAC-SHA-256 over the purpose
-    /// (after its length) and the name, cut to 16 bytes. The empty name gives [`KeyedId::NONE`].
-    /// Ids of one name for two purposes are unrelated.
+    /// Computes the pseudonym that replaces `name` in leaves and state.
+    ///
+    /// The id is the HMAC-SHA-256 of the length-prefixed purpose and the name, truncated to 16
+    /// bytes. The same name therefore has unrelated ids for different purposes. An empty name
+    /// returns [`KeyedId::NONE`].
     pub fn keyed_id(&self, purpose: &str, name: impl AsRef<[u8]>) -> KeyedId {
         let name = name.as_ref();
         if name.is_empty() {
@@ -77,15 +82,17 @@ impl TenantKeys {
         id_of(mac)
     }
 
-    /// Distinguishes requests that share a request id. HMAC over the parts, each after its length,
-    /// cut to 8 bytes. The caller must pass every field that makes a request different, always in
-    /// the same order.
+    /// Computes a MAC of a request's content, which distinguishes different requests that use the
+    /// same request id.
+    ///
+    /// The MAC is the HMAC of the length-prefixed parts, truncated to 8 bytes. The caller must pass
+    /// every field that distinguishes one request from another, always in the same order.
     pub fn content_mac(&self, parts: &[&[u8]]) -> [u8; 8] {
         *self.content_digest(parts).0.first_chunk().expect("a digest has 16 bytes")
     }
 
-    /// Like [`TenantKeys::content_mac`], cut to 16 bytes. An approval is valid only for the content
-    /// with this digest.
+    /// Like [`TenantKeys::content_mac`], but truncated to 16 bytes. This digest binds an approval
+    /// to the content that was approved.
     pub fn content_digest(&self, parts: &[&[u8]]) -> KeyedId {
         let mut mac = self.mac_for(CONTENT_PURPOSE);
         for part in parts {
@@ -115,12 +122,12 @@ impl std::fmt::Debug for TenantKeys {
     }
 }
 
-/// Finishes an HMAC and cuts it to 16 bytes.
+/// Finishes an HMAC and truncates it to 16 bytes.
 fn id_of(mac: hmac::Context) -> KeyedId {
     KeyedId(*mac.sign().as_ref().first_chunk().expect("an HMAC-SHA-256 tag has 32 bytes"))
 }
 
-/// HKDF-Expand (RFC 5869) to 32 bytes, with info = purpose ‖ context.
+/// Derives 32 bytes with HKDF-Expand (RFC 5869), using info = purpose ‖ context.
 fn expand(prk: &hkdf::Prk, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
     let mut out = [0; KEY_BYTES];
     let info = [purpose, context];
@@ -129,9 +136,11 @@ fn expand(prk: &hkdf::Prk, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
     out
 }
 
-/// Wraps a tenant key: key-encryption key's id (u32 little endian) ‖ nonce ‖ AES-256-GCM(tenant
-/// key). The nonce must be random and fresh. Below 2^32 wraps under one key-encryption key, a
-/// repeated nonce stays improbable (NIST SP 800-38D, 8.3).
+/// Encrypts a tenant key with a key-encryption key (KEK). The output is KEK id (little-endian
+/// `u32`) ‖ nonce ‖ AES-256-GCM(tenant key).
+///
+/// The nonce must be freshly generated at random. A nonce collision is improbable as long as one
+/// KEK is used fewer than 2^32 times (NIST SP 800-38D, 8.3).
 pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_key: &[u8; KEY_BYTES]) -> Vec<u8> {
     let mut out = Vec::with_capacity(WRAPPED_BYTES);
     put!(&mut out, key_id, nonce);
@@ -139,7 +148,7 @@ pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_k
     out
 }
 
-/// Id of the key-encryption key that opens a wrapped key.
+/// Returns the id of the key-encryption key that is needed to unwrap `wrapped`.
 pub fn wrapped_key_id(wrapped: &[u8]) -> Option<u32> {
     Reader::new(wrapped).u32()
 }
@@ -153,8 +162,8 @@ pub fn unwrap(ring_key: &[u8; KEY_BYTES], wrapped: &[u8]) -> Result<[u8; KEY_BYT
     opened.try_into().map_err(|_| WrapError::Sealed)
 }
 
-/// Encrypts a secret of any length like a tenant key. `owner` says whose it is, and must be given
-/// again to open it.
+/// Encrypts a secret of any length, in the same layout as a wrapped tenant key. The ciphertext is
+/// bound to `owner`, so decryption requires the same `owner`.
 pub fn encrypt_secret(
     ring_key: &[u8; KEY_BYTES],
     key_id: u32,
@@ -168,7 +177,8 @@ pub fn encrypt_secret(
     out
 }
 
-/// Decrypts what [`encrypt_secret`] made. [`wrapped_key_id`] says which key it needs.
+/// Decrypts the output of [`encrypt_secret`]. Use [`wrapped_key_id`] to find out which
+/// key-encryption key is needed.
 pub fn decrypt_secret(ring_key: &[u8; KEY_BYTES], owner: &str, sealed: &[u8]) -> Option<Vec<u8>> {
     let (_, nonce): (u32, NonceBytes) = Reader::new(sealed).field()?;
     open_copy(ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), &sealed[4 + NONCE_LEN..])
@@ -194,8 +204,8 @@ pub(crate) fn encrypt_into(out: &mut Vec<u8>, key: &[u8; KEY_BYTES], nonce: Nonc
     out.extend_from_slice(tag.expect("plaintexts here are far below AES-GCM's bound").as_ref());
 }
 
-/// Completes a key file that begins with `out`: appends nonce, length, encrypted contents and
-/// checksum. All bytes before the contents are associated data.
+/// Completes a key file whose first bytes are in `out`, by appending the nonce, length, encrypted
+/// contents and checksum. All bytes before the contents are authenticated as associated data.
 fn seal_file(mut out: Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
     put!(&mut out, nonce, (contents.len() + TAG_BYTES) as u32);
     let head = out.clone();
@@ -204,7 +214,8 @@ fn seal_file(mut out: Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, content
     out
 }
 
-/// Decrypts ciphertext ‖ tag. `None` if key, nonce, aad or bytes are wrong.
+/// Decrypts ciphertext ‖ tag into a new buffer. Returns `None` if the key, nonce or associated data
+/// is wrong, or if the bytes were modified.
 pub(crate) fn open_copy(key: &[u8; KEY_BYTES], nonce: NonceBytes, aad: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = sealed.to_vec();
     let nonce = Nonce::assume_unique_for_key(nonce);
@@ -232,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_differ_by_tenant_purpose_and_name_and_nothing_has_no_id() {
+    fn ids_differ_by_tenant_purpose_and_name_and_an_empty_name_has_no_id() {
         let id = keys().keyed_id("agent", "a");
         assert_ne!(id, keys().keyed_id("agent", "b"));
         assert_ne!(id, keys().keyed_id("tool", "a"));
@@ -243,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrapped_key_opens_under_its_ring_key_only() {
+    fn unwrapping_requires_the_right_kek_and_intact_bytes() {
         let wrapped = wrap(&[3; 32], 7, [4; 12], &[5; 32]);
         assert_eq!((wrapped.len(), wrapped_key_id(&wrapped)), (WRAPPED_BYTES, Some(7)));
         assert_eq!(unwrap(&[3; 32], &wrapped), Ok([5; 32]));

@@ -1,10 +1,13 @@
-//! Placeholders for dropped bodies: reason, original length, and enough hashes to identify the
-//! original.
+//! Placeholders that replace erased or expired bodies. A placeholder records why the body was
+//! dropped, its original length, and enough data to recompute its hash.
 //!
-//! A stored body has a *head*, which names its keys, and a *rest*. Its stored hash is SHA-256(head
-//! ‖ SHA-256(rest)). The placeholder keeps the head and SHA-256(rest), so the stored hash stays
-//! the same. A segment's body roots therefore stay valid, and no placeholder can stand for another
-//! body. This module does not decide which bodies to drop.
+//! A stored body consists of a *head*, which identifies its encryption keys, and the *rest*, which
+//! is all remaining bytes. Its *stored hash* is SHA-256(head ‖ SHA-256(rest)). The placeholder
+//! retains the head and SHA-256(rest), so it has the same stored hash as the body. The body roots
+//! of a segment therefore remain valid, and a placeholder cannot be passed off as the placeholder
+//! of a different body.
+//!
+//! This module does not decide which bodies to drop.
 
 use sha2::{Digest, Sha256};
 
@@ -15,15 +18,16 @@ use crate::tree::Hash;
 
 /// First byte of a placeholder.
 const FORM_DROPPED: u8 = 3;
-/// Form, reason, length and hash of the rest. The head follows.
+/// Total length of the fixed-size fields: form, reason, original length and hash of the body's
+/// rest. The body's head follows these fields.
 const FIXED_BYTES: usize = 1 + 1 + 4 + 32;
 
-/// Reason why a body is missing.
+/// The reason why a body was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// Its subject was erased. Its key no longer exists.
+    /// The data subject was erased, so the body's key no longer exists.
     Erased = 1,
-    /// Its retention time is over.
+    /// The body's retention period has expired.
     Expired = 2,
 }
 
@@ -33,30 +37,32 @@ impl Reason {
     }
 }
 
-/// A placeholder.
+/// The decoded placeholder of a dropped body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DroppedBody<'a> {
-    /// Reason why the body is missing.
+    /// Why the body was dropped.
     pub reason: Reason,
-    /// Length of the stored body in bytes.
+    /// Length of the original stored body in bytes.
     pub bytes: u32,
     rest_hash: Hash,
     head: &'a [u8],
 }
 
 impl<'a> DroppedBody<'a> {
-    /// Identifies the keys that sealed the body. None for a plain body.
+    /// Returns the ids of the keys that the body was encrypted with, or `None` for a plaintext
+    /// body.
     pub fn sealed_for(&self) -> Option<BodyKeyIds> {
         Head::read(self.head).map(|head| head.sealed_for)
     }
 
-    /// Bytes that dropping the body has freed.
+    /// Returns the number of bytes saved by replacing the body with this placeholder.
     pub fn freed(&self) -> u64 {
         u64::from(self.bytes).saturating_sub((FIXED_BYTES + self.head.len()) as u64)
     }
 }
 
-/// Reads a placeholder. None for an existing body or invalid bytes.
+/// Decodes a placeholder. Returns `None` if `stored` is a body that has not been dropped, or is
+/// invalid.
 pub fn dropped(stored: &[u8]) -> Option<DroppedBody<'_>> {
     let mut reader = Reader::new(stored);
     reader.u8().filter(|form| *form == FORM_DROPPED)?;
@@ -68,7 +74,8 @@ pub fn dropped(stored: &[u8]) -> Option<DroppedBody<'_>> {
     is_head.then_some(DroppedBody { reason, bytes, rest_hash, head })
 }
 
-/// Builds the placeholder that replaces a body. None if there is no body to drop.
+/// Builds the placeholder that replaces a body. Returns `None` if `stored` is empty or is already a
+/// placeholder.
 pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
     if stored.is_empty() || dropped(stored).is_some() {
         return None;
@@ -82,7 +89,8 @@ pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Splits a stored body into head and rest. A placeholder is all head. A plain body has no head.
+/// Splits a stored body into its head and the remaining bytes. A placeholder is returned entirely
+/// as the head, and a plaintext body has an empty head.
 pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
     match Head::read(stored) {
         Some(head) => (head.bytes, head.sealed),
@@ -91,7 +99,8 @@ pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// Stored hash of a body. Dropping the body does not change it.
+/// Returns the stored hash of a body, SHA-256(head ‖ SHA-256(rest)). A body and its placeholder
+/// have the same stored hash.
 pub fn stored_hash(stored: &[u8]) -> Hash {
     let (head, rest_hash) = match dropped(stored) {
         Some(dropped) => (dropped.head, dropped.rest_hash),
@@ -122,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_of_a_dropped_body_is_pinned_and_holds_nothing_of_its_text() {
+    fn a_placeholder_has_the_expected_bytes_and_none_of_the_content() {
         let stored = &bodies()[0];
         let gone = drop_body(stored, Reason::Erased).expect("there is one");
         assert_eq!(hex::encode(&gone[..6]), format!("0301{}000000", hex::encode([stored.len() as u8])));
@@ -132,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_body_has_the_hash_and_the_subjects_that_it_had() {
+    fn dropping_a_body_preserves_its_hash_and_key_ids() {
         for stored in bodies() {
             let gone = drop_body(&stored, Reason::Expired).expect("there is one");
             assert_eq!(stored_hash(&gone), stored_hash(&stored));
@@ -146,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn another_head_or_another_rest_is_another_body() {
+    fn changing_the_head_or_the_rest_changes_the_stored_hash() {
         for stored in bodies() {
             for at in 0..stored.len() {
                 let mut other = stored.clone();

@@ -1,9 +1,11 @@
-//! Compression of bodies before they are sealed: zstd (RFC 8878) with a fixed dictionary.
+//! Compresses bodies before they are encrypted, using zstd (RFC 8878) with a fixed dictionary.
 //!
-//! Every release must be able to read every dictionary. The stored body names its dictionary by
-//! number, and a digest here pins its bytes. A better dictionary gets a new number. Dictionaries
-//! were trained only on invented actions. A body that does not get smaller is stored uncompressed.
-//! The compressed size reveals a little about the content.
+//! Every release must be able to read every dictionary. A stored body refers to its dictionary by
+//! number, and a test in this module checks the dictionary's digest. An improved dictionary must
+//! get a new number. The dictionaries were trained only on synthetic actions.
+//!
+//! A body that does not get smaller is stored uncompressed. Note that the compressed size leaks a
+//! small amount of information about the content.
 
 use std::cell::RefCell;
 use std::sync::LazyLock;
@@ -15,24 +17,26 @@ use nethical_protocol::limits::BODY_BYTES_MAX;
 
 use super::BodyError;
 
-/// Uncompressed.
+/// Codec byte of an uncompressed body.
 pub(super) const RAW: u8 = 0;
-/// zstd with dictionary 1.
+/// Codec byte of a body that is compressed with zstd and dictionary 1.
 pub(super) const ZSTD_1: u8 = 1;
-// 2 is retired: zstd with a dictionary that a tenant gave.
-/// Largest uncompressed body: an action with all data stored beside it.
+// Codec 2 is retired. It was zstd with a dictionary supplied by the tenant.
+/// Maximum size of an uncompressed body in bytes. It allows for an action and all data that is
+/// stored with it.
 pub const UNPACKED_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
-/// zstd's default level. Takes a few microseconds for a body of 1 KB.
+/// The default compression level of zstd. Compressing a 1 KB body takes a few microseconds.
 const LEVEL: i32 = 3;
-/// Level for long bodies. For 20 KB of source code it takes 55 % of the time of [`LEVEL`], and
-/// gives 5 % more bytes. Short bodies would grow by 12 %.
+/// Compression level for long bodies. For 20 KB of source code, it takes 55% of the time of
+/// [`LEVEL`] and produces 5% more output. It is not used for short bodies, which would be 12%
+/// larger.
 const LEVEL_OF_LONG: i32 = 1;
-/// Bytes from which a body is long.
+/// Minimum size in bytes of a body that is compressed at `LEVEL_OF_LONG`.
 const LONG_BYTES_MIN: usize = 4_096;
 
-/// Newest dictionary of this release.
+/// Number of the newest dictionary in this release.
 pub const DICTIONARY: u32 = 1;
-/// Dictionary 1.
+/// Contents of dictionary 1.
 pub const DICTIONARY_1: &[u8] = include_bytes!("dictionary-1.zdict");
 
 static ENCODER: LazyLock<EncoderDictionary<'static>> = LazyLock::new(|| EncoderDictionary::copy(DICTIONARY_1, LEVEL));
@@ -41,12 +45,12 @@ static ENCODER_OF_LONG: LazyLock<EncoderDictionary<'static>> =
 static DECODER: LazyLock<DecoderDictionary<'static>> = LazyLock::new(|| DecoderDictionary::copy(DICTIONARY_1));
 
 thread_local! {
-    /// One compressor per thread, because creating one takes longer than compressing a body. It
-    /// keeps no data between bodies.
+    /// Each thread reuses one compressor, because creating a compressor takes longer than
+    /// compressing a body. No data carries over from one body to the next.
     static PACKER: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
 }
 
-/// Appends the codec and the compressed body.
+/// Appends the codec byte and the body to `out`. The body is compressed if that makes it smaller.
 pub(super) fn pack_onto(out: &mut Vec<u8>, body: &[u8]) {
     match packed(body) {
         Some(packed) if packed.len() < body.len() => {
@@ -72,7 +76,7 @@ fn packed(body: &[u8]) -> Option<Vec<u8>> {
     Some(packed)
 }
 
-/// Reverses [`pack_onto`].
+/// Decodes the output of [`pack_onto`] and returns the original body.
 pub(super) fn unpack(packed: &[u8]) -> Result<Vec<u8>, BodyError> {
     match packed.split_first() {
         Some((&RAW, body)) => Ok(body.to_vec()),
@@ -94,12 +98,12 @@ mod tests {
     const DIGEST_1: &str = "84b8461190d66dc21d9d6657145ae987fe1e28dc91cb4a2fa144941472a6a9bd";
 
     #[test]
-    fn the_dictionary_is_the_one_that_stored_bodies_were_packed_with() {
+    fn the_dictionary_used_by_stored_bodies_is_unchanged() {
         assert_eq!(hex::encode(Sha256::digest(DICTIONARY_1)), DIGEST_1);
     }
 
     #[test]
-    fn codecs_of_later_releases_and_bytes_that_nobody_packed_are_refused() {
+    fn unknown_codecs_and_malformed_input_are_rejected() {
         assert!(matches!(unpack(&[9, 1, 2]), Err(BodyError::Codec(9))));
         assert!(matches!(unpack(&[]), Err(BodyError::Malformed)));
         assert!(matches!(unpack(&[ZSTD_1, 1, 2, 3]), Err(BodyError::Malformed)));
@@ -109,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_packed_unpacks_and_nothing_grows_by_more_than_its_codec(
+        fn compression_round_trips_and_adds_at_most_the_codec_byte(
             body in proptest::collection::vec(any::<u8>(), 0..3_000), repeat in 1usize..4, cut in any::<usize>(),
         ) {
             let body = body.repeat(repeat);

@@ -1,7 +1,8 @@
-//! One slot of a key file: encrypted, numbered, and either complete or invalid.
+//! A slot is one encrypted copy of a key file's contents, with a sequence number and a checksum. A
+//! partially written slot is detected as invalid.
 //!
-//! The caller keeps two slots and writes each change to both. No slot therefore retains a destroyed
-//! key.
+//! The caller maintains two slots and writes each change to both, so that neither slot retains a
+//! destroyed key.
 
 use super::{KEY_BYTES, NonceBytes, open_copy, seal_file};
 use crate::field::{Field, put};
@@ -9,24 +10,26 @@ use crate::reader::Reader;
 
 const HEAD_BYTES: usize = 34;
 
-/// Type of a key file.
+/// Identifies the type and version of a key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
-    /// First bytes of a slot.
+    /// Magic bytes at the start of each slot.
     pub magic: [u8; 8],
     /// Version of the encrypted part's layout.
     pub version: u16,
 }
 
-/// Encodes a slot.
+/// Encodes a slot, encrypting `contents` with the key `at_rest`.
 pub fn seal(kind: Kind, sequence: u64, at_rest: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
     let mut head = kind.magic.to_vec();
     put!(&mut head, kind.version, sequence);
     seal_file(head, at_rest, nonce, contents)
 }
 
-/// Decodes a slot into contents and sequence. `None` for a torn slot, another layout, or another
-/// node's file. Bytes after the end are ignored: a longer slot may have been there before.
+/// Decrypts a slot and returns its contents and sequence number.
+///
+/// Returns `None` if the slot was only partially written, has a different layout, or belongs to
+/// another node. Trailing bytes are ignored, because the slot may have overwritten a longer one.
 pub fn open(kind: Kind, bytes: &[u8], at_rest: &[u8; KEY_BYTES]) -> Option<(Vec<u8>, u64)> {
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let mut reader = Reader::new(head);

@@ -1,9 +1,14 @@
-//! The file of key-encryption keys. They wrap a group's subject keys. Logs and snapshots never
-//! contain them, so that they can be destroyed (ARCHITECTURE 4).
+//! The file of key-encryption keys (KEKs) that wrap each Raft group's subject keys. These KEKs are
+//! never written to logs or snapshots, so that they can be destroyed.
 //!
-//! The file has two slots ([`super::key_slot`]); each change is written to both, so no slot retains
-//! a destroyed key. Encrypted contents: count (u32), then group (u32), order (u64) and key (32) of
-//! each key-encryption key; count (u32), then group (u32) and order (u64) of each promise.
+//! The file has two slots ([`super::key_slot`]). Each change is written to both, so that neither
+//! slot retains a destroyed key.
+//!
+//! The encrypted contents are two lists, each preceded by a `u32` count:
+//!
+//! - The KEKs, each as group (`u32`), sequence number (`u64`) and key (32 bytes).
+//! - The lowest KEK sequence number that the node still accepts for each group, as group (`u32`)
+//!   and sequence number (`u64`).
 
 use std::collections::BTreeMap;
 
@@ -12,20 +17,20 @@ use crate::field::{Field, layout, put};
 use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
 
-/// Type of the file's slots.
+/// Magic bytes and version of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLRING", version: 1 };
-/// Key-encryption keys in one file.
+/// Maximum number of key-encryption keys in one file.
 pub const KEKS_MAX: usize = 65_536;
 
-/// A group's key-encryption key.
+/// A key-encryption key of one Raft group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyEncryptionKey {
-    /// The group.
+    /// The Raft group whose subject keys this key wraps.
     pub group: u32,
-    /// One more than the order of the key-encryption key that it replaces. If several keys have one
-    /// order, at most one is ever used.
+    /// Sequence number of the key, one higher than the number of the key that it replaces. If
+    /// several keys have the same sequence number, at most one of them is ever used.
     pub order: u64,
-    /// The key.
+    /// The secret key material.
     pub key: [u8; KEY_BYTES],
 }
 
@@ -37,17 +42,18 @@ impl std::fmt::Debug for KeyEncryptionKey {
     }
 }
 
-/// A node's key-encryption keys and promises.
+/// A node's key-encryption keys, and its durable commitments not to store older keys again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KekSet {
-    /// Key-encryption keys that the node holds.
+    /// The key-encryption keys that the node stores.
     pub keys: Vec<KeyEncryptionKey>,
-    /// By group: the node has promised never again to hold a key of a lower order.
+    /// The minimum sequence number for each group. The node has committed never to store a key with
+    /// a lower sequence number again.
     pub promised: BTreeMap<u32, u64>,
 }
 
 impl KekSet {
-    /// Encodes the contents before encryption.
+    /// Encodes the plaintext contents of a slot.
     pub fn encode(&self) -> Vec<u8> {
         assert!(self.keys.len() <= KEKS_MAX, "the caller bounds the keys that it takes");
         let mut contents = (self.keys.len() as u32).to_le_bytes().to_vec();
@@ -59,7 +65,7 @@ impl KekSet {
         contents
     }
 
-    /// Decodes the contents. `None` if they are invalid.
+    /// Decodes the plaintext contents of a slot. Returns `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let count = reader.u32()? as usize;
@@ -76,7 +82,7 @@ mod tests {
     use crate::keys::key_slot;
 
     #[test]
-    fn a_slot_reads_back_and_every_changed_byte_and_cut_is_refused() {
+    fn a_slot_round_trips_and_is_rejected_if_modified_or_truncated() {
         let keys = vec![
             KeyEncryptionKey { group: 2, order: 7, key: [3; 32] },
             KeyEncryptionKey { group: 5, order: 9, key: [4; 32] },
