@@ -1,9 +1,11 @@
-//! Leaves of the audit log: header and outcome of each first execution. The encoding is canonical,
-//! so that independent verifiers can reproduce it.
+//! Leaves of the audit log. A leaf is the permanent part of an audit record: a header and the
+//! outcome of a command's first execution. The encoding is canonical, so that independent verifiers
+//! can reproduce it.
 //!
-//! Integers are little endian, in fixed order, without padding. Lists start with a u8 count. A leaf
-//! has at most 1 KiB. It holds keyed ids and numbers, never names or text. The layout is frozen;
-//! any change needs a new version byte.
+//! Fields are encoded in a fixed order without padding, and integers are little endian. Each list
+//! starts with a `u8` count. A leaf is at most 1 KiB long. It contains only keyed ids (HMAC
+//! pseudonyms) and numbers, never names or text. The layout is frozen, so any change requires a new
+//! version byte.
 
 use bitflags::bitflags;
 
@@ -13,31 +15,33 @@ pub mod codec;
 
 pub use codec::LeafError;
 
-/// One leaf.
+/// A decoded leaf in version 1 of the format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeafV1 {
-    /// The Raft group of the log.
+    /// The Raft group that owns the log.
     pub group: u32,
-    /// The log's era.
+    /// The era in which the leaf was written. Each restore from a backup starts a new era.
     pub era: u32,
-    /// Position in the log, from 0.
+    /// Zero-based index of the leaf in the log.
     pub leaf_index: u64,
-    /// Log time, nanoseconds since 1970.
+    /// Log time in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// The Raft term of the entry.
+    /// Term of the Raft log entry that produced the leaf.
     pub term: u64,
-    /// SHA-256(salt ‖ plaintext body), or SHA-256(body) for a body without personal data.
+    /// Commitment to the body: SHA-256(salt ‖ plaintext body), or SHA-256(body) for a body without
+    /// personal data.
     pub body_commitment: [u8; 32],
     /// The recorded event.
     pub event: LeafEvent,
 }
 
-/// Kinds of leaves. The kind byte is the variant's position here plus one.
+/// The event that a leaf records. Its encoded kind byte is the variant's position in this enum,
+/// starting at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeafEvent {
-    /// An action was decided.
+    /// A decision was made on an action.
     Decision(Box<DecisionLeaf>),
-    /// Control facts came into force.
+    /// The partition applied updates to the control state.
     Control {
         /// Control revision before the change.
         from_rev: u64,
@@ -48,27 +52,30 @@ pub enum LeafEvent {
     HoldPlaced(HoldLeaf),
     /// An agent-scoped hold was lifted.
     HoldLifted(HoldLeaf),
-    /// First leaf of an era after a restore.
+    /// A new era started. This is the first leaf that is written after a restore.
     EraOpened {
         /// Size of the log that this era continues; 0 for the first era.
         old_size: u64,
-        /// Root of that log.
+        /// Root hash of the log that this era continues.
         old_root: [u8; 32],
     },
-    /// A reservation was settled or expired.
+    /// A reservation was settled or has expired.
     ReservationEnded(Box<ReservationLeaf>),
-    /// An approval was granted, denied or expired.
+    /// An approval was granted, denied or closed, or has expired.
     ApprovalDecided(ApprovalLeaf),
-    /// A denied action was repeated, and the leader answered from memory.
+    /// An agent repeated a denied action, and the leader responded from its cache.
     DenialsRepeated(RepeatedDenialsLeaf),
-    /// Subject keys were destroyed. Nothing encrypted under them can be opened any more.
+    /// Subject keys were destroyed, so data that was encrypted with them can no longer be
+    /// decrypted.
     SubjectsErased(Vec<ErasedLeaf>),
-    /// Something happened that people are told, and that no other leaf records.
+    /// An event that users are notified of and that no other leaf records, such as a budget
+    /// warning.
     Notice(NoticeLeaf),
 }
 
 impl LeafEvent {
-    /// (slot, tenant, agent) of an event about one agent. That agent's key encrypts the body.
+    /// Returns `(slot, tenant, agent)` if the event concerns one agent. The event's body is
+    /// encrypted with that agent's key.
     pub fn agent(&self) -> Option<(u16, KeyedId, KeyedId)> {
         match self {
             Self::Decision(found) => Some((found.slot, found.tenant, found.agent)),
@@ -82,74 +89,77 @@ impl LeafEvent {
     }
 }
 
-/// A decision: request, agent, action, findings and verdict.
+/// The record of a decision: the request, agent, action, findings and verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DecisionLeaf {
     /// Keyed hash of the request id.
     pub request: KeyedId,
     /// HMAC of the request's content.
     pub request_content: [u8; 8],
-    /// Time in the request id, milliseconds since 1970.
+    /// Timestamp contained in the request id, in milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
-    /// 1 if the client chose the request id.
+    /// Whether the client chose the request id.
     pub client_chosen: bool,
-    /// The slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant. All ids are keyed; [`KeyedId::NONE`] stands for an absent name.
+    /// Keyed id of the tenant. In this and the following ids, [`KeyedId::NONE`] means that there is
+    /// no name.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// The session.
+    /// Keyed id of the session.
     pub session: KeyedId,
-    /// The cohort.
+    /// Keyed id of the cohort.
     pub cohort: KeyedId,
-    /// The action's name.
+    /// Keyed id of the action's name.
     pub tool: KeyedId,
-    /// The region.
+    /// Keyed id of the region.
     pub region: KeyedId,
-    /// The resource.
+    /// Keyed id of the resource.
     pub resource: KeyedId,
-    /// Position in `ActionKind::ALL`.
+    /// The kind of action, as an index into `ActionKind::ALL`.
     pub action_kind: u8,
-    /// Control revision of the policy in force, including its canary.
+    /// Control revision that set the active policy, including its canary bundle.
     pub policy_rev: u64,
     /// Latest control revision that the group had applied.
     pub control_rev: u64,
-    /// The policy's verdict, as position in `Verdict::ALL`.
+    /// The policy's verdict, as an index into `Verdict::ALL`.
     pub policy_verdict: u8,
-    /// The final verdict.
+    /// The final verdict, as an index into `Verdict::ALL`.
     pub verdict: u8,
-    /// The agent's status after the decision, as position in `AgentStatus::ALL`.
+    /// The agent's status after the decision, as an index into `AgentStatus::ALL`.
     pub status: u8,
     /// The agent's epoch after the decision.
     pub epoch: u64,
     /// Properties of the action and of its evaluation.
     pub flags: DecisionFlags,
-    /// Risk, 0..1000.
+    /// Risk score, from 0 to 1000.
     pub risk: u16,
-    /// Position in `RiskTier::ALL`.
+    /// Risk tier, as an index into `RiskTier::ALL`.
     pub tier: u8,
-    /// The terms of the risk sum.
+    /// Components of the risk score: behaviour, severity, frequency, recency and history.
     pub risk_terms: [u16; 5],
-    /// Nanoseconds until every violated limit would pass.
+    /// Nanoseconds until every violated limit would allow the action.
     pub retry_after_ns: u64,
-    /// Seconds for which the reserved costs may be held; 0 without a reservation.
+    /// Lifetime of the reservation in seconds, or 0 if nothing was reserved.
     pub reserve_ttl_s: u32,
-    /// Bit n is set if the cost at position n is reserved.
+    /// Bit mask of the reserved costs. Bit n is set if `costs[n]` is reserved.
     pub reserved: u16,
-    /// The rules behind the policy's verdict.
+    /// The rules that determined the policy's verdict, each as the first 8 bytes of the SHA-256 of
+    /// its id.
     pub rules: Vec<[u8; 8]>,
-    /// (detector, severity).
+    /// Detector findings, as `(detector, severity)`.
     pub detections: Vec<(u8, u16)>,
-    /// (reason kind, its number); see [`reason`].
+    /// Reasons for the verdict, as `(kind, value)`. See [`reason`] for the kinds and their values.
     pub reasons: Vec<(u8, u64)>,
-    /// (unit, amount).
+    /// Costs of the action, as `(unit, amount)`.
     pub costs: Vec<(KeyedId, u64)>,
-    /// The limits that matched.
+    /// The limits that matched the action.
     pub quota: Vec<QuotaLeaf>,
-    /// Entropy of the arguments in 1/32 bit per byte. None if the arguments are short. Encoded as a
-    /// byte after the lists, only if [`codec::FLAG_ENTROPY`] is set. Older leaves have neither, and
-    /// their encoding is unchanged.
+    /// Shannon entropy of the action's arguments in units of 1/32 bit per byte, or `None` if the
+    /// arguments are too short. It is encoded as one byte after the lists, and only if
+    /// [`codec::FLAG_ENTROPY`] is set. Older leaves have neither the flag nor the byte, so their
+    /// encoding is unchanged.
     pub entropy: Option<u8>,
 }
 
@@ -165,188 +175,197 @@ bitflags! {
         const QUOTA_CUT = 1 << 2;
         /// The policy verdict came from the canary bundle instead of the active one.
         const CANARY = 1 << 3;
-        /// The action was critical, and could use the reserved part of limits.
+        /// The action was critical, so it was allowed to use the reserved capacity of limits.
         const CRITICAL = 1 << 4;
     }
 }
 
 impl DecisionLeaf {
-    /// True if the action may go ahead.
+    /// Returns `true` if the final verdict is `allow` or `restrict`.
     pub fn is_allowed(&self) -> bool {
         self.verdict < 2
     }
 
-    /// The costs as (unit, amount, is reserved).
+    /// Returns the costs as `(unit, amount, is_reserved)`.
     pub fn each_cost(&self) -> impl Iterator<Item = (KeyedId, u64, bool)> {
         self.costs.iter().enumerate().map(|(at, (unit, amount))| (*unit, *amount, self.reserved >> at & 1 == 1))
     }
 
-    /// What this leaf adds to the spending, by unit. Reserved costs count when their reservation ends.
+    /// Returns the amount that this decision charges for each unit. Reserved costs are excluded,
+    /// because they are charged when the reservation ends.
     pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
         let at_once = self.each_cost().filter(|(_, _, is_reserved)| self.is_allowed() && !is_reserved);
         at_once.map(|(unit, amount, _)| (unit, i128::from(amount)))
     }
 
-    /// The number of a reason of this kind, if the decision has one.
+    /// Returns the value of the first reason of this kind, if the decision has one.
     pub fn reason(&self, kind: u8) -> Option<u64> {
         self.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number)
     }
 }
 
-/// Numbers of the reason kinds in leaves.
+/// Codes for the kinds of reasons in a decision leaf. Each reason also has a numeric value, whose
+/// meaning depends on its kind.
 pub mod reason {
-    /// Number: the verdict.
+    /// The policy determined the verdict. The value is the verdict.
     pub const POLICY: u8 = 1;
-    /// Number: the status.
+    /// The agent's status affected the verdict. The value is the status.
     pub const AGENT_STATE: u8 = 2;
-    /// Number: 0.
+    /// A hold on the agent applies. The value is 0.
     pub const AGENT_HOLD: u8 = 3;
-    /// Number: the hold's control revision.
+    /// A hold in the control state applies. The value is the hold's control revision.
     pub const HOLD: u8 = 4;
-    /// Number: the limit.
+    /// A limit was exceeded. The value is the limit's number.
     pub const QUOTA_EXCEEDED: u8 = 5;
-    /// Number: the limit.
+    /// The action's cost is higher than a limit's cap. The value is the limit's number.
     pub const COST_ABOVE_CAP: u8 = 6;
-    /// Number: the tier.
+    /// The risk tier affected the verdict. The value is the tier.
     pub const RISK_TIER: u8 = 7;
-    /// Number: 0.
+    /// There are too many open reservations. The value is 0.
     pub const RESERVATIONS_FULL: u8 = 8;
-    /// Number: the rule's position in its set, from 1, in the lowest byte; above it the control
-    /// revision that set the rule.
+    /// A quarantine rule placed a hold. The lowest byte of the value is the rule's position in its
+    /// set, starting at 1. The higher bytes are the control revision that set the rule.
     pub const AUTOMATIC_HOLD: u8 = 12;
-    /// Number: the score of the caller's model in the lowest two bytes; above it the rules' score.
-    /// The leaf's risk is the blend of both.
+    /// The leaf's risk score is a blend of two scores. The lowest two bytes of the value are the
+    /// score from the caller's model, and the higher bytes are the rule-based score.
     pub const BLENDED: u8 = 13;
-    /// Number: the calls in a row from which on the agent counts as stuck.
+    /// The agent keeps repeating the same calls. The value is the number of consecutive calls at
+    /// which an agent is considered stuck.
     pub const REPETITION: u8 = 14;
-    /// Number: the limit.
+    /// There is no capacity for another counter. The value is the limit's number.
     pub const COUNTERS_FULL: u8 = 15;
-    /// Number: the log time at which the new approval expires.
+    /// An approval was created. The value is the log time at which it expires.
     pub const APPROVAL_OPENED: u8 = 16;
-    /// Number: 0.
+    /// There are too many approvals. The value is 0.
     pub const APPROVALS_FULL: u8 = 17;
-    /// Number: the leaf index of the used approval.
+    /// The decision used an approval. The value is the approval's leaf index.
     pub const APPROVED: u8 = 18;
-    /// Number: the limit of money.
+    /// A monetary limit applies, but the model has no price. The value is the limit's number.
     pub const UNPRICED: u8 = 19;
-    /// First of the reason kinds for an invalid approval. In order: unknown, pending, denied,
-    /// expired, used, mismatch, void. Number: the approval's leaf index.
+    /// The first of seven consecutive kinds for an invalid approval: unknown, pending, denied,
+    /// expired, used, mismatch and void. The value is the approval's leaf index.
     pub const UNAPPROVED: u8 = 20;
 }
 
-/// One limit in a decision.
+/// The state of one limit, as recorded in a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuotaLeaf {
-    /// The limit's number.
+    /// The number that identifies the limit.
     pub limit: u32,
-    /// Burst or cap.
+    /// The limit's burst size or cap.
     pub cap: u64,
     /// Units left after the decision.
     pub remaining: u64,
     /// Nanoseconds until the full amount is available again.
     pub reset_ns: u64,
-    /// Bit 0 violated, bits 1 and 2 the mode: 0 enforce, 1 shadow, 2 soft.
+    /// Bit 0 is set if the limit was violated. Bits 1 and 2 are the mode: 0 enforce, 1 shadow, 2
+    /// soft.
     pub flags: u8,
 }
 
-/// An agent-scoped hold.
+/// The record of placing or lifting a hold on one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldLeaf {
     /// Keyed hash of the request id.
     pub request: KeyedId,
-    /// The slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// 0 block, 1 restrict.
+    /// The hold's effect: 0 for block, 1 for restrict.
     pub effect: u8,
-    /// Nanoseconds until it lapses; 0 for never.
+    /// Nanoseconds until the hold expires, or 0 if it never expires.
     pub ttl_ns: u64,
     /// The agent's status after the event.
     pub status: u8,
     /// The agent's epoch after the event.
     pub epoch: u64,
-    /// Approvers still needed for the release after the event; 0 if none.
+    /// Number of additional approvers who must confirm the release after this event. It is 0 if no
+    /// more are needed.
     pub missing: u8,
-    /// Person who asked for the release, or none.
+    /// Keyed id of the person who requested the release, or [`KeyedId::NONE`].
     pub approver: KeyedId,
 }
 
-/// Repeats of a denied action.
+/// The record of how often an agent repeated a denied action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RepeatedDenialsLeaf {
-    /// The slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// Leaf index of the denial.
+    /// Leaf index of the original denial.
     pub decision: u64,
-    /// Repeats since the last record. A lower bound.
+    /// A lower bound on the number of repetitions since they were last recorded.
     pub count: u64,
 }
 
-/// An approval that is about to expire, a budget near or at its end, or an alarm.
+/// The record of a notice: an approval is about to expire, a budget is nearly or fully exhausted,
+/// or an alarm was raised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoticeLeaf {
-    /// The agent's slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent; none for an alarm about several.
+    /// Keyed id of the agent, or [`KeyedId::NONE`] for an alarm about several agents.
     pub agent: KeyedId,
-    /// Leaf index of the decision that it is about.
+    /// Leaf index of the decision that the notice refers to.
     pub decision: u64,
-    /// Partition of that decision; 0 if there is none.
+    /// Partition of the decision that the notice refers to, or 0 if there is no such decision.
     pub partition: u32,
-    /// 0 approval expiring, 1 limit at 80 %, 2 at 95 %, 3 exhausted, 4 alarm.
+    /// The kind of notice: 0 approval about to expire, 1 limit at 80%, 2 limit at 95%, 3 limit
+    /// exhausted, 4 alarm, or [`NoticeLeaf::REVEALED`].
     pub kind: u8,
-    /// The number of the limit, or the position of the alarm's pattern.
+    /// The limit's number or, for an alarm, the index of the alarm's pattern.
     pub number: u32,
-    /// Units spent, or agents counted.
+    /// The units spent or, for an alarm, the number of agents counted.
     pub amount: u64,
-    /// The cap, or the usual number of agents.
+    /// The limit's cap or, for an alarm, the baseline number of agents.
     pub bound: u64,
 }
 
 impl NoticeLeaf {
-    /// The kind that says that a person has seen a decision. No other kind has a body.
+    /// The notice kind that records that a person viewed a decision. It is the only kind of notice
+    /// that has a body.
     pub const REVEALED: u8 = 5;
 }
 
-/// A subject whose keys were destroyed.
+/// A data subject whose keys were destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErasedLeaf {
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent or the person.
+    /// Keyed id of the agent or person.
     pub subject: KeyedId,
-    /// Keys of all generations below this one were destroyed; at least 1.
+    /// The keys of all generations lower than this number were destroyed. It is at least 1.
     pub below: u32,
 }
 
-/// The end of a reservation.
+/// The record of a reservation's settlement or expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReservationLeaf {
-    /// The slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// Leaf index of the decision with the reservation.
+    /// Leaf index of the decision that made the reservation.
     pub decision: u64,
-    /// 0 committed, 1 released, 2 expired, 3 settled after an expiry that charged everything.
+    /// How the reservation ended: 0 committed, 1 released, 2 expired, or 3 settled after its expiry
+    /// had already charged the full amount.
     pub end: u8,
-    /// MAC of the settlement's content; "expired." without a settlement.
+    /// MAC of the settlement's content, or the bytes `expired.` if there was no settlement.
     pub content: [u8; 8],
-    /// (unit, reserved, used).
+    /// The costs, as `(unit, reserved amount, used amount)`.
     pub costs: Vec<(KeyedId, u64, u64)>,
-    /// The limits that had a part of the reservation, each with the units that its overrun policy
-    /// does not charge.
+    /// The limits that the reservation counted against. Each is paired with the number of units
+    /// that were used beyond the reservation and that the limit's overrun policy does not charge.
     pub quota: Vec<(QuotaLeaf, u64)>,
 }
 
@@ -354,29 +373,29 @@ impl ReservationLeaf {
     /// The value of `end` for a settlement after an expiry.
     pub const LATE: u8 = 3;
 
-    /// What this leaf adds to the spending, by unit. A late settlement takes back what the expiry
-    /// has charged, so its amounts are mostly negative.
+    /// Returns the amount that this leaf charges for each unit. A late settlement refunds the
+    /// amount that was charged at expiry, so its amounts are usually negative.
     pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
         let before = |reserved: u64| if self.end == Self::LATE { i128::from(reserved) } else { 0 };
         self.costs.iter().map(move |(unit, reserved, used)| (*unit, i128::from(*used) - before(*reserved)))
     }
 }
 
-/// The end of an approval.
+/// The record of an approval's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApprovalLeaf {
-    /// The slot.
+    /// The agent's hash slot.
     pub slot: u16,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// Leaf index of the decision that escalated.
+    /// Leaf index of the `escalate` decision that created the approval.
     pub decision: u64,
-    /// 1 approved, 2 denied, 3 expired, 5 closed.
+    /// The outcome: 1 approved, 2 denied, 3 expired or 5 closed.
     pub state: u8,
     /// Keyed digest of the action.
     pub digest: KeyedId,
-    /// Approver; none if it expired.
+    /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired.
     pub approver: KeyedId,
 }

@@ -1,9 +1,11 @@
-//! The transparency log: leaves, RFC 6962 tree, signed C2SP checkpoints, proofs, encrypted bodies,
-//! segments and verification.
+//! Data formats of the audit trail, which is a transparency log: leaves, the RFC 6962 Merkle tree,
+//! signed C2SP checkpoints, proofs, encrypted bodies, segment files and offline verification.
 //!
-//! Pure code: bytes in, bytes out. Callers read and write the files. A leaf contains only a
-//! commitment to its body. The body can therefore be erased while every proof stays valid
-//! (ARCHITECTURE 3, 4).
+//! This crate performs no I/O. It encodes and decodes bytes, and its callers read and write the
+//! files.
+//!
+//! An audit record consists of a permanent *leaf* and an erasable *body*. The leaf contains only a
+//! hash commitment to the body, so a body can be erased without invalidating any proof.
 
 pub mod body;
 pub mod checkpoint;

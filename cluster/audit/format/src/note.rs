@@ -1,9 +1,10 @@
-//! C2SP signed notes (c2sp.org/signed-note v1.0.0) with Ed25519: text, blank line, signature lines.
+//! C2SP signed notes (c2sp.org/signed-note v1.0.0) with Ed25519. A note consists of a text, a blank
+//! line and one or more signature lines.
 //!
-//! A log's key has the log's origin as its name. Cosigners have their own names ([`cosign`]).
-//! Signatures by unknown keys are ignored, so that cosigners and new algorithms can add lines. One
-//! wrong signature by a known key invalidates the whole note. Do not trust the text before
-//! verification.
+//! A log's key is named after the log's origin, and each cosigner has its own name ([`cosign`]).
+//! Signatures from unknown keys are ignored, so that lines can be added for cosigners and new
+//! algorithms. A single invalid signature from a known key invalidates the whole note. Do not trust
+//! a note's text before it is verified.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,50 +13,52 @@ use sha2::{Digest, Sha256};
 
 pub mod cosign;
 
-/// Bytes of a whole note. A checkpoint with one signature takes about 200 B.
+/// Maximum size of a note in bytes, including its signatures. A checkpoint with one signature takes
+/// about 200 bytes.
 pub const NOTE_BYTES_MAX: usize = 256 * 1024;
-/// Signature lines that are read. The format requires at least 16.
+/// Maximum number of signature lines in a note. The specification requires support for at least 16.
 pub const SIGNATURES_MAX: usize = 64;
 /// Start of each signature line: an em dash and a space.
 const SIGNATURE_START: &str = "\u{2014} ";
 
-/// Reason why a note or a key is refused.
+/// An error from parsing or verifying a note or a verifier key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
-    /// The text does not have the form of a note.
+    /// The input is not in the format of a signed note.
     #[error("not a signed note: {0}")]
     Malformed(&'static str),
-    /// The text does not have the form of a verifier key.
+    /// The input is not in the format of a verifier key.
     #[error("not a verifier key (name+id+key): {0}")]
     VerifierKey(&'static str),
-    /// The name is empty or holds a space or a plus.
-    #[error("{0:?} cannot be the name of a key")]
+    /// The key name is empty, or contains whitespace, a control character or `+`.
+    #[error("invalid key name {0:?}: it must be non-empty, without whitespace, control characters or `+`")]
     Name(String),
-    /// No known key signed it.
-    #[error("no signature is by a known key")]
+    /// The note has no signature from a known key.
+    #[error("there is no signature from a known key")]
     NoKnownKey,
-    /// A signature by a known key is wrong.
-    #[error("the signature by {0} does not fit the text")]
+    /// A signature from a known key is invalid. Contains the key's name.
+    #[error("the signature from {0} does not match the signed text")]
     WrongSignature(String),
 }
 
-/// Signs notes with one key under one name.
+/// A named Ed25519 private key that signs notes.
 pub struct Signer {
     name: String,
     key: Ed25519KeyPair,
 }
 
-/// Type of a key. It is the type byte of key ids and verifier keys.
+/// The type of a key. The discriminant is the type byte that is used in key ids and verifier keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum KeyKind {
-    /// A log's own key. Signs the text as it is.
+    /// A log's own key, which signs the note's text unmodified.
     Log = 1,
-    /// Key of a replica or witness. Signs the text and a time (c2sp.org/tlog-cosignature).
+    /// The key of a replica or witness, which signs the note's text together with a timestamp
+    /// (c2sp.org/tlog-cosignature).
     Cosigner = 4,
 }
 
-/// Verifies the signatures of one key under one name.
+/// A named Ed25519 public key that verifies signatures on notes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifierKey {
     name: String,
@@ -90,23 +93,24 @@ impl Signer {
         Ok(Self { name: name.to_owned(), key })
     }
 
-    /// The name in its signature lines.
+    /// Returns the key name that appears in this signer's signature lines.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The key that verifies this signer's notes.
+    /// Returns the key that verifies this signer's notes.
     pub fn verifier_key(&self) -> VerifierKey {
         VerifierKey::of(&self.name, KeyKind::Log, public_of(&self.key))
     }
 
-    /// Returns `text`, a blank line and one signature line. The text must end in a newline and have
-    /// no other control characters.
+    /// Returns the signed note: `text`, a blank line and one signature line. Panics unless `text`
+    /// ends in a newline and contains no control characters other than newlines.
     pub fn sign(&self, text: &str) -> String {
         format!("{text}\n{}", self.line(text))
     }
 
-    /// Returns one signature line, to append to a note with this text.
+    /// Signs `text` and returns only the signature line, which can be appended to a note with the
+    /// same text.
     pub fn line(&self, text: &str) -> String {
         assert!(check_text(text).is_ok(), "notes are composed here from lines without control characters");
         let signature = self.key.sign(text.as_bytes());
@@ -135,38 +139,38 @@ impl VerifierKey {
     pub fn parse(vkey: &str) -> Result<Self, NoteError> {
         let refuse = NoteError::VerifierKey;
         let [name, id, key] = vkey.trim_end().splitn(3, '+').collect::<Vec<_>>()[..] else {
-            return Err(refuse("three parts with + between them are wanted"));
+            return Err(refuse("expected three parts separated by +"));
         };
         check_name(name)?;
         let id = <[u8; 4]>::try_from(hex::decode(id).map_err(|_| refuse("the id is not hex"))?)
-            .map_err(|_| refuse("the id has not 8 digits"))?;
+            .map_err(|_| refuse("the id must be 8 hex digits"))?;
         let key = STANDARD.decode(key).map_err(|_| refuse("the key is not base64"))?;
         let (kind, public) = match key.split_first() {
             Some((1, public)) => (KeyKind::Log, public),
             Some((4, public)) => (KeyKind::Cosigner, public),
             _ => return Err(refuse("not an Ed25519 key of a log or a cosigner")),
         };
-        let public = public.try_into().map_err(|_| refuse("the key has not 32 bytes"))?;
+        let public = public.try_into().map_err(|_| refuse("the key must be 32 bytes long"))?;
         let key = Self::new(name, kind, public)?;
-        if key.id == u32::from_be_bytes(id) { Ok(key) } else { Err(refuse("the id does not fit name and key")) }
+        if key.id == u32::from_be_bytes(id) { Ok(key) } else { Err(refuse("the id does not match name and key")) }
     }
 
-    /// Name of the key: a log's origin, or a cosigner's own name.
+    /// Returns the key's name, which is a log's origin or a cosigner's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Type of the key.
+    /// Returns whether this is the key of a log or of a cosigner.
     pub fn kind(&self) -> KeyKind {
         self.kind
     }
 
-    /// The key's id.
+    /// Returns the key id, which identifies the key in signature lines.
     pub fn id(&self) -> u32 {
         self.id
     }
 
-    /// The Ed25519 public key.
+    /// Returns the Ed25519 public key.
     pub fn public(&self) -> &[u8; 32] {
         &self.public
     }
@@ -187,7 +191,7 @@ impl VerifierKey {
 }
 
 impl std::fmt::Display for VerifierKey {
-    /// The text form `name+id+key`.
+    /// Formats the key as `name+id+key`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let key = [&[self.kind as u8][..], &self.public].concat();
         write!(f, "{}+{:08x}+{}", self.name, self.id, STANDARD.encode(key))
@@ -195,14 +199,14 @@ impl std::fmt::Display for VerifierKey {
 }
 
 impl Signature {
-    /// The signature line with its newline.
+    /// Returns the signature line, including its trailing newline.
     pub fn line(&self) -> String {
         signature_line(&self.name, self.key_id, &self.bytes)
     }
 }
 
 impl Note {
-    /// Parses a note.
+    /// Parses a note without verifying its signatures.
     pub fn parse(note: &str) -> Result<Self, NoteError> {
         let refuse = NoteError::Malformed;
         if note.len() > NOTE_BYTES_MAX {
@@ -221,8 +225,8 @@ impl Note {
         }
     }
 
-    /// Returns the text if at least one of `keys` signed it and no signature by a known key is
-    /// wrong.
+    /// Returns the note's text if at least one of `keys` signed it and every signature from one of
+    /// `keys` is valid.
     pub fn verify(&self, keys: &[VerifierKey]) -> Result<&str, NoteError> {
         let mut known = 0;
         for signature in &self.signatures {
@@ -235,7 +239,8 @@ impl Note {
         if known == 0 { Err(NoteError::NoKnownKey) } else { Ok(&self.text) }
     }
 
-    /// Returns the note with only the signature line of `key`. `None` if there is none.
+    /// Returns the note with all signatures removed except the one from `key`, or `None` if the
+    /// note has no signature from `key`.
     pub fn only(&self, key: &VerifierKey) -> Option<String> {
         let own = self.signatures.iter().find(|signature| key.signed(signature))?;
         Some(format!("{}\n{}", self.text, own.line()))
@@ -246,13 +251,14 @@ impl Note {
         &self.text
     }
 
-    /// The signature lines.
+    /// Returns the note's signatures, without verifying them.
     pub fn signatures(&self) -> &[Signature] {
         &self.signatures
     }
 }
 
-/// First four bytes, big endian, of SHA-256(name ‖ newline ‖ type ‖ public key).
+/// Computes a key id: the first four bytes of SHA-256(name ‖ newline ‖ type ‖ public key), as a
+/// big-endian integer.
 fn key_id(name: &str, kind: KeyKind, public: &[u8; 32]) -> u32 {
     let hash = Sha256::new_with_prefix(name).chain_update([b'\n', kind as u8]).chain_update(public).finalize();
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
@@ -277,7 +283,7 @@ fn check_text(text: &str) -> Result<(), NoteError> {
         return Err(NoteError::Malformed("it does not end in a newline"));
     }
     if text.bytes().any(|byte| byte < b' ' && byte != b'\n') {
-        return Err(NoteError::Malformed("it holds control characters"));
+        return Err(NoteError::Malformed("it contains control characters"));
     }
     Ok(())
 }
@@ -298,8 +304,8 @@ mod tests {
 
     use super::*;
 
-    /// The example of Go's golang.org/x/mod/sumdb/note: a key, a text and a signature that others
-    /// made.
+    /// The example key and note from Go's golang.org/x/mod/sumdb/note, used to test compatibility
+    /// with an independent implementation.
     const GO_KEY: &str = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW";
     const GO_NOTE: &str = "If you think cryptography is the answer to your problem,\nthen you don't know what your \
         problem is.\n\n\u{2014} PeterNeumann x08go/ZJkuBS9UG/SffcvIAQxVBtiFupLLr8pAcElZInNIuGUgYN1FFYC2pZSNXgKvqfqdngotp\
@@ -318,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn signing_is_pinned_and_reads_back() {
+    fn the_verifier_key_is_pinned_and_a_signed_note_round_trips() {
         let signed = signer().sign("demo/p/2/1\n5\nroot\n");
         let key = signer().verifier_key();
         assert_eq!(VerifierKey::parse(&key.to_string()), Ok(key.clone()));
@@ -332,7 +338,7 @@ mod tests {
     const PINNED_KEY: &str = "demo/p/2/1+1ea134a7+AepKbGPinFIKvvVQexMuxfmVR3auvr57kkIe6mkURtIs";
 
     #[test]
-    fn unknown_keys_are_ignored_and_known_ones_must_fit() {
+    fn unknown_keys_are_ignored_and_signatures_of_known_keys_must_be_valid() {
         let ours = signer();
         let other = Signer::from_seed("other", &[8; 32]).expect("a good name");
         let signed = ours.sign("text\n");

@@ -1,9 +1,10 @@
-//! C2SP proofs (c2sp.org/tlog-proof@v1): one text that proves offline that a leaf is in a log.
+//! C2SP inclusion proofs (c2sp.org/tlog-proof@v1). A proof is a self-contained text that shows that
+//! a leaf is in a log, and can be verified offline.
 //!
 //! ```text
 //! c2sp.org/tlog-proof@v1
 //! index 42
-//! <base64 hash>            zero or more, from the leaf's sibling up
+//! <base64 hash>            zero or more, from the leaf's sibling towards the root
 //!                          an empty line
 //! <signed checkpoint>
 //! ```
@@ -21,33 +22,34 @@ pub const FORMAT: &str = "c2sp.org/tlog-proof@v1";
 /// A parsed proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// Opaque bytes from an application. They are not authenticated; never trust them. A saved proof
-    /// has its leaf here.
+    /// Opaque application data. It is not authenticated and must not be trusted. A proof that is
+    /// saved to a file stores its leaf here.
     pub extra: Option<Vec<u8>>,
-    /// Index of the leaf, from 0.
+    /// Zero-based index of the leaf in the log.
     pub index: u64,
-    /// The audit path, from the leaf's sibling up.
+    /// The audit path, ordered from the leaf's sibling towards the root.
     pub hashes: Vec<Hash>,
     /// The signed checkpoint, verbatim.
     pub checkpoint: String,
 }
 
-/// Reason why a proof is refused.
+/// An error from parsing or verifying a proof.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// The text does not have the form of a proof.
+    /// The input is not in the format of a proof.
     #[error("not a tlog-proof: {0}")]
     Malformed(&'static str),
-    /// Its checkpoint is invalid.
+    /// The proof's checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The hashes do not lead from the leaf to the checkpoint's root.
-    #[error("the hashes do not lead from this leaf to the checkpoint's root")]
+    /// The root that is computed from the leaf and the audit path differs from the checkpoint's
+    /// root.
+    #[error("the root computed from this leaf and the proof does not match the checkpoint's root")]
     NotIncluded,
 }
 
 impl Proof {
-    /// The text form.
+    /// Encodes the proof in its text form.
     pub fn encode(&self) -> String {
         let mut text = format!("{FORMAT}\n");
         if let Some(extra) = &self.extra {
@@ -63,7 +65,7 @@ impl Proof {
         let (head, checkpoint) = text.split_once("\n\n").ok_or(refuse("there is no empty line"))?;
         let mut lines = head.split('\n').peekable();
         if lines.next() != Some(FORMAT) {
-            return Err(refuse("the first line is not the format's name"));
+            return Err(refuse("the first line is not c2sp.org/tlog-proof@v1"));
         }
         let extra = match lines.peek().and_then(|line| line.strip_prefix("extra ")) {
             Some(encoded) => {
@@ -78,8 +80,8 @@ impl Proof {
         Ok(Self { extra, index, hashes, checkpoint: checkpoint.to_owned() })
     }
 
-    /// Returns the checkpoint if one of `keys` signed it for `origin` and its tree contains the
-    /// leaf.
+    /// Verifies that the proof's checkpoint is signed for `origin` by one of `keys`, and that its
+    /// tree contains `leaf`. Returns the checkpoint.
     pub fn verify(&self, leaf: &[u8], origin: &str, keys: &[VerifierKey]) -> Result<Checkpoint, ProofError> {
         let checkpoint = Checkpoint::open(&self.checkpoint, origin, keys)?;
         let hash = tree::leaf_hash(leaf);
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_reads_back_and_convinces() {
+    fn a_proof_round_trips_and_verifies() {
         let (proof, keys) = proof();
         let text = proof.encode();
         assert!(text.starts_with("c2sp.org/tlog-proof@v1\nindex 3\n"));
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn another_leaf_index_or_log_does_not_convince() {
+    fn verification_fails_for_the_wrong_leaf_index_or_log() {
         let (proof, keys) = proof();
         assert_eq!(proof.verify(&[2], "demo/p/2/1", &keys), Err(ProofError::NotIncluded));
         let moved = Proof { index: 2, ..proof.clone() };

@@ -1,50 +1,54 @@
-//! Public resources of a log (c2sp.org/tlog-tiles): their names, and bundles of entries. This
-//! module computes no hashes.
+//! The resources that a log publishes (c2sp.org/tlog-tiles): their paths, and the encoding of entry
+//! bundles. This module computes no hashes.
 //!
-//! A tile holds 256 hashes of one level. A bundle holds the leaves of one tile of level 0. An
-//! incomplete tile is published under a name that contains its width. A named resource therefore
-//! never changes.
+//! A tile contains 256 hashes of one tree level. An entry bundle contains the leaves of one level-0
+//! tile. A partial tile is published at a path that includes its width, so the content of a tile or
+//! bundle path never changes.
 
 use nethical_protocol::limits::LEAF_BYTES_MAX;
 
 use crate::checkpoint::parse_decimal;
 use crate::tree::TILE_LEAVES;
 
-/// Levels of tiles. Each covers eight levels of the tree, and no tree has more than 64.
+/// Number of tile levels. Each tile level spans eight tree levels, and a tree has at most 64
+/// levels.
 const LEVELS: u8 = 8;
-/// Hashes in a full tile.
+/// Number of hashes in a full tile.
 const WIDTH: u16 = TILE_LEAVES as u16;
-/// Prefix of every path element of a number except the last.
+/// A tile index is written as three-digit path elements. Every element except the last has this
+/// prefix.
 const MORE: char = 'x';
 
 const _: () = assert!(LEAF_BYTES_MAX <= u16::MAX as usize, "a bundle counts an entry's bytes in 16 bits");
 
-/// A public resource of a log, named by its path under the log's prefix.
+/// A resource that a log publishes, identified by its path relative to the log's URL prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
-    /// `checkpoint`. The only resource that changes.
+    /// The latest checkpoint, at the path `checkpoint`. This is the only mutable resource.
     Checkpoint,
-    /// `tile/<level>/<index>[.p/<width>]`: concatenated hashes.
+    /// A tile of concatenated hashes, at the path `tile/<level>/<index>[.p/<width>]`.
     Tile {
-        /// Level 0 holds leaf hashes. Each hash of a higher level is the root of a full tile below.
+        /// The tile level. Level 0 contains leaf hashes, and each hash at a higher level is the
+        /// root of a full tile of the level below.
         level: u8,
-        /// Position in the level, from 0.
+        /// Zero-based index of the tile within its level.
         index: u64,
-        /// Hashes in it, 1..=256.
+        /// Number of hashes in the tile, from 1 to 256.
         width: u16,
     },
-    /// `tile/entries/<index>[.p/<width>]`: leaves, each after its length in two bytes.
+    /// A bundle of leaves, each prefixed with its two-byte length, at the path
+    /// `tile/entries/<index>[.p/<width>]`.
     Entries {
-        /// Index of the tile of level 0 with the same leaves.
+        /// Index of the level-0 tile that contains the hashes of these leaves.
         index: u64,
-        /// Leaves in it, 1..=256.
+        /// Number of leaves in the bundle, from 1 to 256.
         width: u16,
     },
 }
 
 impl Resource {
-    /// Parses a path. `None` for unknown resources, and for paths that [`Self::path`] would write
-    /// differently.
+    /// Parses a path. Returns `None` for an unknown resource, and for a path that is not in the
+    /// canonical form that [`Self::path`] produces.
     pub fn parse(path: &str) -> Option<Self> {
         if path == "checkpoint" {
             return Some(Self::Checkpoint);
@@ -59,7 +63,7 @@ impl Resource {
         exists.then_some(found)
     }
 
-    /// The path under the log's prefix.
+    /// Returns the resource's path relative to the log's URL prefix.
     pub fn path(&self) -> String {
         match self {
             Self::Checkpoint => "checkpoint".to_owned(),
@@ -71,7 +75,7 @@ impl Resource {
     /// Lists all resources that a verifier needs for the first `size` leaves, except the
     /// checkpoint: all full and partial tiles, and the bundles.
     pub fn all(size: u64) -> impl Iterator<Item = Self> {
-        // Index and width of each tile of a level.
+        // Yields the index and width of each tile at the given level.
         let places = move |level: u8| {
             let hashes = size >> (8 * u32::from(level));
             (0..hashes.div_ceil(TILE_LEAVES))
@@ -82,10 +86,10 @@ impl Resource {
         tiles.chain(places(0).map(|(index, width)| Self::Entries { index, width }))
     }
 
-    /// Returns the index of the first leaf that the resource covers, and the log size from which
-    /// the resource exists.
+    /// Returns the index of the first leaf that the resource covers, and the minimum log size at
+    /// which the resource exists.
     ///
-    /// `None` if a number is out of range.
+    /// Returns `None` if either number overflows.
     pub fn leaves(&self) -> Option<(u64, u64)> {
         let (level, index, width) = match self {
             Self::Checkpoint => return Some((0, 0)),
@@ -98,7 +102,8 @@ impl Resource {
     }
 }
 
-/// Builds `x001/x234/067`, with `.p/<width>` appended for a partial tile.
+/// Formats a tile index as a path such as `x001/x234/067`, and appends `.p/<width>` for a partial
+/// tile.
 fn place(index: u64, width: u16) -> String {
     let mut path = format!("{:03}", index % 1_000);
     let mut more = index / 1_000;
@@ -120,13 +125,14 @@ fn parse_tile_index(text: &str) -> Option<(u64, u16)> {
         None => (text, WIDTH),
     };
     let index = number.replace([MORE, '/'], "").parse().ok()?;
-    // Each tile has exactly one name. Refuse every other spelling of its number.
+    // Each tile has exactly one path, so reject any other spelling of its index.
     (place(index, width) == text).then_some((index, width))
 }
 
-/// Concatenates leaves, each after its length in two bytes, big endian.
+/// Encodes an entry bundle: the concatenated leaves, each prefixed with its length as a big-endian
+/// `u16`.
 ///
-/// A leaf is always shorter than two bytes can count.
+/// A valid leaf is at most 1 KiB long, so its length always fits.
 pub fn bundle<'a>(leaves: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for leaf in leaves {
@@ -137,7 +143,7 @@ pub fn bundle<'a>(leaves: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     out
 }
 
-/// Splits a bundle into leaves. `None` if it is invalid.
+/// Splits an entry bundle into its leaves. Returns `None` if the bundle is malformed.
 pub fn unbundle(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut leaves = Vec::new();
     while let Some((length, rest)) = bytes.split_first_chunk::<2>() {

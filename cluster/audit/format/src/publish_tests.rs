@@ -1,4 +1,4 @@
-//! Tests of resource names against the specification's examples, and of bundles.
+//! Tests of resource paths against the examples in the specification, and tests of entry bundles.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ fn tile(level: u8, index: u64, width: u16) -> Resource {
 }
 
 #[test]
-fn names_are_those_of_the_specification() {
+fn paths_match_the_specification() {
     for (path, resource) in [
         ("checkpoint", Resource::Checkpoint),
         ("tile/0/x001/x234/067", tile(0, 1_234_067, 256)),
@@ -25,7 +25,7 @@ fn names_are_those_of_the_specification() {
 }
 
 #[test]
-fn what_no_log_publishes_has_no_meaning() {
+fn invalid_and_non_canonical_paths_are_rejected() {
     for path in [
         "",
         "/checkpoint",
@@ -56,7 +56,7 @@ fn what_no_log_publishes_has_no_meaning() {
 }
 
 #[test]
-fn a_tree_of_seventy_thousand_leaves_publishes_what_the_specification_counts() {
+fn a_tree_of_seventy_thousand_leaves_has_the_tiles_listed_in_the_specification() {
     let all: Vec<Resource> = Resource::all(70_000).collect();
     let tiles = |level: u8, full: bool| {
         all.iter().filter(|found| matches!(found, Resource::Tile { level: l, width, .. } if *l == level && (*width == 256) == full)).count()
@@ -69,7 +69,7 @@ fn a_tree_of_seventy_thousand_leaves_publishes_what_the_specification_counts() {
 }
 
 #[test]
-fn a_tile_says_how_many_leaves_it_needs() {
+fn a_tile_reports_the_range_of_leaves_that_it_covers() {
     assert_eq!(tile(0, 2, 3).leaves(), Some((512, 515)));
     assert_eq!(tile(1, 1, 17).leaves(), Some((65_536, 65_536 + 17 * 256)));
     assert_eq!(tile(7, 1, 256).leaves(), None, "more than can be counted");

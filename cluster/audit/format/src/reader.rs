@@ -1,9 +1,10 @@
-//! Reader for little-endian fields in untrusted bytes. Never panics: `None` means too few bytes.
+//! Reads little-endian fields from untrusted bytes. The methods never panic, and return `None` if
+//! too few bytes remain.
 //!
-//! Every stored format of this crate is decoded with this reader, so that no decoder indexes a
-//! slice itself.
+//! Every stored format in this crate is decoded with this reader, so that decoders do not have to
+//! index slices themselves.
 
-/// The unread bytes.
+/// A cursor over a byte slice.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -15,12 +16,12 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// True if no bytes are left.
+    /// Returns `true` if all bytes have been read.
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// Number of unread bytes.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
@@ -44,17 +45,17 @@ impl<'a> Reader<'a> {
         self.array::<1>().map(|bytes| bytes[0])
     }
 
-    /// Reads a u16.
+    /// Reads a little-endian `u16`.
     pub fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// Reads a u32.
+    /// Reads a little-endian `u32`.
     pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Reads a u64.
+    /// Reads a little-endian `u64`.
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }

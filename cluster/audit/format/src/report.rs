@@ -1,66 +1,71 @@
-//! Signed reports: an HTML file in sections, which ends with a signed note of their digests.
+//! Signed reports. A report is an HTML file that is divided into sections and ends with a
+//! *manifest*: a signed note that lists the digest of each section.
 //!
 //! ```text
 //! <!doctype html>…              the section `head`
-//! <!--section totals-->…        each section runs up to the next mark
+//! <!--section totals-->…        each section extends to the next marker
 //! <!--signed
 //! nethical report v1
 //! signatures 1
-//! tenant shop                   facts
-//! section head <SHA-256, hex>   one line a section, in order
+//! tenant shop                   metadata
+//! section head <SHA-256, hex>   one line per section, in order
 //!
 //! — nethical/report <base64>
 //! -->
 //! ```
 //!
-//! Every byte before the note is in a section. The note has no angle brackets, so nothing in it can
-//! end the comment. Its second line is no number, so it is never a checkpoint; and no origin has a
-//! space, so a checkpoint is never a manifest.
+//! Every byte before the note belongs to a section. The note contains no angle brackets, so it
+//! cannot terminate the HTML comment.
+//!
+//! Manifests and checkpoints cannot be mistaken for each other. The second line of a manifest is
+//! not a number, so a manifest is never a valid checkpoint. An origin contains no spaces, so a
+//! checkpoint is never a valid manifest.
 
 use sha2::{Digest, Sha256};
 
 use crate::note::{KeyKind, Note, NoteError, Signer, VerifierKey};
 
-/// Name under which the cluster's key signs reports.
+/// The key name that the cluster uses to sign reports.
 pub const KEY_NAME: &str = "nethical/report";
-/// Bytes of a report that is verified.
+/// Maximum size in bytes of a report that can be verified.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 const FORMAT: &str = "nethical report v1";
 const SECTION_START: &str = "<!--section ";
 const NOTE_START: &str = "<!--signed\n";
 const NOTE_END: &str = "-->\n";
-/// Sections that are told apart. The last one has all the rest.
+/// Maximum number of sections that are hashed separately. The last section includes all remaining
+/// content.
 const SECTIONS_MAX: usize = 64;
 
-/// Reason why a report is refused.
+/// An error from verifying a report.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    /// The file does not end with a manifest and exactly its signatures.
-    #[error("the section \"signature\" at the end is missing or was changed, or something follows it")]
+    /// The file does not end with a manifest that has exactly the declared number of signatures.
+    #[error("the section \"signature\" is missing, was changed, or is not at the end of the file")]
     Unsigned,
-    /// The note is malformed, or no given key signed it.
-    #[error("the section \"signature\" does not hold: {0}")]
+    /// The note is malformed, or none of the given keys signed it.
+    #[error("the section \"signature\" is invalid: {0}")]
     Signature(#[from] NoteError),
-    /// The first section that is not as it was signed.
+    /// A section does not match its signed digest. Contains the name of the first such section.
     #[error("the section {0:?} was changed, added, moved or removed")]
     Section(String),
 }
 
-/// What the cluster has signed.
+/// The signed description of a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// Lines such as `tenant shop`.
+    /// Metadata lines, such as `tenant shop`.
     pub facts: Vec<String>,
     /// Names of the sections, in order.
     pub sections: Vec<String>,
 }
 
-/// The mark with which a section begins. Its name is a word of lower-case letters.
+/// Returns the HTML comment that starts a section. `name` must consist of lower-case letters.
 pub fn section_mark(name: &str) -> String {
     format!("{SECTION_START}{name}-->")
 }
 
-/// Names and digests of the sections.
+/// Returns the name and hex-encoded digest of each section.
 fn sections(content: &str) -> Vec<(&str, String)> {
     let parts = content.splitn(SECTIONS_MAX, SECTION_START).enumerate();
     parts
@@ -71,7 +76,8 @@ fn sections(content: &str) -> Vec<(&str, String)> {
         .collect()
 }
 
-/// Percent-encodes all but printable ASCII, and what could end a comment.
+/// Percent-encodes every byte that is not printable ASCII, as well as `%` and the angle brackets
+/// that could end an HTML comment.
 fn encoded(value: &str) -> String {
     let encode = |byte: u8| match (b' '..=b'~').contains(&byte) && !b"<>%".contains(&byte) {
         true => char::from(byte).to_string(),
@@ -80,7 +86,7 @@ fn encoded(value: &str) -> String {
     value.bytes().map(encode).collect()
 }
 
-/// Appends the signed manifest to `content`. The signers have the name [`KEY_NAME`].
+/// Appends the signed manifest to `content`. Each signer must be named [`KEY_NAME`].
 pub fn sign(content: &str, facts: &[String], signers: &[Signer]) -> String {
     let mut lines = vec![FORMAT.to_owned(), format!("signatures {}", signers.len())];
     lines.extend(facts.iter().map(|fact| encoded(fact)));
@@ -90,13 +96,15 @@ pub fn sign(content: &str, facts: &[String], signers: &[Signer]) -> String {
     format!("{content}{NOTE_START}{text}\n{signatures}{NOTE_END}")
 }
 
-/// The keys of logs among `keys`, under another name. All logs of a cluster have one public key.
+/// Returns copies of the log keys in `keys`, renamed to `name`. This works because all logs of a
+/// cluster share the same public key.
 pub fn renamed(keys: &[VerifierKey], name: &str) -> Vec<VerifierKey> {
     let of_logs = keys.iter().filter(|key| key.kind() == KeyKind::Log);
     of_logs.filter_map(|key| VerifierKey::new(name, KeyKind::Log, *key.public()).ok()).collect()
 }
 
-/// Verifies a report against the key of any log of its cluster.
+/// Verifies a report and returns its manifest. `keys` may contain the key of any log of the cluster
+/// that signed the report.
 pub fn verify(file: &str, keys: &[VerifierKey]) -> Result<Manifest, ReportError> {
     let parts = file.strip_suffix(NOTE_END).and_then(|rest| rest.rsplit_once(NOTE_START));
     let (content, note) = parts.filter(|(_, note)| !note.contains(['<', '>'])).ok_or(ReportError::Unsigned)?;
@@ -143,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn either_key_of_a_rotation_verifies_and_no_other() {
+    fn during_key_rotation_either_key_verifies_and_no_other_key_does() {
         let file = report(&[1, 2]);
         assert_eq!(verify(&file, &key(1)).expect("it holds").facts, ["tenant a--%3E%0A"]);
         assert_eq!(verify(&file, &key(2)).expect("it holds").sections, ["head", "totals", "spend"]);
@@ -151,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_names_its_section() {
+    fn the_error_identifies_the_modified_section() {
         let file = report(&[1]);
         for (old, new, name) in [
             (">4.20".to_owned(), ">4.21".to_owned(), "spend"),
@@ -165,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_can_be_added_to_the_note_or_behind_it() {
+    fn content_added_inside_or_after_the_note_is_rejected() {
         let file = report(&[1]);
         let open = file.strip_suffix(NOTE_END).expect("its end");
         for changed in [

@@ -1,19 +1,20 @@
-//! Retention class of a body. Its leaf alone determines the class, so anybody can recompute it
-//! (FORMATS.md, 3a).
+//! Determines the retention class of a body. The class depends only on the leaf, so any reader of
+//! the log can recompute it (FORMATS.md, section 3a).
 //!
-//! The tenant's settings give the time for each class. This module does not know it.
+//! The retention period of each class is a tenant setting, which this module does not use.
 
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::settings::retention::RetentionClass;
 
 use crate::leaf::{DecisionLeaf, LeafEvent, NoticeLeaf, reason};
 
-/// First risk tier that is not routine, as numbered in leaves.
+/// The lowest risk tier that makes a decision notable instead of routine, as encoded in leaves.
 pub const TIER_HIGH: u8 = 2;
-/// Bit of a limit's flags in a leaf: the limit was violated.
+/// The bit in a limit's flags that is set if the limit was violated.
 const VIOLATED: u8 = 1;
 
-/// Retention class of the body behind a leaf. None for leaves without an encrypted body.
+/// Returns the retention class of the event's body, or `None` if this kind of event has no
+/// encrypted body.
 pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
     match event {
         LeafEvent::Decision(found) if is_routine(found) => Some(RetentionClass::Routine),
@@ -31,8 +32,8 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
     }
 }
 
-/// True if the action was allowed without conditions, at low or normal risk, with no limit violated
-/// in any mode.
+/// Returns `true` if the action was allowed without conditions, had low or normal risk, and
+/// violated no limit (including shadow and soft limits).
 fn is_routine(found: &DecisionLeaf) -> bool {
     let is_quiet = found.verdict == Verdict::Allow as u8 && found.tier < TIER_HIGH;
     let is_within = found.quota.iter().all(|quota| quota.flags & VIOLATED == 0);
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_allowed_at_low_risk_and_within_all_limits_is_routine_and_nothing_else_is() {
+    fn only_allowed_low_risk_decisions_within_all_limits_are_routine() {
         let quota = |flags| QuotaLeaf { limit: 1, cap: 2, remaining: 0, reset_ns: 0, flags };
         assert_eq!(class(|_| {}), RetentionClass::Routine);
         assert_eq!(class(|found| found.tier = TIER_HIGH - 1), RetentionClass::Routine);
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_without_a_sealed_body_have_no_class() {
+    fn leaves_without_an_encrypted_body_have_no_class() {
         assert_eq!(class_of(&LeafEvent::Control { from_rev: 1, to_rev: 2 }), None);
         assert_eq!(class_of(&LeafEvent::SubjectsErased(Vec::<ErasedLeaf>::new())), None);
     }

@@ -1,14 +1,21 @@
-//! Audit segments as bytes: the leaves of one log in order, each with its stored body (ARCHITECTURE
-//! 5).
+//! The file format of audit segments. A segment stores consecutive leaves of one log, each with its
+//! stored body.
 //!
-//! A segment is an append-only byte stream: header, records, an end mark after every frame, a
-//! search index, a footer. Header and records determine all other bytes, so a closed segment is the
-//! same file on all replicas. Flushing early does not change the bytes, and no byte is written
-//! twice. Every record has its own checksum, so a torn tail damages no earlier record.
+//! A segment is an append-only byte stream. It consists of a header, the records, a search index
+//! and a footer. Records are grouped into *frames*, and each frame is followed by an end marker.
+//! The header and the records determine all other bytes, so a closed segment is an identical file
+//! on all replicas. Flushing early does not change the contents, and no byte is ever overwritten.
+//! Each record has its own checksum, so a torn write at the end of the file does not affect earlier
+//! records.
 //!
-//! This module does no file access. [`SegmentWriter`] produces bytes to append and sync.
-//! [`SegmentScan`] reads them and resumes a writer after a crash. [`SegmentIndex`] finds one record
-//! with one read, [`search`] finds the records that match a filter. FORMATS.md has the byte tables.
+//! This module performs no I/O:
+//!
+//! - [`SegmentWriter`] produces the bytes that the caller appends and syncs.
+//! - [`SegmentScan`] reads a segment, and resumes a writer after a crash.
+//! - [`SegmentIndex`] locates a record, so that it can be fetched with a single read.
+//! - [`search`] finds the records that match a filter.
+//!
+//! FORMATS.md specifies the byte layout.
 
 use sha2::{Digest, Sha256};
 
@@ -42,44 +49,49 @@ pub use seal::{SegmentSeal, WarmSeal};
 pub use warm::{WarmFooter, WarmHeader, WarmWriter};
 pub use writer::SegmentWriter;
 
-/// First bytes of a segment.
+/// Magic bytes at the start of a segment.
 pub const MAGIC: [u8; 8] = *b"NTHLSEG1";
-/// The layout written here.
+/// The format version that this release reads and writes.
 pub const VERSION: u16 = 2;
-/// Bytes of the header.
+/// Length of the segment header in bytes.
 pub const HEADER_BYTES: usize = 80;
-/// Bytes in front of each record's leaf: two lengths and a checksum.
+/// Length in bytes of the header of each record, which contains two lengths and a checksum.
 pub const RECORD_HEAD_BYTES: usize = 12;
-/// Bytes of a frame's end mark.
+/// Length in bytes of a frame's end marker.
 pub const END_MARK_BYTES: usize = 24;
-/// Bytes of a stored body. The Raft entry that contains it has the same bound.
+/// Maximum size of a stored body in bytes. This is the same as the maximum size of the Raft entry
+/// that contains the body.
 pub const BODY_BYTES_MAX: usize = ENTRY_BYTES_MAX;
-/// Largest frame size that a header may specify. Protects readers of untrusted bytes from overflow.
+/// Maximum frame size in bytes that a header may specify. This prevents overflows when reading
+/// untrusted files.
 const FRAME_RAW_BYTES_MAX: u32 = 16 * 1024 * 1024;
-/// Largest first index of a segment. No real log reaches it; only damaged bytes do.
+/// Maximum index of a segment's first leaf. No real log gets this large, so a higher value
+/// indicates corruption.
 const FIRST_INDEX_MAX: u64 = 1 << 62;
 
-/// Sizes at which frames and segments end. Each header contains them, so that a reader needs no
-/// configuration.
+/// The size thresholds at which frames and segments end. They are stored in each segment's header,
+/// so readers need no configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentRules {
-    /// A frame ends with the record that reaches this many bytes.
+    /// A frame ends once its records total at least this many bytes.
     pub frame_raw_bytes: u32,
-    /// A segment ends at every multiple of this many leaves.
+    /// A segment ends whenever the size of the log reaches a multiple of this number of leaves.
     pub segment_leaves: u32,
-    /// A segment also ends at the first multiple of 256 leaves after this many bytes of records.
+    /// Once a segment's records total at least this many bytes, the segment also ends at the next
+    /// multiple of 256 leaves.
     pub segment_raw_bytes: u64,
 }
 
 impl SegmentRules {
-    /// Sizes used in production: 64 KiB, 65,536 leaves, 64 MiB.
+    /// The production thresholds: 64 KiB per frame, and 65,536 leaves or 64 MiB per segment.
     pub const RELEASED: Self = Self {
         frame_raw_bytes: 64 * 1024,
         segment_leaves: SEGMENT_LEAVES_MAX as u32,
         segment_raw_bytes: SEGMENT_RAW_BYTES_MAX,
     };
 
-    /// [`SegmentRules::RELEASED`], except that the simulator may set fewer leaves per segment.
+    /// Returns [`SegmentRules::RELEASED`], except that the simulator may configure fewer leaves per
+    /// segment.
     fn in_force() -> Self {
         let released = u64::from(Self::RELEASED.segment_leaves);
         Self { segment_leaves: probe::knob("seal.leaves", released) as u32, ..Self::RELEASED }
@@ -92,92 +104,94 @@ impl SegmentRules {
     }
 }
 
-/// Position of a segment: cluster, log and first leaf.
+/// The contents of a segment's header, which identify the segment by cluster, log and first leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentMeta {
     /// SHA-256 of the cluster's name.
     pub cluster_hash: Hash,
-    /// The log.
+    /// The log that the segment belongs to.
     pub log: LogId,
-    /// Index of the first leaf; a multiple of 256.
+    /// Index of the segment's first leaf. It is a multiple of 256.
     pub first_index: u64,
-    /// Sizes at which frames and segments end.
+    /// The size thresholds at which frames and segments end.
     pub rules: SegmentRules,
 }
 
 /// One leaf with its stored body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Position in the log.
+    /// Index of the leaf in the log.
     pub leaf_index: u64,
-    /// Canonical bytes of the leaf.
+    /// The canonical encoding of the leaf.
     pub leaf: &'a [u8],
-    /// The stored body (`body.rs`); empty if there is none.
+    /// The stored body (see `body.rs`). It is empty if the record has no body.
     pub body: &'a [u8],
 }
 
-/// A record to append, with what its producer already knows about the leaf.
+/// A record to append to a segment. It includes the leaf's hash and decoded form, so that the
+/// writer does not have to compute them again.
 #[derive(Debug, Clone, Copy)]
 pub struct NewRecord<'a> {
-    /// Canonical bytes of the leaf.
+    /// The canonical encoding of the leaf.
     pub leaf: &'a [u8],
-    /// The stored body; empty if there is none.
+    /// The stored body. It is empty if the record has no body.
     pub body: &'a [u8],
     /// RFC 6962 hash of `leaf`.
     pub hash: Hash,
-    /// What `leaf` decodes to. Without it, the bytes are decoded.
+    /// The decoded form of `leaf`. If this is `None`, the writer decodes the bytes itself.
     pub decoded: Option<&'a LeafV1>,
 }
 
 impl<'a> NewRecord<'a> {
-    /// A record of which only the bytes are known.
+    /// Creates a record from the encoded leaf and body, and computes the leaf's hash.
     pub fn of(leaf: &'a [u8], body: &'a [u8]) -> Self {
         Self { leaf, body, hash: leaf_hash(leaf), decoded: None }
     }
 
-    /// Most bytes that the record adds to a segment: itself, and the end mark of a frame.
+    /// Returns the maximum number of bytes that appending this record adds to a segment, including
+    /// a possible end-of-frame marker.
     pub fn bytes_max(&self) -> usize {
         RECORD_HEAD_BYTES + self.leaf.len() + self.body.len() + END_MARK_BYTES
     }
 }
 
-/// Reason why bytes are not a segment.
+/// An error from decoding a segment's header or footer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
-    /// Too short, or without the magic bytes.
-    #[error("the bytes do not start with a segment header")]
+    /// The header is too short, lacks the magic bytes, or has invalid fields.
+    #[error("the file does not start with a valid segment header")]
     Header,
-    /// This release does not know the layout.
-    #[error("segment version {0} is not known here; this release reads {VERSION}")]
+    /// This release does not support the format version.
+    #[error("unsupported segment version {0}; this release reads version {VERSION}")]
     Version(u16),
-    /// The header's bytes changed.
-    #[error("the segment header's checksum does not match its bytes")]
+    /// The header's checksum does not match.
+    #[error("the segment header is corrupt: checksum mismatch")]
     HeaderChecksum,
-    /// There is no footer at the end.
+    /// The segment does not end in a footer.
     #[error("the segment does not end in a footer")]
     NoFooter,
-    /// The footer's bytes changed.
-    #[error("the segment footer's checksum does not match its bytes")]
+    /// The footer's checksum does not match.
+    #[error("the segment footer is corrupt: checksum mismatch")]
     FooterChecksum,
-    /// The footer's numbers contradict each other.
-    #[error("the segment footer contradicts itself")]
+    /// The counts in the footer are inconsistent.
+    #[error("the segment footer is inconsistent")]
     Footer,
 }
 
-/// Defect of a segment's bytes.
+/// A kind of corruption in a segment's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// The bytes end inside a record, an end mark, the index or the footer.
-    #[error("the bytes are cut short")]
+    /// The data ends in the middle of a record, an end marker, the search index or the footer.
+    #[error("the segment is truncated")]
     Truncated,
-    /// A record's lengths are out of bounds.
-    #[error("the record's lengths are out of bounds")]
+    /// A record's leaf length or body length is out of range.
+    #[error("the record's leaf length or body length is out of range")]
     Length,
-    /// A record's bytes changed.
-    #[error("the record's checksum does not match its bytes")]
+    /// A record's checksum does not match.
+    #[error("the record is corrupt: checksum mismatch")]
     Checksum,
-    /// A frame's end mark does not match its records.
-    #[error("the frame's end mark does not match its records")]
+    /// A frame's end marker does not match its records.
+    #[error("the frame's end marker does not match its records")]
     Mark,
     /// The search index does not match the records. The records themselves are intact.
     #[error("the search index does not match the records")]
@@ -188,24 +202,27 @@ pub enum Damage {
 }
 
 impl SegmentMeta {
-    /// The segment of `log` that starts at `first_index`, under the released rules. A segment may
-    /// have leaves of several eras, so it always names the first one.
+    /// Returns the metadata for the segment of `log` that starts at `first_index`, with the default
+    /// size thresholds. A segment may contain leaves of several eras, so its header always
+    /// specifies the log's first era.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
         let log = log.first_era();
         Self { cluster_hash: Sha256::digest(cluster).into(), log, first_index, rules: SegmentRules::in_force() }
     }
 
-    /// File name. Sorts segments by their first leaf.
+    /// Returns the segment's file name. The index of the first leaf is zero-padded, so that file
+    /// names sort in log order.
     pub fn file_name(&self) -> String {
         format!("{:020}.seg", self.first_index)
     }
 
-    /// True if both have the same cluster, log and first leaf, whatever their rules.
+    /// Returns `true` if both segments have the same cluster, log and first leaf. The size
+    /// thresholds are ignored.
     pub fn is_same_segment(&self, other: &Self) -> bool {
         *self == Self { rules: self.rules, ..*other }
     }
 
-    /// The header's bytes.
+    /// Encodes the segment header.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = Vec::with_capacity(HEADER_BYTES);
         put!(&mut out, MAGIC, VERSION, 0u16);
@@ -215,7 +232,7 @@ impl SegmentMeta {
         out.try_into().expect("the fields above take 80 bytes")
     }
 
-    /// Reads the header at the start of `bytes`.
+    /// Decodes the segment header at the start of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<Self, SegmentError> {
         let header: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(SegmentError::Header)?;
         let mut reader = Reader::new(header);
@@ -248,8 +265,8 @@ impl SegmentMeta {
     }
 }
 
-/// Appends a record: leaf length, body length, crc32c over both lengths, leaf and body; then leaf
-/// and body.
+/// Appends a record to `out`: the leaf length, the body length, a CRC-32C of both lengths, the leaf
+/// and the body, and then the leaf and the body themselves.
 fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
     assert!(record_fits(leaf, body), "a leaf's encoding is bounded by its lists, and a body by its entry");
     let start = out.len();
@@ -260,7 +277,8 @@ fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
     out.extend_from_slice(body);
 }
 
-/// Reads a record: leaf, body, and the record's length in bytes.
+/// Decodes the record at the start of `bytes`. Returns the leaf, the body and the record's total
+/// length in bytes.
 fn read_record(bytes: &[u8]) -> Result<(&[u8], &[u8], usize), Damage> {
     let mut reader = Reader::new(bytes);
     let fault = Damage::Truncated;
@@ -282,7 +300,7 @@ fn record_checksum(lengths: &[u8], leaf: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(lengths), leaf), body)
 }
 
-/// True if leaf and stored body are within the bounds of a record.
+/// Returns `true` if the lengths of the leaf and the stored body are valid for a record.
 pub fn record_fits(leaf: &[u8], stored: &[u8]) -> bool {
     (1..=LEAF_BYTES_MAX).contains(&leaf.len()) && stored.len() <= BODY_BYTES_MAX
 }

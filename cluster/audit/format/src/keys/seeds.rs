@@ -1,15 +1,16 @@
-//! The file of signing seeds: a node's seeds, and the public keys of all generations of the
-//! cluster's key.
+//! The seeds file, which stores a node's Ed25519 seeds (private keys) and the public keys of all
+//! generations of the cluster's signing key.
 //!
-//! The file has two slots ([`super::key_slot`]); each change is written to both, so no slot retains
-//! a destroyed seed. Only the first seed of the node's own key is in the keyring instead.
+//! The file has two slots ([`super::key_slot`]). Each change is written to both, so that neither
+//! slot retains a destroyed seed. The seed of the node's first cosigning key is stored in the
+//! keyring instead of this file.
 //!
 //! ```text
-//! u8   seeds of the cluster  {generation u32, term u64, seed 32} each
-//! u8   seeds of this node    {generation u32, seed 32} each
-//! u16  generations published {number u32, public 32, since leaf u64, until leaf u64} each;
-//!                             until leaf is all ones while the generation is in force
-//! u32  the least generation that the node may still be given
+//! u8   count of cluster seeds    {generation u32, term u64, seed 32} each
+//! u8   count of cosigning seeds  {generation u32, seed 32} each
+//! u16  count of generations      {number u32, public 32, since leaf u64, until leaf u64} each;
+//!                                until leaf is all ones while the generation is active
+//! u32  lowest generation of the cluster's key that the node still accepts
 //! ```
 
 use super::{KEY_BYTES, Keyring, TenantKeys};
@@ -18,52 +19,54 @@ use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
 use crate::signing_keys::{GENERATIONS_MAX, Generation, Generations};
 
-/// Type of the file's slots.
+/// Magic bytes and version of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLSEED", version: 1 };
-/// Directory of the slots, below the node's data directory.
+/// Directory that contains the slots, relative to the node's data directory.
 pub const DIR: &str = "keys";
 /// File names of the slots.
 pub const SLOTS: [&str; 2] = ["seeds-0", "seeds-1"];
-/// Seeds of each kind in one file: two in force, one new, and the ones being destroyed.
+/// Maximum number of seeds of each kind in one file. This allows for two active seeds, one new
+/// seed, and seeds that are being destroyed.
 pub const SEEDS_MAX: usize = 8;
-/// Purpose of the key that encrypts the file.
+/// HKDF purpose string for deriving the key that encrypts the file.
 const AT_REST: &[u8] = b"nethical seeds at rest 1";
 const IN_FORCE: u64 = u64::MAX;
 
 /// A seed of the cluster's signing key.
 #[derive(Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ClusterSeed {
-    /// Generation of the seed.
+    /// The generation of the signing key that this seed belongs to.
     pub generation: u32,
-    /// Term of the control group in which it was made.
+    /// The control group's Raft term in which the seed was generated.
     pub term: u64,
-    /// The seed.
+    /// The secret Ed25519 seed.
     pub seed: [u8; KEY_BYTES],
 }
 
 /// A seed of a node's own cosigning key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CosignerSeed {
-    /// Generation of the seed.
+    /// The generation of the cosigning key that this seed belongs to.
     pub generation: u32,
-    /// The seed.
+    /// The secret Ed25519 seed.
     pub seed: [u8; KEY_BYTES],
 }
 
 layout!(ClusterSeed: generation, term, seed);
 layout!(CosignerSeed: generation, seed);
 
-/// Contents of the file.
+/// The decrypted contents of the seeds file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seeds {
     /// Seeds of the cluster's signing key.
     pub cluster: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
     pub own: Vec<CosignerSeed>,
-    /// Latest generations of the cluster's key that this node knows. None before it has heard of
-    /// the first one.
+    /// The most recent list of the cluster key's generations that this node has received. It is
+    /// empty until the node learns of the first generation.
     pub published: Generations,
-    /// The node has promised never again to hold an earlier generation of the cluster's seeds.
+    /// The minimum generation of the cluster's signing key. The node has committed never to store a
+    /// seed of an earlier generation again.
     pub least: u32,
 }
 
@@ -80,7 +83,7 @@ impl std::fmt::Debug for CosignerSeed {
 }
 
 impl Seeds {
-    /// Encodes the contents before encryption.
+    /// Encodes the plaintext contents of a slot.
     pub fn encode(&self) -> Vec<u8> {
         let Self { cluster, own, published: Generations(published), least } = self;
         assert!(cluster.len() <= SEEDS_MAX && own.len() <= SEEDS_MAX, "the caller bounds the seeds that it takes");
@@ -94,7 +97,7 @@ impl Seeds {
         out
     }
 
-    /// Decodes the contents. `None` if they are invalid.
+    /// Decodes the plaintext contents of a slot. Returns `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let (cluster, own, count): (Vec<ClusterSeed>, Vec<CosignerSeed>, u16) = reader.field()?;
@@ -114,13 +117,15 @@ impl Seeds {
     }
 }
 
-/// Derives the key that encrypts the file. None if the keyring has no key-encryption key.
+/// Derives the key that encrypts the seeds file. Returns `None` if the keyring has no
+/// key-encryption key.
 pub fn at_rest(keyring: &Keyring) -> Option<[u8; KEY_BYTES]> {
     let (_, ring_key) = keyring.ring_keys.last_key_value()?;
     Some(TenantKeys::new(ring_key).derive(AT_REST, b""))
 }
 
-/// Contents of the newer valid slot. None if neither slot is valid.
+/// Returns the contents of the valid slot with the highest sequence number, or `None` if neither
+/// slot is valid.
 pub fn newest(slots: &[Vec<u8>], keyring: &Keyring) -> Option<Seeds> {
     let at_rest = at_rest(keyring)?;
     let whole = slots.iter().filter_map(|bytes| crate::keys::key_slot::open(KIND, bytes, &at_rest));
@@ -144,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn contents_read_back_and_no_cut_does() {
+    fn contents_round_trip_and_are_rejected_if_truncated() {
         for seeds in [seeds(), Seeds::default()] {
             assert_eq!(Seeds::decode(&seeds.encode()), Some(seeds));
         }
@@ -155,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_whole_slot_counts_and_a_torn_one_does_not() {
+    fn the_newer_intact_slot_is_used_and_a_torn_slot_is_ignored() {
         let keyring = Keyring { ring_keys: [(1, [8; 32])].into(), ..Keyring::default() };
         let at_rest = at_rest(&keyring).expect("a key-encryption key");
         let old = Seeds::default();

@@ -1,39 +1,43 @@
-//! Subject keys. They encrypt the bodies of an agent's actions. Destroying the key erases the
-//! bodies (ARCHITECTURE 4).
+//! Subject keys, which encrypt the audit record bodies of one data subject (an agent or a person).
+//! Destroying a subject's key erases its bodies (crypto-shredding).
 //!
-//! A subject's first key follows from a seed of its group ([`descend`]), a later one is random.
-//! Both have 32 bytes. Logs and state contain seeds and keys only wrapped under the group's
-//! key-encryption key. Key-encryption keys are in a separate file and are replaced after an
-//! erasure. This module creates no random numbers and stores no keys.
+//! A subject's first key is derived from a seed of its Raft group ([`descend`]), and later keys are
+//! random. All keys are 32 bytes long. Logs and state contain seeds and keys only wrapped with the
+//! group's key-encryption key (KEK). KEKs are stored in a separate file and are replaced after an
+//! erasure.
+//!
+//! This module generates no random numbers and stores no keys.
 
 use ring::hkdf;
 use sha2::{Digest, Sha256};
 
 use super::{KEY_BYTES, NonceBytes, TAG_BYTES, encrypt_into, expand, open_copy};
 
-/// Bytes of a wrapped subject key: nonce, key, tag. The key-encryption key's number is stored
-/// beside it.
+/// Length in bytes of a wrapped subject key: nonce, encrypted key and tag. The id of the
+/// key-encryption key is stored separately.
 pub const WRAPPED_SUBJECT_BYTES: usize = 12 + KEY_BYTES + TAG_BYTES;
 
-/// Associated data of every wrapped key, together with its key-encryption key's number.
+/// Prefix of the associated data of every wrapped key. The id of the key-encryption key follows it.
 const WRAP_LABEL: &[u8] = b"nethical subject wrap 1";
-/// Salt of the extraction that [`BodyKeys::derive`] expands from.
+/// Salt of the HKDF-Extract step whose output [`BodyKeys::derive`] expands.
 const EXTRACT_LABEL: &[u8] = b"nethical body keys 1";
-/// Domain separation for the secrets of a group's tree of seeds.
+/// Domain separation label for the secrets in a group's key derivation tree.
 const SEED_LABEL: &[u8] = b"nethical seed 1";
-/// Domain separation for key-encryption key numbers.
+/// Domain separation label for the ids of key-encryption keys.
 const KEK_LABEL: &[u8] = b"nethical ring key 1";
 
-/// Computes the number of a key-encryption key: the first eight bytes of a digest of the key. Two
-/// keys therefore have two numbers, whoever made them.
+/// Computes the id of a key-encryption key, which is the first eight bytes of a digest of the key.
+/// Different keys therefore have different ids, regardless of which node generated them.
 pub fn kek_id(ring_key: &[u8; KEY_BYTES]) -> u64 {
     let digest = Sha256::new_with_prefix(KEK_LABEL).chain_update(ring_key).finalize();
     u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
 }
 
-/// Wraps a subject key: nonce ‖ AES-256-GCM(subject key). The nonce must be random and fresh.
-/// Below 2^32 wraps under one key-encryption key, a repeated nonce stays improbable (NIST SP
-/// 800-38D, 8.3).
+/// Encrypts a subject key with a key-encryption key (KEK). The output is nonce ‖
+/// AES-256-GCM(subject key).
+///
+/// The nonce must be freshly generated at random. A nonce collision is improbable as long as one
+/// KEK is used fewer than 2^32 times (NIST SP 800-38D, 8.3).
 pub fn wrap_subject(
     ring_key: &[u8; KEY_BYTES],
     nonce: NonceBytes,
@@ -45,15 +49,19 @@ pub fn wrap_subject(
     out.try_into().expect("nonce, key and tag have fixed lengths")
 }
 
-/// Unwraps a subject key. `None` for a wrong key-encryption key or changed bytes.
+/// Decrypts a subject key. Returns `None` if the key-encryption key is wrong or the bytes were
+/// modified.
 pub fn unwrap_subject(ring_key: &[u8; KEY_BYTES], wrapped: &[u8; WRAPPED_SUBJECT_BYTES]) -> Option<[u8; KEY_BYTES]> {
     let (nonce, sealed) = wrapped.split_first_chunk()?;
     open_copy(ring_key, *nonce, &label(ring_key), sealed)?.try_into().ok()
 }
 
-/// Follows the turns from a secret in a group's tree of seeds down to another one: at each turn,
-/// the secret becomes SHA-256(label ‖ 0 or 1 ‖ secret). Nobody can go back up, or over to the other
-/// child. Without turns, returns the secret. Costs about 5 µs from the root to a subject.
+/// Derives the secret of a descendant node in a group's binary key derivation tree, starting at
+/// `seed` and following `path_bits`.
+///
+/// For each bit, the secret becomes SHA-256(label ‖ bit ‖ secret). A node's secret does not reveal
+/// the secret of its parent or its sibling. An empty path returns `seed`. Deriving a subject's key
+/// from the root takes about 5 µs.
 pub fn descend(seed: [u8; KEY_BYTES], path_bits: impl Iterator<Item = bool>) -> [u8; KEY_BYTES] {
     path_bits.fold(seed, |secret, bit| {
         Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize().into()
@@ -64,14 +72,15 @@ fn label(ring_key: &[u8; KEY_BYTES]) -> Vec<u8> {
     [WRAP_LABEL, &kek_id(ring_key).to_le_bytes()].concat()
 }
 
-/// Key material that seals bodies about an agent, or about an agent and a person. Made from all
-/// their keys. Without any one of these keys it cannot be recovered.
+/// Key material for encrypting the bodies that concern an agent, or an agent and a person. It is
+/// derived from the keys of all these subjects, and cannot be recovered if any one of them is
+/// destroyed.
 #[derive(Clone)]
 pub struct BodyKeys(hkdf::Prk);
 
 impl BodyKeys {
-    /// Combines the agent's key with the key of the person whom the action concerns, if it names
-    /// one.
+    /// Combines the agent's key with the key of the person that the action concerns, if there is
+    /// such a person.
     pub fn new(agent: &[u8; KEY_BYTES], person: Option<&[u8; KEY_BYTES]>) -> Self {
         let material = [agent.as_slice(), person.map_or(&[], |key| key.as_slice())].concat();
         Self(hkdf::Salt::new(hkdf::HKDF_SHA256, EXTRACT_LABEL).extract(&material))
@@ -95,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrapped_key_opens_under_its_ring_key_only() {
+    fn unwrapping_requires_the_right_kek_and_intact_bytes() {
         let wrapped = wrap_subject(&[3; 32], [4; 12], &[5; 32]);
         assert_eq!(unwrap_subject(&[3; 32], &wrapped), Some([5; 32]));
         assert_eq!(unwrap_subject(&[9; 32], &wrapped), None);
@@ -107,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_derived_keys_are_pinned_and_a_person_changes_them() {
+    fn kek_ids_and_derived_keys_are_pinned_and_a_person_key_changes_the_derived_keys() {
         assert_eq!(kek_id(&[1; 32]), PINNED_NUMBER);
         let agent = BodyKeys::new(&[1; 32], None);
         assert_eq!(hex::encode(agent.derive(b"purpose", b"context")), PINNED_KEY);
@@ -118,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_from_a_seed_is_pinned_and_differs_by_the_way() {
+    fn secrets_derived_from_a_seed_are_pinned_and_depend_on_the_path() {
         let follow = |path_bits: &[bool]| descend([7; 32], path_bits.iter().copied());
         assert_eq!(follow(&[]), [7; 32]);
         assert_eq!(hex::encode(follow(&[true, false])), PINNED_SECRET);

@@ -1,8 +1,10 @@
-//! Encoding of leaves: version 1, kind, then the fields in the order of `leaf.rs` (FORMATS.md).
+//! Encodes and decodes leaves. A leaf consists of the version byte, the kind byte, and then the
+//! fields in the order in which `leaf.rs` declares them (see FORMATS.md).
 //!
 //! Each value has exactly one encoding: `encode(decode(b)) == b` for every `b` that decodes. Every
-//! replica calls `encode` during apply. It must therefore give the same bytes everywhere and accept
-//! everything that apply can build. One list may be cut instead, see [`QUOTA_MAX`].
+//! replica calls `encode` while it applies a command, so `encode` must be deterministic and must
+//! accept every leaf that the state machine can build. If a decision does not fit, its list of
+//! limits is truncated; see [`QUOTA_MAX`].
 
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LEAF_BYTES_MAX, LIMITS_MATCHING_MAX, REASONS_MAX};
 
@@ -18,9 +20,9 @@ mod checks;
 
 use checks::{check_approval, check_decision, check_ended, check_erased, check_hold, check_notice};
 
-/// First byte of every leaf of this layout.
+/// The format version, which is the first byte of every leaf.
 pub const VERSION: u8 = 1;
-/// Names of the leaf kinds, in the order of their kind bytes, from 1.
+/// Names of the leaf kinds, ordered by kind byte. The first name belongs to kind 1.
 pub const KINDS: [&str; 10] = [
     "decision",
     "control",
@@ -33,29 +35,32 @@ pub const KINDS: [&str; 10] = [
     "subjects-erased",
     "notice",
 ];
-/// Rules in a leaf.
+/// Maximum number of rules in a leaf.
 pub const RULES_MAX: usize = REASONS_MAX;
-/// Detections in a leaf.
+/// Maximum number of detector findings in a leaf.
 pub const DETECTIONS_MAX: usize = 16;
-/// Costs in a leaf: those that the action names, plus the implicit `requests`.
+/// Maximum number of costs in a leaf: the costs that the action declares, plus the implicit
+/// `requests` cost.
 pub const COSTS_MAX: usize = COSTS_PER_ACTION_MAX + 1;
-/// Limits in a leaf. All fit unless every other list is nearly full. Otherwise the last ones are
-/// left out and [`DecisionFlags::QUOTA_CUT`] is set. At least [`QUOTA_FIT_MIN`] always stay. Violated
-/// limits are also in the reasons.
+/// Maximum number of limits in a leaf.
+///
+/// This many limits fit unless all other lists are nearly full. In that case the last limits are
+/// omitted and [`DecisionFlags::QUOTA_CUT`] is set, but at least [`QUOTA_FIT_MIN`] limits remain.
+/// Violated limits are also listed in the decision's reasons.
 pub const QUOTA_MAX: usize = LIMITS_MATCHING_MAX;
-/// Subjects in a leaf.
+/// Maximum number of erased subjects in a leaf.
 pub const ERASED_MAX: usize = 16;
-/// Limits that fit into any leaf.
+/// Number of limits that are guaranteed to fit into any leaf.
 pub const QUOTA_FIT_MIN: usize = 12;
-/// Bit of the encoded flags: one byte of entropy follows the lists. Decoded leaves have
-/// [`DecisionLeaf::entropy`] instead.
+/// The bit in the encoded flags that indicates that an entropy byte follows the lists. In a decoded
+/// leaf this bit is cleared, and [`DecisionLeaf::entropy`] is set instead.
 pub const FLAG_ENTROPY: u8 = 0b10_0000;
 
-/// Bytes before the event.
+/// Length in bytes of the header that precedes the event.
 const HEAD_BYTES: usize = 66;
-/// Bytes of a decision's fixed-size fields.
+/// Total length in bytes of a decision's fixed-size fields.
 const DECISION_BYTES: usize = 203;
-/// One byte of count for each of the five lists.
+/// Each of a decision's five lists starts with a one-byte count.
 const COUNTS_BYTES: usize = 5;
 const RULE_BYTES: usize = 8;
 const DETECTION_BYTES: usize = 3;
@@ -63,7 +68,8 @@ const REASON_BYTES: usize = 9;
 const COST_BYTES: usize = 24;
 const QUOTA_BYTES: usize = 29;
 const ENTROPY_BYTES: usize = 1;
-/// Bytes of a reservation's end: fixed-size fields, then each cost, then each limit.
+/// Total length in bytes of the fixed-size fields of a `ReservationLeaf`. The next two constants
+/// are the lengths of each of its costs and limits.
 const END_BYTES: usize = 51;
 const END_COST_BYTES: usize = 32;
 const END_QUOTA_BYTES: usize = QUOTA_BYTES + 8;
@@ -92,35 +98,38 @@ layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision, count);
 layout!(NoticeLeaf: slot, tenant, agent, decision, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below);
 
-/// Reason why bytes are not a leaf.
+/// An error from decoding a leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
-    /// This release does not know the layout.
-    #[error("leaf version {0} is not known here; this release reads {VERSION}")]
+    /// This release does not support the format version.
+    #[error("unsupported leaf version {0}; this release reads version {VERSION}")]
     Version(u8),
-    /// No such kind.
-    #[error("leaf kind {0} is not known")]
+    /// The kind byte is unknown.
+    #[error("unknown leaf kind {0}")]
     Kind(u8),
-    /// Fewer bytes than the fields need.
-    #[error("the leaf is cut short")]
+    /// The input ends before the last field.
+    #[error("the leaf is truncated")]
     Truncated,
-    /// Bytes after the last field.
+    /// The input continues after the last field.
     #[error("the leaf has bytes after its last field")]
     Trailing,
-    /// Longer than the bound.
-    #[error("the leaf has more than {LEAF_BYTES_MAX} bytes")]
+    /// The input exceeds the maximum length of a leaf.
+    #[error("the leaf is longer than {LEAF_BYTES_MAX} bytes")]
     TooLong,
-    /// A list is longer than its bound.
-    #[error("the leaf's list of {0} is longer than its bound")]
+    /// A list has more items than the format allows.
+    #[error("the leaf's list `{0}` has an invalid number of items")]
     List(&'static str),
     /// A number is outside its range. Accepting it could give one value two encodings.
-    #[error("the leaf's field {0} has a value that no leaf of ours has")]
+    #[error("the leaf's field `{0}` has an invalid value")]
     Range(&'static str),
 }
 
 impl LeafV1 {
-    /// Encodes the leaf, at most [`LEAF_BYTES_MAX`]. Panics on lists over their bounds and numbers
-    /// outside their ranges; apply prevents both.
+    /// Encodes the leaf into at most [`LEAF_BYTES_MAX`] bytes.
+    ///
+    /// # Panics
+    /// Panics if a list is too long or a number is out of range. The state machine never builds
+    /// such a leaf.
     pub fn encode(&self) -> Vec<u8> {
         self.event.check().expect("apply bounds every list and takes numbers from enums");
         let mut out = Vec::with_capacity(512);
@@ -142,7 +151,7 @@ impl LeafV1 {
         out
     }
 
-    /// Decodes a leaf. Refuses all bytes that [`LeafV1::encode`] would not write.
+    /// Decodes a leaf. Rejects any input that [`LeafV1::encode`] would not produce.
     pub fn decode(bytes: &[u8]) -> Result<Self, LeafError> {
         if bytes.len() > LEAF_BYTES_MAX {
             return Err(LeafError::TooLong);
@@ -170,8 +179,8 @@ impl LeafV1 {
         Ok(leaf)
     }
 
-    /// The RFC 6962 leaf hash: SHA-256(0x00 ‖ encoding). With the encoding at hand, call
-    /// [`tree::leaf_hash`] instead.
+    /// Returns the RFC 6962 leaf hash, SHA-256(0x00 ‖ encoding). If the leaf is already encoded,
+    /// call [`tree::leaf_hash`] instead.
     pub fn hash(&self) -> [u8; 32] {
         tree::leaf_hash(&self.encode())
     }
@@ -190,7 +199,7 @@ impl LeafEvent {
         }
     }
 
-    /// The second byte of the encoding.
+    /// Returns the kind byte, which is the second byte of an encoded leaf.
     pub fn kind_byte(&self) -> u8 {
         match self {
             Self::Decision(_) => 1,
@@ -206,13 +215,13 @@ impl LeafEvent {
         }
     }
 
-    /// Name of the kind in answers and exports.
+    /// Returns the name of the event's kind, as used in API responses and exports.
     pub fn as_str(&self) -> &'static str {
         KINDS[usize::from(self.kind_byte() - 1)]
     }
 }
 
-/// Number of limits that fit beside the other lists.
+/// Returns how many of the decision's limits fit into the space that its other fields leave.
 fn quota_fitting(decision: &DecisionLeaf) -> usize {
     let other = HEAD_BYTES
         + DECISION_BYTES
@@ -241,7 +250,8 @@ fn put_decision(out: &mut Vec<u8>, leaf: &DecisionLeaf) {
     out.extend(leaf.entropy);
 }
 
-/// `None` if the bytes are too short. The inner error reports an impossible value.
+/// Reads the fields after the kind byte. Returns `None` if the input is too short, and an inner
+/// error if a value is invalid.
 fn read_fields(reader: &mut Reader<'_>, kind: u8) -> Option<Result<LeafV1, LeafError>> {
     let group = reader.u32()?;
     let era = reader.u32()?;
@@ -276,7 +286,8 @@ fn read_decision(reader: &mut Reader<'_>) -> Option<Result<DecisionLeaf, LeafErr
         1 => true,
         _ => return Some(Err(LeafError::Range("client_chosen"))),
     };
-    // Rust evaluates struct fields in the order written here. This must be the order of the bytes.
+    // Rust evaluates the field initializers in the order written, so they must be listed in
+    // encoding order.
     let mut leaf = DecisionLeaf {
         request,
         request_content,

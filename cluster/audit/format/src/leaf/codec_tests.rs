@@ -1,4 +1,5 @@
-//! Tests of the leaf encoding: pinned bytes, decoding, and refusal of all other bytes.
+//! Tests that leaves encode to the expected bytes, that they decode again, and that invalid input
+//! is rejected.
 
 use nethical_protocol::ids::KeyedId;
 use proptest::prelude::*;
@@ -48,7 +49,7 @@ fn sample() -> LeafV1 {
     LeafV1 { group: 2, era: 1, leaf_index: 77, now_ns: 88, term: 99, body_commitment: [0xab; 32], event }
 }
 
-/// The same bytes, written by hand from FORMATS.md.
+/// The expected encoding of `sample`, written by hand from FORMATS.md.
 fn sample_hex() -> String {
     let ids: String = (6..=12).map(|n| format!("{n:02x}").repeat(16)).collect();
     [
@@ -119,7 +120,7 @@ fn ended() -> ReservationLeaf {
     }
 }
 
-/// The same bytes, written by hand from FORMATS.md.
+/// The expected encoding of `ended`, written by hand from FORMATS.md.
 fn ended_hex() -> String {
     [
         "0201".to_owned(),
@@ -142,7 +143,7 @@ fn approval() -> ApprovalLeaf {
     ApprovalLeaf { slot: 0x0102, tenant: id(3), agent: id(4), decision: 5, state: 2, digest: id(6), approver: id(7) }
 }
 
-/// The same bytes, written by hand from FORMATS.md.
+/// The expected encoding of `approval`, written by hand from FORMATS.md.
 fn approval_hex() -> String {
     let ids = |byte: &str| byte.repeat(16);
     ["0201", &ids("03"), &ids("04"), "0500000000000000", "02", &ids("06"), &ids("07")].concat()
@@ -159,7 +160,7 @@ fn an_approval_that_is_still_pending_or_was_used_has_no_leaf_of_its_own() {
 }
 
 #[test]
-fn the_fullest_end_of_a_reservation_fits_and_ends_that_do_not_exist_are_refused() {
+fn the_largest_reservation_leaf_fits_and_unknown_outcomes_are_rejected() {
     let mut fullest = ended();
     fullest.costs = vec![fullest.costs[0]; COSTS_MAX];
     fullest.quota = vec![fullest.quota[0]; QUOTA_MAX];
@@ -173,13 +174,14 @@ fn the_fullest_end_of_a_reservation_fits_and_ends_that_do_not_exist_are_refused(
 }
 
 #[test]
-fn a_reserved_cost_that_is_not_there_is_refused() {
+fn a_reserved_bit_without_a_matching_cost_is_rejected() {
     let mut bytes = sample().encode();
     bytes[HEAD_BYTES + DECISION_BYTES - 2] = 2;
     assert_eq!(LeafV1::decode(&bytes), Err(LeafError::Range("reserved")));
 }
 
-/// Every list as full as apply can make it.
+/// Returns a decision in which every list has the maximum length that the state machine can
+/// produce.
 fn fullest() -> LeafV1 {
     let mut leaf = sample();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("sample is a decision") };
@@ -194,12 +196,12 @@ fn fullest() -> LeafV1 {
 }
 
 #[test]
-fn entropy_is_a_byte_behind_the_lists_and_a_flag() {
+fn entropy_is_encoded_as_a_flag_and_a_byte_after_the_lists() {
     let mut leaf = sample();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("sample is a decision") };
     decision.entropy = Some(139);
     let bytes = leaf.encode();
-    // Byte 241 holds the flags. The last byte is new.
+    // The flags are at offset 241, and the entropy is appended as the last byte.
     let mut old = hex::decode(sample_hex()).expect("hex");
     assert_eq!(old[241], 3);
     old[241] |= FLAG_ENTROPY;
@@ -282,7 +284,7 @@ fn the_bytes_of_the_other_kinds_are_pinned() {
 }
 
 #[test]
-fn the_fullest_leaf_fits_and_says_that_limits_were_left_out() {
+fn the_largest_leaf_fits_and_flags_that_limits_were_omitted() {
     let bytes = fullest().encode();
     assert!(bytes.len() <= LEAF_BYTES_MAX);
     let back = LeafV1::decode(&bytes).expect("own bytes");
@@ -301,7 +303,7 @@ fn sixteen_limits_fit_an_ordinary_leaf() {
 }
 
 #[test]
-fn a_claim_that_limits_were_left_out_is_refused_where_there_was_capacity() {
+fn the_omitted_limits_flag_is_rejected_if_another_limit_would_fit() {
     let mut leaf = sample();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("a decision") };
     decision.flags |= DecisionFlags::QUOTA_CUT;
@@ -309,7 +311,7 @@ fn a_claim_that_limits_were_left_out_is_refused_where_there_was_capacity() {
 }
 
 #[test]
-fn versions_kinds_cuts_and_trailing_bytes_are_refused() {
+fn unknown_versions_unknown_kinds_truncation_and_trailing_bytes_are_rejected() {
     let bytes = sample().encode();
     for cut in 0..bytes.len() {
         assert_eq!(LeafV1::decode(&bytes[..cut]), Err(LeafError::Truncated), "cut at {cut}");
@@ -383,7 +385,7 @@ fn any_decision() -> impl Strategy<Value = DecisionLeaf> {
 
 proptest! {
     #[test]
-    fn a_leaf_reads_back_as_written(decision in any_decision(), numbers in any::<(u32, u32, u64, u64, u64)>()) {
+    fn a_decision_leaf_round_trips(decision in any_decision(), numbers in any::<(u32, u32, u64, u64, u64)>()) {
         let (group, era, leaf_index, now_ns, term) = numbers;
         let event = LeafEvent::Decision(Box::new(decision));
         let leaf = LeafV1 { group, era, leaf_index, now_ns, term, body_commitment: [7; 32], event };
@@ -391,7 +393,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_bytes_are_refused_or_mean_something_else(
+    fn modified_bytes_are_rejected_or_decode_to_a_different_leaf(
         decision in any_decision(), at in any::<prop::sample::Index>(), mask in 1u8..,
     ) {
         let event = LeafEvent::Decision(Box::new(decision));

@@ -1,19 +1,22 @@
-//! Cosignatures (c2sp.org/tlog-cosignature, type 0x04): a replica or witness confirms a checkpoint
-//! at a time.
+//! Cosignatures (c2sp.org/tlog-cosignature, type 0x04), with which a replica or witness confirms a
+//! checkpoint at a given time.
 //!
-//! By the standard, a cosignature says that this is the largest tree of the log that the signer has
-//! seen, and that it extends all earlier ones. A replica's cosignature also says: *I hold all of
-//! its leaves durably*. The caller must ensure both before it signs. The signed message does not
-//! name the cosigner, so two cosigners must never share a key.
+//! According to the specification, a cosignature states that the checkpoint is the largest tree of
+//! the log that the signer has seen, and that it is consistent with all earlier trees. A replica's
+//! cosignature also states that the replica has durably stored all of the tree's leaves. The caller
+//! must ensure that both statements are true before it signs.
+//!
+//! The signed message does not include the cosigner's name, so two cosigners must never share a
+//! key.
 
 use super::{KeyKind, Note, NoteError, Signer, VerifierKey, public_of, signature_line};
 
 /// First line of the signed message.
 const HEADER: &str = "cosignature/v1";
-/// Latest time that the format allows, seconds since 1970.
+/// The latest timestamp that the format allows, in seconds since the Unix epoch.
 const TIME_MAX: u64 = i64::MAX as u64;
 
-/// Cosigns checkpoints under one name.
+/// A named Ed25519 private key that cosigns checkpoints.
 #[derive(Debug)]
 pub struct Cosigner(Signer);
 
@@ -21,18 +24,18 @@ impl Cosigner {
     /// Creates a cosigner from a 32-byte Ed25519 seed. No other cosigner may use this seed.
     ///
     /// # Errors
-    /// [`NoteError::Name`] if the name is not permitted in a note.
+    /// Returns [`NoteError::Name`] if `name` is not a valid key name.
     pub fn from_seed(name: &str, seed: &[u8; 32]) -> Result<Self, NoteError> {
         Signer::from_seed(name, seed).map(Self)
     }
 
-    /// The key that verifies this cosigner's signatures.
+    /// Returns the key that verifies this cosigner's signatures.
     pub fn verifier_key(&self) -> VerifierKey {
         VerifierKey::of(&self.0.name, KeyKind::Cosigner, public_of(&self.0.key))
     }
 
-    /// Returns one signature line, to append to a note with this text. `at_s` is in seconds since
-    /// 1970.
+    /// Cosigns `text` and returns the signature line, which can be appended to a note with the same
+    /// text. `at_s` is the time of signing in seconds since the Unix epoch.
     pub fn cosign(&self, text: &str, at_s: u64) -> String {
         let at_s = at_s.min(TIME_MAX);
         let mut timed = at_s.to_be_bytes().to_vec();
@@ -42,8 +45,9 @@ impl Cosigner {
 }
 
 impl Note {
-    /// Returns the `keys` that cosigned the text, each with the time in seconds since 1970. Each
-    /// key appears once, in the order of the lines. Invalid lines are ignored.
+    /// Returns the `keys` that cosigned the note, each with its timestamp in seconds since the Unix
+    /// epoch. Each key appears once, in the order of the signature lines. Invalid signatures are
+    /// ignored.
     pub fn cosigned_by<'k>(&self, keys: &'k [VerifierKey]) -> Vec<(&'k VerifierKey, u64)> {
         let mut found: Vec<(&VerifierKey, u64)> = Vec::new();
         for signature in &self.signatures {
@@ -61,14 +65,14 @@ impl Note {
     }
 }
 
-/// Splits a cosignature into time and signature.
+/// Splits a cosignature into its timestamp and its Ed25519 signature.
 pub(super) fn timed(signature: &[u8]) -> Option<(u64, &[u8])> {
     let (at_s, signature) = signature.split_first_chunk::<8>()?;
     let at_s = u64::from_be_bytes(*at_s);
     (at_s <= TIME_MAX).then_some((at_s, signature))
 }
 
-/// Builds the signed message.
+/// Builds the message that a cosigner signs.
 pub(super) fn message(text: &str, at_s: u64) -> String {
     format!("{HEADER}\ntime {at_s}\n{text}")
 }
@@ -89,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_vouched_are_found_with_their_times() {
+    fn cosigners_are_returned_with_their_timestamps() {
         let one = replica(1);
         let two = replica(2);
         let three = replica(3);
@@ -97,11 +101,11 @@ mod tests {
         let note = note(&[one.cosign(text, AT_S), three.cosign(text, AT_S + 1), one.cosign(text, AT_S + 2)]);
         let keys = [one, two, three].map(|cosigner| cosigner.verifier_key());
         assert_eq!(note.cosigned_by(&keys), [(&keys[0], AT_S), (&keys[2], AT_S + 1)]);
-        assert_eq!(note.verify(&keys), Ok(text), "a cosigner's word refuses nothing that it fits");
+        assert_eq!(note.verify(&keys), Ok(text), "a note with valid cosignatures verifies");
     }
 
     #[test]
-    fn another_text_time_or_key_counts_for_nothing() {
+    fn a_cosignature_with_the_wrong_text_time_or_key_is_ignored() {
         let one = replica(1);
         let text = "demo/p/2/1\n5\nroot\n";
         let keys = [one.verifier_key()];
@@ -113,14 +117,14 @@ mod tests {
         let cut = &mut moved.signatures[1].bytes;
         cut.truncate(7);
         assert_eq!(moved.cosigned_by(&keys), []);
-        // With the same seed, a log's key has another id. It does not count as a cosigner.
+        // A log key with the same seed has a different id, and is not accepted as a cosigner.
         let as_log = VerifierKey::new("demo/r/1", KeyKind::Log, *keys[0].public()).expect("a good name");
         assert_ne!(as_log.id(), keys[0].id());
         assert_eq!(note(&[one.cosign(text, AT_S)]).cosigned_by(&[as_log]), []);
     }
 
     #[test]
-    fn the_message_is_that_of_the_specification() {
+    fn the_signed_message_matches_the_specification() {
         let text = "example.com/behind-the-sofa\n20852163\nCsUYapGGPo4dkMgIAUqom/Xajj7h2fB2MPA3j2jxq2I=\n";
         let wanted = "cosignature/v1\ntime 1679315147\nexample.com/behind-the-sofa\n20852163\n\
             CsUYapGGPo4dkMgIAUqom/Xajj7h2fB2MPA3j2jxq2I=\n";
@@ -128,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn verifier_keys_keep_their_kind_as_text() {
+    fn the_text_form_of_a_verifier_key_preserves_its_kind() {
         let key = replica(1).verifier_key();
         assert_eq!(VerifierKey::parse(&key.to_string()), Ok(key));
     }

@@ -1,15 +1,16 @@
-//! Hashes of a segment's stored bodies, one per 256 leaves. They must stay the same when a tier
-//! rewrites the segment.
+//! Body roots, which are hashes of a segment's stored bodies. They must not change when the segment
+//! is rewritten for another storage tier.
 //!
-//! The *body root* of 256 leaves is SHA-256 over the stored hashes of their bodies. Dropping a body
-//! keeps its hash ([`mod@crate::body::dropped`]), so all replicas have the same body roots.
+//! Each tile (256 consecutive leaves) has one *body root*: the SHA-256 of the concatenated stored
+//! hashes of its bodies. Dropping a body preserves its stored hash ([`mod@crate::body::dropped`]),
+//! so all replicas have the same body roots.
 
 use sha2::{Digest, Sha256};
 
 use crate::body::stored_hash;
 use crate::tree::{Hash, TILE_LEAVES};
 
-/// Body roots of the bodies read so far.
+/// Computes body roots incrementally from a sequence of stored bodies.
 #[derive(Debug, Clone, Default)]
 pub struct BodyRoots {
     open: Sha256,
@@ -27,13 +28,13 @@ impl BodyRoots {
         }
     }
 
-    /// Body roots of the complete tiles, in order.
+    /// Returns the body root of each complete tile, in order.
     pub fn roots(&self) -> &[Hash] {
         &self.roots
     }
 }
 
-/// True if these are exactly the bodies of one tile and have this root.
+/// Returns `true` if there are exactly 256 `bodies` (one tile) and their body root is `root`.
 pub fn has_body_root<'a>(bodies: impl IntoIterator<Item = &'a [u8]>, root: &Hash) -> bool {
     let mut roots = BodyRoots::default();
     bodies.into_iter().for_each(|stored| roots.push(stored));

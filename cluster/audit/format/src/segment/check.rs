@@ -1,49 +1,50 @@
-//! Integrity check of a closed segment's file. Compares each frame with the bytes that a writer
-//! would write, with the log's tree, and with the seal's digest. Uses memory for one frame and the
-//! hashes of the segment's leaves.
+//! Checks the integrity of a closed segment file. The file's contents are compared with the bytes
+//! that a writer would produce, with the log's Merkle tree, and with the digest in the segment's
+//! seal. The check needs memory for one frame and for the segment's leaf hashes.
 //!
-//! The check trusts the tree and the seal, not the file. It therefore also finds changes with
-//! matching checksums. It reports defects and their position. It reads no files and repairs
-//! nothing.
+//! The check trusts the tree and the seal instead of the file, so it also detects modifications
+//! whose checksums were recomputed. It reports defects and their positions, but performs no I/O and
+//! repairs nothing.
 
 use super::{Damage, FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentSeal, SegmentWriter};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
-/// Defect of a segment's file.
+/// A kind of defect in a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DefectKind {
-    /// The file does not start with the segment's header.
-    #[error("the file does not begin with the segment's header")]
+    /// The file does not start with the expected segment header.
+    #[error("the file does not start with the expected segment header")]
     Header,
-    /// A record, an end mark or the footer is wrong.
+    /// A record, an end marker or the footer is corrupt.
     #[error("{0}")]
     Bytes(Damage),
     /// All checksums match, but the leaves do not match the log's tree.
-    #[error("the leaves are not those of the log's tree, though their checksums fit")]
+    #[error("the leaves do not match the log's Merkle tree, although their checksums are valid")]
     Leaves,
-    /// All checksums and leaves match, but the digest differs from the seal: a body was changed.
-    #[error("a body is not the one that was sealed, though all checksums fit")]
+    /// All checksums and leaves match, but the content digest differs from the seal. This means
+    /// that a body was modified.
+    #[error("a body has changed since the segment was sealed, although all checksums are valid")]
     Content,
-    /// A body was dropped without a known reason.
-    #[error("a body was dropped, though nothing known here says that it may be gone")]
+    /// A body was dropped, but no erasure or expiry that would permit this is known.
+    #[error("a body was dropped, but this replica has no record that it was erased or has expired")]
     Dropped,
 }
 
 /// A defect and the leaves that it affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentDefect {
-    /// First affected leaf.
+    /// Index of the first affected leaf.
     pub first: u64,
-    /// Last affected leaf.
+    /// Index of the last affected leaf (inclusive).
     pub last: u64,
-    /// First defect found.
+    /// The kind of the first defect that was found.
     pub flaw: DefectKind,
 }
 
-/// Leaf hashes and defects found so far, in a hot or a warm file.
+/// The leaf hashes and defects that the check of a hot or warm segment file has collected so far.
 pub(super) struct Findings<'a> {
     pub(super) seal: &'a SegmentSeal,
-    /// `None` for a leaf that could not be read.
+    /// The hash of each leaf, or `None` for a leaf that could not be read.
     pub(super) hashes: Vec<Option<Hash>>,
     pub(super) fault: Option<SegmentDefect>,
 }
@@ -53,14 +54,15 @@ impl<'a> Findings<'a> {
         Self { seal, hashes: Vec::new(), fault: None }
     }
 
-    /// Records a defect. The first one keeps its flaw, and its range grows to cover all others.
+    /// Records a defect. The result keeps the kind of the first defect, and its range of leaves is
+    /// extended to cover all later defects.
     pub(super) fn note(&mut self, defect: SegmentDefect) {
         let held = self.fault.get_or_insert(defect);
         held.first = held.first.min(defect.first);
         held.last = held.last.max(defect.last);
     }
 
-    /// Records that the leaves of a frame from `first` up to `next_index` could not be read.
+    /// Records that the leaves `first..next_index` of a frame could not be read.
     pub(super) fn record_unread(&mut self, first: u64, next_index: u64, span: &FrameSpan, bytes: &[u8]) {
         let leaves = next_index.min(self.seal.next_index()).saturating_sub(self.seal.meta.first_index);
         self.hashes.resize(leaves as usize, None);
@@ -68,7 +70,8 @@ impl<'a> Findings<'a> {
         self.note(SegmentDefect { first, last: next_index - 1, flaw: DefectKind::Bytes(damage) });
     }
 
-    /// Compares each tile whose leaves were all read with its root, and asks if its bodies fit.
+    /// Checks each tile (256 leaves) that was read completely. Its leaf hashes must produce the
+    /// tile's root in the seal, and `bodies_fit` must return `true` for the tile's index.
     pub(super) fn check_tiles(&mut self, bodies_fit: impl Fn(usize) -> bool) {
         let seal = self.seal;
         for (tile, root) in seal.tile_hashes.iter().enumerate() {
@@ -78,8 +81,8 @@ impl<'a> Findings<'a> {
             let flaw = if root_of(&read) != *root {
                 DefectKind::Leaves
             } else if self.fault.is_none() && !bodies_fit(tile) {
-                // Asked only without another defect: after an unreadable record, bodies are not at
-                // their positions.
+                // Bodies are checked only if there is no other defect, because after an unreadable
+                // record they are no longer aligned with their tiles.
                 DefectKind::Content
             } else {
                 continue;
@@ -91,15 +94,15 @@ impl<'a> Findings<'a> {
 }
 
 impl SegmentSeal {
-    /// A defect that affects all leaves of the segment.
+    /// Returns a defect of this kind that affects all leaves of the segment.
     pub fn defect(&self, flaw: DefectKind) -> SegmentDefect {
         SegmentDefect { first: self.meta.first_index, last: self.next_index() - 1, flaw }
     }
 }
 
-/// Progress of a check.
+/// An incremental integrity check of a segment file, which is fed one frame at a time.
 pub struct SegmentCheck<'a> {
-    /// Produces the expected bytes. `None` after an unreadable record.
+    /// Produces the expected bytes. It is set to `None` after an unreadable record.
     writer: Option<SegmentWriter>,
     findings: Findings<'a>,
 }
@@ -136,10 +139,11 @@ impl<'a> SegmentCheck<'a> {
         }
     }
 
-    /// Checks the bytes after the last frame (search index and footer) and returns the overall
-    /// result.
+    /// Checks the bytes after the last frame (the search index and the footer) and returns the
+    /// overall result.
     ///
-    /// The affected leaves and the first defect.
+    /// # Errors
+    /// Returns the kind of the first defect and the range of affected leaves.
     pub fn finish(self, behind: &[u8]) -> Result<(), SegmentDefect> {
         let Self { writer, mut findings } = self;
         let seal = findings.seal;
@@ -152,8 +156,8 @@ impl<'a> SegmentCheck<'a> {
         if ending != behind {
             findings.note(in_footer);
         }
-        // Report changed content only without another defect: every other defect has left the
-        // records unchanged.
+        // Report modified content only if there is no other defect. Any other defect that reaches
+        // this point has left the records unchanged.
         if wanted.content_digest != seal.content_digest && findings.fault.is_none() {
             findings.note(seal.defect(DefectKind::Content));
         }
@@ -161,10 +165,11 @@ impl<'a> SegmentCheck<'a> {
     }
 }
 
-/// Checks a whole file in memory against its seal.
+/// Checks a complete, in-memory segment file against its seal.
 ///
 /// # Errors
-/// As [`SegmentCheck::finish`]. Covers the whole segment if the footer is unreadable.
+/// Returns the same errors as [`SegmentCheck::finish`]. If the footer is unreadable, the defect
+/// covers the whole segment.
 pub fn check_file(seal: &SegmentSeal, bytes: &[u8]) -> Result<(), SegmentDefect> {
     let footer = SegmentFooter::decode_end(bytes).map_err(|_| seal.defect(DefectKind::Bytes(Damage::Footer)))?;
     let index = SegmentIndex::from_footer(&footer, seal.meta.first_index);
@@ -175,7 +180,7 @@ pub fn check_file(seal: &SegmentSeal, bytes: &[u8]) -> Result<(), SegmentDefect>
     check.finish(part(bytes, index.frames_end(), u64::MAX))
 }
 
-/// Up to `length` bytes from an offset on.
+/// Returns up to `length` bytes, starting at the offset `from`.
 pub(super) fn part(bytes: &[u8], from: u64, length: u64) -> &[u8] {
     let rest = bytes.get(from as usize..).unwrap_or_default();
     rest.get(..length as usize).unwrap_or(rest)

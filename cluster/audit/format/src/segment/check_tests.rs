@@ -1,5 +1,5 @@
-//! Tests of the integrity check: it finds every changed or missing byte and names the unreadable
-//! leaves.
+//! Tests that the integrity check detects modified or missing bytes, and reports which leaves are
+//! unreadable.
 
 use nethical_protocol::ids::{GroupId, LogId};
 
@@ -9,7 +9,8 @@ use crate::segment::{RECORD_HEAD_BYTES, SegmentMeta, SegmentRules};
 const RULES: SegmentRules = SegmentRules { frame_raw_bytes: 4_000, segment_leaves: 256, segment_raw_bytes: 1 << 30 };
 const FIRST: u64 = 512;
 
-/// A closed segment whose bodies are `body` bytes each, with its seal and its frames.
+/// Builds a closed segment whose bodies are filled with the byte `body`. Returns the file, its seal
+/// and its frame index.
 fn closed(body: u8) -> (Vec<u8>, SegmentSeal, SegmentIndex) {
     let meta = SegmentMeta { rules: RULES, ..SegmentMeta::new("demo", LogId { group: GroupId(2), era: 1 }, FIRST) };
     let (mut writer, header) = SegmentWriter::create(meta);
@@ -39,7 +40,7 @@ fn examine(file: &[u8], seal: &SegmentSeal, index: &SegmentIndex) -> Result<(), 
 }
 
 #[test]
-fn a_whole_file_passes_and_changed_bytes_are_found_everywhere() {
+fn an_intact_file_passes_and_a_modified_byte_is_detected_anywhere() {
     let (file, seal, index) = closed(7);
     assert_eq!(examine(&file, &seal, &index), Ok(()));
     assert_eq!(check_file(&seal, &file), Ok(()));
@@ -59,7 +60,7 @@ fn a_whole_file_passes_and_changed_bytes_are_found_everywhere() {
 }
 
 #[test]
-fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
+fn corruption_in_each_field_is_reported_with_the_affected_leaves() {
     let (file, seal, index) = closed(7);
     let (second, behind) = index.spans().nth(1).expect("a second frame");
     let whole = (FIRST, FIRST + 255);
@@ -82,7 +83,7 @@ fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
         bad[at] ^= 1;
         assert_eq!(examine(&bad, &seal, &index), Err(SegmentDefect { first, last, flaw }), "{what}");
     }
-    // A damaged record also affects the records after it in its frame.
+    // A corrupt record also makes the following records in its frame unreadable.
     let mut bad = file.clone();
     bad[at + 3 * (RECORD_HEAD_BYTES + 48) + RECORD_HEAD_BYTES] ^= 1;
     let fault = examine(&bad, &seal, &index).expect_err("found");
@@ -90,7 +91,7 @@ fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
 }
 
 #[test]
-fn a_file_whose_checksums_were_all_made_to_fit_is_found_by_the_tree_and_by_the_seal() {
+fn tampering_with_recomputed_checksums_is_detected_by_the_tree_and_the_seal() {
     let (file, seal, _) = closed(7);
     let (other, other_seal, other_index) = closed(8);
     assert_eq!(examine(&other, &other_seal, &other_index), Ok(()));

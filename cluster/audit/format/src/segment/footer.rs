@@ -1,93 +1,100 @@
-//! Footer of a closed segment: positions of frames and search index, all leaf hashes, roots of all
-//! tiles, and a digest.
+//! The footer of a closed segment. It contains the offsets of the frames and the search index, all
+//! leaf hashes, the root of each tile (256 leaves), and a digest of the file.
 //!
-//! The bytes before the footer determine it. Readers can recompute it and must not trust it
-//! unchecked.
+//! The footer is fully determined by the bytes before it. Readers can recompute it, and must not
+//! trust it without verification.
 
 use super::SegmentError;
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 
-/// First bytes of a footer.
+/// Magic bytes at the start of a footer.
 const MAGIC: [u8; 4] = *b"FOOT";
-/// Last bytes of a closed segment.
+/// Magic bytes at the end of a closed segment.
 const END_MAGIC: [u8; 8] = *b"NTHLSEND";
-/// Bytes of length, checksum and magic at the end.
+/// Length in bytes of the footer's trailer, which contains the footer's length, its checksum and
+/// the magic bytes.
 pub const END_BYTES: usize = 16;
-/// Bytes of magic, three counts, digest and position of the search index.
+/// Length in bytes of the footer's leading fields: magic bytes, three counts, digest and location
+/// of the search index.
 const HEAD_BYTES: usize = 64;
 const FIXED_BYTES: usize = HEAD_BYTES + END_BYTES;
 const FRAME_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
-/// Position of a frame.
+/// The position at which a frame starts, in the file and in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameStart {
-    /// Offset from the start of the file.
+    /// Byte offset of the frame from the start of the file.
     pub offset: u64,
     /// Index of the frame's first leaf.
     pub first_index: u64,
 }
 
-/// Position of the search index, and the newest dictionary for bodies.
+/// The location of the search index in a segment file, and the newest compression dictionary that
+/// the segment's bodies may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexLocation {
-    /// Offset from the start of the file.
+    /// Byte offset of the search index from the start of the file.
     pub offset: u64,
-    /// Length in bytes.
+    /// Length of the search index in bytes.
     pub length: u32,
-    /// Newest dictionary that compressed bodies in this segment may use.
+    /// Number of the newest dictionary that compressed bodies in this segment may use.
     pub dictionary: u32,
 }
 
 layout!(FrameStart: offset, first_index);
 layout!(IndexLocation: offset, length, dictionary);
 
-/// A footer's contents.
+/// The decoded footer of a closed segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentFooter {
-    /// SHA-256 over all bytes before the footer. Equal digests mean equal segments.
+    /// SHA-256 of all bytes before the footer. Segments with equal digests are identical.
     pub content_digest: Hash,
-    /// The search index.
+    /// The location of the search index.
     pub index: IndexLocation,
-    /// Frames in order.
+    /// The start of each frame, in order.
     pub frames: Vec<FrameStart>,
     /// Hash of each leaf, in order.
     pub leaf_hashes: Vec<Hash>,
-    /// Root of each 256 leaves, in order (level 8 of the tree).
+    /// Root hash of each tile of 256 leaves, in order. These hashes form level 8 of the Merkle
+    /// tree.
     pub tile_hashes: Vec<Hash>,
 }
 
-/// Returns the footer's length, from the last [`END_BYTES`] bytes of a file. The caller then reads
-/// that many bytes from the end.
+/// Returns the footer's length, given the last [`END_BYTES`] bytes of a file. The caller can then
+/// read that many bytes from the end of the file.
 pub fn footer_bytes(end: &[u8; END_BYTES]) -> Option<usize> {
     length_in(end, END_MAGIC).filter(|length| *length >= FIXED_BYTES)
 }
 
-/// Returns the length in the last bytes of a footer, if they end with `magic`.
+/// Returns the length that is stored in a footer's trailer, or `None` if the trailer does not end
+/// with `magic`.
 pub(super) fn length_in(end: &[u8; END_BYTES], magic: [u8; 8]) -> Option<usize> {
     Reader::new(end).u32().filter(|_| end.ends_with(&magic)).map(|length| length as usize)
 }
 
-/// Returns the footer at the end of `bytes`, whose length `length_of` reads from the last bytes.
+/// Returns the footer at the end of `bytes`. `length_of` reads the footer's length from its
+/// trailer.
 pub(super) fn last_bytes(bytes: &[u8], length_of: fn(&[u8; END_BYTES]) -> Option<usize>) -> Option<&[u8]> {
     bytes.get(bytes.len().checked_sub(length_of(bytes.last_chunk()?)?)?..)
 }
 
-/// Appends the last bytes of a footer: its length, its checksum and `magic`.
+/// Appends a footer's trailer: the footer's length, its checksum and `magic`.
 pub(super) fn put_end(out: &mut Vec<u8>, magic: [u8; 8]) {
     put!(out, (out.len() + END_BYTES) as u32, crc32c::crc32c(out), magic);
 }
 
-/// True if the checksum in the last bytes of a footer matches the bytes before it.
+/// Returns `true` if the checksum in the footer's trailer matches the preceding bytes of the
+/// footer.
 pub(super) fn is_intact(footer: &[u8]) -> bool {
     footer.split_last_chunk::<12>().is_some_and(|(covered, end)| crc32c::crc32c(covered).to_le_bytes() == end[..4])
 }
 
-/// Returns the offset of a tile's leaf hashes in the file. `tile` counts from the segment's start.
-/// This allows reading one tile without the rest of the footer. The reader must compare it with the
-/// tile's root.
+/// Returns the file offset of one tile's leaf hashes, so that they can be read without the rest of
+/// the footer. `tile` is the tile's index within the segment. The caller must verify the hashes
+/// against the tile's root.
 pub fn tile_offset(footer_offset: u64, frames: usize, tile: u64) -> u64 {
     let hashes = footer_offset.saturating_add((HEAD_BYTES + frames * FRAME_BYTES) as u64);
     hashes.saturating_add(tile.saturating_mul(TILE_LEAVES * HASH_BYTES as u64))
@@ -106,7 +113,7 @@ impl SegmentFooter {
         out
     }
 
-    /// Reads the footer at the end of `bytes`: a footer alone or a whole segment.
+    /// Decodes the footer at the end of `bytes`, which may be just the footer or a whole segment.
     pub fn decode_end(bytes: &[u8]) -> Result<Self, SegmentError> {
         let footer = last_bytes(bytes, footer_bytes).ok_or(SegmentError::NoFooter)?;
         if !is_intact(footer) {

@@ -1,10 +1,11 @@
-//! Finds any record of a segment with one read, from the positions of the frames. They come from a
-//! footer or from an open writer.
+//! Maps a leaf index to the frame that contains it, so that any record of a segment can be fetched
+//! with a single read. The frame positions come from the footer of a closed segment, or from the
+//! writer of an open segment.
 
 use super::footer::FrameStart;
 use super::{Record, SegmentFooter, read_record};
 
-/// Positions of all frames of a segment.
+/// The positions of all frames in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentIndex {
     frames: Vec<FrameStart>,
@@ -12,19 +13,20 @@ pub struct SegmentIndex {
     next_index: u64,
 }
 
-/// The part of a file that contains one frame.
+/// The byte range of one frame in a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameSpan {
-    /// Offset from the start of the file.
+    /// Byte offset of the frame from the start of the file.
     pub offset: u64,
-    /// Length of the frame in bytes, including its end mark.
+    /// Length of the frame in bytes, including its end marker.
     pub length: u64,
     /// Index of the frame's first leaf.
     pub first_index: u64,
 }
 
 impl SegmentIndex {
-    /// Index of a closed segment. `first_index` comes from the header.
+    /// Builds the index of a closed segment from its footer. `first_index` is the index of the
+    /// segment's first leaf, which is stored in the header.
     pub fn from_footer(footer: &SegmentFooter, first_index: u64) -> Self {
         let next_index = first_index.saturating_add(footer.leaf_hashes.len() as u64);
         Self { frames: footer.frames.clone(), frames_end: footer.index.offset, next_index }
@@ -34,7 +36,7 @@ impl SegmentIndex {
         Self { frames, frames_end, next_index }
     }
 
-    /// All frames in order, each with the index of the leaf after it.
+    /// Returns all frames in order, each with the index of the first leaf after that frame.
     pub fn spans(&self) -> impl Iterator<Item = (FrameSpan, u64)> + use<'_> {
         self.frames.iter().filter_map(|frame| {
             let span = self.frame_of(frame.first_index)?;
@@ -43,34 +45,35 @@ impl SegmentIndex {
         })
     }
 
-    /// End of the last frame. In a closed segment, the search index starts here.
+    /// Returns the file offset at which the last frame ends. In a closed segment, the search index
+    /// starts at this offset.
     pub fn frames_end(&self) -> u64 {
         self.frames_end
     }
 
-    /// Index after the last leaf.
+    /// Returns the index that follows the segment's last leaf.
     pub fn next_index(&self) -> u64 {
         self.next_index
     }
 
-    /// The frame that contains a leaf.
+    /// Returns the frame that contains the leaf, or `None` if the leaf is not in this segment.
     pub fn frame_of(&self, leaf_index: u64) -> Option<FrameSpan> {
         frame_among(&self.frames, self.frames_end, self.next_index, leaf_index)
     }
 
-    /// Number of the frame that contains a leaf, from 0.
+    /// Returns the zero-based number of the frame that contains the leaf.
     pub fn frame_number_of(&self, leaf_index: u64) -> Option<usize> {
         self.frames.partition_point(|frame| frame.first_index <= leaf_index).checked_sub(1)
     }
 
-    /// Positions of the frames, in order.
+    /// Returns the start of each frame, in order.
     pub fn frames(&self) -> &[FrameStart] {
         &self.frames
     }
 }
 
-/// Finds the frame that contains a leaf. The frames end at offset `frames_end`, and their last leaf
-/// is the one before `next_index`.
+/// Finds the frame that contains a leaf. `frames_end` is the file offset at which the last frame
+/// ends, and `next_index` is the index that follows the last leaf.
 pub(super) fn frame_among(
     frames: &[FrameStart],
     frames_end: u64,
@@ -88,13 +91,14 @@ pub(super) fn frame_among(
 }
 
 impl FrameSpan {
-    /// The record of a leaf in the frame's bytes. `None` if it is missing or its checksum is wrong.
+    /// Returns the record with the given leaf index from the frame's bytes, or `None` if the record
+    /// is missing or its checksum does not match.
     pub fn record<'a>(&self, frame: &'a [u8], leaf_index: u64) -> Option<Record<'a>> {
         self.records(frame, leaf_index).next()
     }
 
-    /// The records of a frame from a leaf onwards, up to the frame's end or the first wrong
-    /// checksum.
+    /// Iterates over the frame's records, starting at `leaf_index`. Iteration stops at the end of
+    /// the frame or at the first checksum mismatch.
     pub fn records<'a>(&self, frame: &'a [u8], leaf_index: u64) -> impl Iterator<Item = Record<'a>> + use<'a> {
         let mut rest = frame;
         let mut next = self.first_index;
@@ -105,7 +109,7 @@ impl FrameSpan {
             next += 1;
             Some(record)
         });
-        // A leaf before the frame is not in it.
+        // Yield nothing if the requested leaf precedes this frame.
         let wanted = self.first_index <= leaf_index;
         all.filter(move |record| wanted && record.leaf_index >= leaf_index)
     }

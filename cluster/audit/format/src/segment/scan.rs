@@ -1,8 +1,9 @@
-//! Reads an open or closed segment from the start and finds the end of its valid part.
+//! Reads an open or closed segment from the start and finds the end of its valid prefix.
 //!
-//! To recover after a crash: scan, truncate the file to [`SegmentScan::valid_bytes`], and continue
-//! with [`SegmentScan::into_writer`]. [`SegmentScan::is_damaged_inside`] tells damage in the middle
-//! from a torn tail. Damage in the last record looks like a torn tail.
+//! To recover after a crash, scan the file, truncate it to [`SegmentScan::valid_bytes`], and
+//! continue writing with [`SegmentScan::into_writer`]. [`SegmentScan::is_damaged_inside`]
+//! distinguishes corruption in the middle of the file from a torn write at its end. Corruption in
+//! the last record cannot be distinguished from a torn write.
 
 use super::state::State;
 use super::{
@@ -11,7 +12,8 @@ use super::{
 };
 use crate::tree;
 
-/// An iterator over a segment's records. [`SegmentScan::end`] tells the result afterwards.
+/// An iterator over a segment's records. After the iteration, [`SegmentScan::end`] returns how the
+/// scan ended.
 #[derive(Debug, Clone)]
 pub struct SegmentScan<'a> {
     bytes: &'a [u8],
@@ -19,36 +21,36 @@ pub struct SegmentScan<'a> {
     end: Option<ScanEnd>,
 }
 
-/// Result of a scan.
+/// The state in which a scan found the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanEnd {
-    /// All bytes are valid records and end marks. There is no footer.
+    /// The segment is still open: all records and end markers are valid, and there is no footer.
     Open,
-    /// All bytes are valid, including the footer.
+    /// The segment is closed, and all bytes including the footer are valid.
     Closed,
     /// The bytes from `offset` onwards are invalid.
     Damaged {
-        /// End of the valid part.
+        /// Byte offset at which the valid prefix ends.
         offset: u64,
         /// Index of the first leaf that is missing.
         leaf_index: u64,
-        /// Defect of the bytes.
+        /// The kind of corruption.
         damage: Damage,
     },
 }
 
 impl<'a> SegmentScan<'a> {
-    /// Scans a segment's bytes.
+    /// Starts a scan of a segment's bytes. Returns an error if the header is invalid.
     pub fn new(bytes: &'a [u8]) -> Result<Self, SegmentError> {
         Ok(Self { bytes, state: State::new(SegmentMeta::decode(bytes)?), end: None })
     }
 
-    /// Cluster, log and first leaf of the segment.
+    /// Returns the contents of the segment's header.
     pub fn meta(&self) -> &SegmentMeta {
         &self.state.meta
     }
 
-    /// Result of the scan; `None` before its end.
+    /// Returns the result of the scan, or `None` if the scan has not finished.
     pub fn end(&self) -> Option<ScanEnd> {
         self.end
     }
@@ -63,7 +65,7 @@ impl<'a> SegmentScan<'a> {
         }
     }
 
-    /// Number of valid bytes so far, from the start.
+    /// Returns the length in bytes of the prefix that has been validated so far.
     pub fn valid_bytes(&self) -> u64 {
         match self.end {
             Some(ScanEnd::Closed) => self.bytes.len() as u64,
@@ -71,31 +73,35 @@ impl<'a> SegmentScan<'a> {
         }
     }
 
-    /// True if the scan ended at invalid bytes that an intact record follows. A write that was cut
-    /// short leaves none, so either storage changed these bytes or it lost sectors out of order.
+    /// Returns `true` if the scan stopped at invalid bytes that are followed by an intact record.
+    ///
+    /// An interrupted write leaves no intact record after the invalid bytes. The storage device has
+    /// therefore either corrupted these bytes or lost sectors out of order.
     pub fn is_damaged_inside(&self) -> bool {
         let Some(ScanEnd::Damaged { damage, .. }) = self.end else { return false };
         let rest = self.rest();
         !matches!(damage, Damage::Index | Damage::Footer) && (1..rest.len()).any(|at| read_record(&rest[at..]).is_ok())
     }
 
-    /// Builds the search index of the leaves so far. It can replace a damaged one.
+    /// Builds the search index for the leaves scanned so far. The result can replace a corrupt
+    /// index.
     pub fn search_index(&self) -> Vec<u8> {
         search::encode(&self.state.rows, self.state.meta.first_index, &self.state.frames)
     }
 
-    /// Body roots of the complete tiles so far.
+    /// Returns the body root of each complete tile scanned so far.
     pub fn body_roots(&self) -> &[tree::Hash] {
         self.state.bodies.roots()
     }
 
-    /// Index of the leaf after the last valid one.
+    /// Returns the index that follows the last valid leaf.
     pub fn next_index(&self) -> u64 {
         self.state.next_index()
     }
 
-    /// Reads to the end and returns a writer that continues at [`SegmentScan::valid_bytes`]. The
-    /// caller must truncate the file there first. `None` for a closed segment.
+    /// Finishes the scan and returns a writer that continues at [`SegmentScan::valid_bytes`], or
+    /// `None` if the segment is closed. The caller must truncate the file to that length before it
+    /// appends.
     pub fn into_writer(mut self) -> Option<SegmentWriter> {
         if self.finish() == ScanEnd::Closed { None } else { Some(SegmentWriter::resume(self.state)) }
     }
@@ -111,7 +117,8 @@ impl<'a> SegmentScan<'a> {
         self.end = Some(ScanEnd::Damaged { offset, leaf_index, damage });
     }
 
-    /// Reads the end mark if one is due. False if the scan ended there.
+    /// Reads the frame's end marker if one is expected at the current position. Returns `false` if
+    /// the scan ends because the marker is missing or invalid.
     fn read_due_end_mark(&mut self) -> bool {
         let Some(due) = self.state.end_mark_due() else { return true };
         match self.rest().first_chunk::<END_MARK_BYTES>() {

@@ -1,9 +1,12 @@
-//! Seals: the hashes of a closed segment, stored outside its file. They are enough to rebuild the
-//! log's tree without the file, and to verify the file. A log's manifest is a journal of seals and
-//! of later changes to segments (FORMATS.md, section 4). The last record for a segment counts.
+//! Seals and the manifest that stores them. A *seal* contains the hashes of a closed segment and is
+//! stored outside the segment's file. It is sufficient to rebuild the log's Merkle tree without the
+//! file, and to verify the file.
 //!
-//! This module handles bytes only. A seal describes the segment at the time of closing. It does not
-//! say if the file is still intact.
+//! A log's *manifest* is a journal of seals and of later changes to segments (FORMATS.md, section
+//! 4). The last record for a segment takes precedence.
+//!
+//! This module only encodes and decodes bytes. A seal describes the segment at the time when it was
+//! closed, and does not indicate whether the file is still intact.
 
 use super::{HEADER_BYTES, SegmentFooter, SegmentMeta};
 use crate::field::{Field, layout, put};
@@ -11,54 +14,56 @@ use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 use nethical_protocol::limits::SEGMENT_LEAVES_MAX;
 
-/// First bytes of a seal.
+/// Magic bytes at the start of a seal.
 const MAGIC: [u8; 4] = *b"SEA2";
-/// First bytes of the record for a segment that moved to the warm tier.
+/// Magic bytes at the start of the manifest record for a segment's move to the warm tier.
 const WARM_MAGIC: [u8; 4] = *b"WAR2";
-/// Bytes of a seal without its tiles: magic, count of leaves, header, digest, checksum.
+/// Length in bytes of a seal's fixed-size fields: magic bytes, leaf count, segment header, digest
+/// and checksum.
 const FIXED_BYTES: usize = 4 + 4 + HEADER_BYTES + 32 + 4;
-/// Bytes for each tile: root of its leaves, root of its bodies.
+/// Number of bytes that a seal stores per tile: the root of the tile's leaves and its body root.
 const TILE_BYTES: usize = 64;
-/// Magic, first leaf, digest, counts of dropped bodies, checksum.
+/// Length in bytes of a warm-tier record: magic bytes, first leaf index, digest, two counts of
+/// dropped bodies and checksum.
 const WARM_BYTES: usize = 4 + 8 + 32 + 4 + 4 + 4;
 
-/// Hashes of a closed segment.
+/// The hashes of a closed segment, against which its file can be verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentSeal {
-    /// Contents of its header.
+    /// The contents of the segment's header.
     pub meta: SegmentMeta,
-    /// SHA-256 over all bytes before the footer of the closed segment.
+    /// SHA-256 of all bytes before the footer of the closed segment.
     pub content_digest: Hash,
-    /// Root of each 256 leaves, in order. They cover all leaves of the segment.
+    /// Root hash of each tile of 256 leaves, in order. The tiles cover all leaves of the segment.
     pub tile_hashes: Vec<Hash>,
-    /// Body root of each 256 leaves, in order.
+    /// Body root of each tile of 256 leaves, in order.
     pub body_hashes: Vec<Hash>,
-    /// Hashes of its warm file, if it moved to the warm tier.
+    /// The seal of the segment's warm file, if the segment has moved to the warm tier.
     pub warm: Option<WarmSeal>,
 }
 
-/// Hashes of a warm segment's file. Replicas may have dropped different bodies. Their files then
-/// differ.
+/// The digest of a warm segment file, and the number of bodies that were dropped from it. It can
+/// differ between replicas, because they may have dropped different bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WarmSeal {
-    /// SHA-256 over all bytes before its footer.
+    /// SHA-256 of all bytes before the warm file's footer.
     pub digest: Hash,
-    /// Bodies dropped because of an erasure.
+    /// Number of bodies that were dropped because of an erasure.
     pub erased: u32,
-    /// Bodies dropped because they expired.
+    /// Number of bodies that were dropped because they expired.
     pub expired: u32,
 }
 
 layout!(WarmSeal: digest, erased, expired);
 
 impl WarmSeal {
-    /// Number of bodies that the file lacks, for either reason.
+    /// Returns the total number of bodies that were dropped from the file.
     pub fn dropped(&self) -> u64 {
         u64::from(self.erased) + u64::from(self.expired)
     }
 
-    /// Encodes the record for the manifest. It follows the seal of the segment that starts at
-    /// `first_index`.
+    /// Encodes the manifest record for the move to the warm tier. In the manifest, this record
+    /// comes after the seal of the segment that starts at `first_index`.
     pub fn encode(&self, first_index: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(WARM_BYTES);
         put!(&mut out, WARM_MAGIC, first_index, self, crc32c::crc32c(&out));
@@ -71,8 +76,9 @@ impl WarmSeal {
 }
 
 impl SegmentSeal {
-    /// Builds a seal from a footer and the matching body roots. `None` if the leaves do not fill
-    /// whole tiles: a closed segment always has whole tiles.
+    /// Builds a seal from a segment's footer and body roots. Returns `None` unless the segment
+    /// consists of complete tiles, as a closed segment always does, and there is one body root per
+    /// tile.
     pub fn of(meta: SegmentMeta, footer: &SegmentFooter, body_hashes: Vec<Hash>) -> Option<Self> {
         let leaves = footer.leaf_hashes.len() as u64;
         let is_full = leaves > 0 && leaves == footer.tile_hashes.len() as u64 * TILE_LEAVES;
@@ -82,12 +88,12 @@ impl SegmentSeal {
         is_full.then_some(Self { meta, content_digest, tile_hashes, body_hashes, warm: None })
     }
 
-    /// Index after the segment's last leaf.
+    /// Returns the index that follows the segment's last leaf.
     pub fn next_index(&self) -> u64 {
         self.meta.first_index.saturating_add(self.tile_hashes.len() as u64 * TILE_LEAVES)
     }
 
-    /// Encodes the seal for the manifest, followed by the record of its move.
+    /// Encodes the seal for the manifest, followed by the warm-tier record if the segment has one.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         put!(&mut out, (self.tile_hashes.len() as u64 * TILE_LEAVES) as u32, self.meta.encode(), self.content_digest);
@@ -97,8 +103,9 @@ impl SegmentSeal {
         out
     }
 
-    /// Decodes all valid seals of a manifest, each with the last record of its move. Skips invalid
-    /// seals and a torn end: the files' own footers contain the same hashes.
+    /// Decodes all valid seals in a manifest, each with its most recent warm-tier record. Invalid
+    /// seals and a partially written last record are skipped, because the footers of the segment
+    /// files contain the same hashes.
     pub fn decode_all(mut bytes: &[u8]) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         while let Some(length) = length_of(bytes).filter(|length| *length <= bytes.len()) {
@@ -125,13 +132,14 @@ impl SegmentSeal {
     }
 }
 
-/// Returns the bytes before the checksum at the end, if the checksum matches.
+/// Verifies the CRC-32C in the last four bytes. Returns the preceding bytes if it matches.
 pub(super) fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let (covered, checksum) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
     (crc32c::crc32c(covered).to_le_bytes() == checksum).then_some(covered)
 }
 
-/// Returns the length of the record that starts here. `None` if it is not a valid record.
+/// Returns the length of the manifest record at the start of `bytes`, or `None` if no valid record
+/// starts there.
 fn length_of(bytes: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(bytes);
     let magic: [u8; 4] = reader.array()?;
@@ -162,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_seal_is_left_out_and_the_others_are_read() {
+    fn a_corrupt_seal_is_skipped_and_the_other_seals_are_decoded() {
         let seals = [seal(0, 2), seal(512, 1), seal(768, 3)];
         let whole: Vec<u8> = seals.iter().flat_map(SegmentSeal::encode).collect();
         assert_eq!(SegmentSeal::decode_all(&whole), seals);

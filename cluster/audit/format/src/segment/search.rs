@@ -1,9 +1,13 @@
-//! Search index of a closed segment. It finds candidates for a filter without reading the leaves.
+//! The search index of a closed segment. It finds the leaves that may match a filter, without
+//! reading the leaves.
 //!
-//! The segment's leaves determine the index, so the files of all replicas stay equal. Head, zone
-//! maps and each dimension have separate checksums. Each part can be read alone, and a damaged
-//! index does not count as a damaged segment. [`Filter::matches`] makes the final decision on the
-//! leaf. FORMATS.md has the byte tables.
+//! The index is determined by the segment's leaves, so segment files remain identical on all
+//! replicas. The index header, the zone maps and the postings of each dimension have separate
+//! checksums, so each part can be read on its own. A corrupt index is not treated as a corrupt
+//! segment.
+//!
+//! The index only yields candidates, which the caller must check with [`Filter::matches`].
+//! FORMATS.md specifies the byte layout.
 
 use roaring::RoaringBitmap;
 
@@ -26,19 +30,20 @@ pub use row::{Rows, key_of};
 use row::{bucket_of, rule_key};
 
 const MAGIC: [u8; 4] = *b"SIDX";
-/// Magic, leaves, frames, zone of all leaves, size of the presence filter, length and checksum of
-/// nine parts.
+/// Length in bytes of the fixed-size fields in the index header: magic bytes, leaf count, frame
+/// count, Bloom filter size, the zone map of the whole segment, and the length and checksum of each
+/// of the nine parts.
 const FIXED_BYTES: usize = 16 + ranges::ZONE_BYTES + PARTS * 8;
 const PARTS: usize = 1 + Dimension::ALL.len();
-/// Largest head of an index.
+/// Maximum length of the index header in bytes.
 pub const HEAD_BYTES_MAX: usize = FIXED_BYTES + bloom::BYTES_MAX + 4;
 
-/// One part of an index.
+/// Identifies a part of the search index that can be read on its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum IndexSection {
-    /// Zone maps of the frames.
+    /// The zone maps, one for each frame.
     Zones,
-    /// Postings of a dimension.
+    /// The posting lists of one dimension.
     Postings(Dimension),
 }
 
@@ -51,32 +56,33 @@ impl IndexSection {
     }
 }
 
-/// Position of a part.
+/// The location and checksum of one part of the search index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartSpan {
-    /// Offset from the start of the index.
+    /// Byte offset of the part from the start of the index.
     pub offset: u64,
-    /// Length in bytes.
+    /// Length of the part in bytes.
     pub length: u32,
     checksum: u32,
 }
 
-/// Head of an index. Nodes keep it in memory for each segment: about 0.3 to 2.3 KiB.
+/// The header of a search index. Nodes keep the header of each segment in memory, where it takes
+/// about 0.3 to 2.3 KiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SearchHead {
     /// Number of leaves in the segment.
     pub leaves: u32,
-    /// Number of frames.
+    /// Number of frames in the segment.
     pub frames: u32,
-    /// Zone of all leaves.
+    /// The range of log times and risk scores across the whole segment.
     pub zone: ZoneMap,
     presence: SegmentBloomFilter,
     parts: [PartSpan; PARTS],
 }
 
-/// The index is damaged. Build it again from the leaves.
+/// The error for a corrupt search index. The index can be rebuilt from the segment's leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the segment's search index is damaged")]
+#[error("the segment's search index is corrupt")]
 pub struct DamagedIndex;
 
 /// Encodes the index of a segment's leaves. `frames` are the positions of the segment's frames.
@@ -113,7 +119,8 @@ fn encode_zones(rows: &Rows, first_index: u64, frames: &[FrameStart]) -> Vec<u8>
 }
 
 impl SearchHead {
-    /// Decodes the head at the start of `bytes`: a whole index or its first [`HEAD_BYTES_MAX`].
+    /// Decodes the header at the start of `bytes`, which may be the whole index or only its first
+    /// [`HEAD_BYTES_MAX`] bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, DamagedIndex> {
         Self::read(bytes).ok_or(DamagedIndex)
     }
@@ -141,17 +148,18 @@ impl SearchHead {
         Some(Self { leaves, frames, zone, presence, parts })
     }
 
-    /// Position of a part.
+    /// Returns the location of a part within the index.
     pub fn span(&self, part: IndexSection) -> PartSpan {
         self.parts[part.number()]
     }
 
-    /// Length of the whole index in bytes.
+    /// Returns the length of the whole index in bytes.
     pub fn index_bytes(&self) -> u64 {
         self.parts.last().map_or(0, |part| part.offset + u64::from(part.length))
     }
 
-    /// False if no leaf of the segment can match.
+    /// Returns `false` if no leaf in the segment can match the filter. A result of `true` may be a
+    /// false positive.
     pub fn admits(&self, filter: &Filter) -> bool {
         let held =
             |(dimension, keys): &(Dimension, Vec<u64>)| keys.iter().any(|key| self.presence.may_hold(*dimension, *key));
@@ -160,14 +168,14 @@ impl SearchHead {
 }
 
 impl PartSpan {
-    /// Decodes the zone maps.
+    /// Verifies this part's length and checksum, and decodes it as zone maps.
     pub fn zones(&self, bytes: &[u8]) -> Result<Vec<ZoneMap>, DamagedIndex> {
         self.check(bytes)?;
         let mut reader = Reader::new(bytes);
         reader.list(bytes.len() / ranges::ZONE_BYTES).filter(|_| reader.is_empty()).ok_or(DamagedIndex)
     }
 
-    /// Decodes the postings.
+    /// Verifies this part's length and checksum, and decodes it as posting lists.
     pub fn postings(&self, bytes: Vec<u8>) -> Result<Postings, DamagedIndex> {
         self.check(&bytes)?;
         Postings::decode(bytes).ok_or(DamagedIndex)
@@ -179,8 +187,9 @@ impl PartSpan {
     }
 }
 
-/// Returns the keys that a filter requires, by dimension. A leaf must have one key of each. The
-/// most selective dimensions come first.
+/// Returns the index keys to look up for a filter, grouped by dimension. A matching leaf must have
+/// at least one of the listed keys in every returned dimension. The most selective dimensions come
+/// first.
 pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
     let mut all = Vec::new();
     let id = |dimension, id: Option<_>| id.map(|id| (dimension, vec![key_of(id)]));
@@ -193,19 +202,21 @@ pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
         let (least, most) = filter.risks();
         all.push((Dimension::Risk, (bucket_of(least)..=bucket_of(most)).map(u64::from).collect()));
     }
-    // An agent's key already implies its tenant.
+    // An agent's index key already implies its tenant, so the tenant is looked up only without an
+    // agent.
     all.extend(id(Dimension::Tenant, filter.tenant.filter(|_| filter.agent.is_none())));
     all.extend(filter.kind.map(|kind| (Dimension::Kind, vec![u64::from(kind)])));
     all
 }
 
-/// Keys of the tenants with leaves in a segment, ascending, from the postings by tenant. `None` if
-/// the postings do not list them.
+/// Returns the index keys of all tenants that have leaves in a segment, in ascending order.
+/// `postings` must be the tenant dimension. Returns `None` if the postings use the hashed encoding,
+/// which does not store full keys.
 pub fn tenants(postings: &Postings) -> Option<Vec<u64>> {
     Some(postings.keys()?.into_iter().filter(|key| *key != key_of(KeyedId::NONE)).collect())
 }
 
-/// Positions of the leaves that may have one of these keys.
+/// Returns the positions within the segment of the leaves that may have any of `keys`.
 pub fn positions_of(postings: &Postings, keys: &[u64]) -> Result<RoaringBitmap, DamagedIndex> {
     let mut positions = RoaringBitmap::new();
     for key in keys {

@@ -1,4 +1,5 @@
-//! Bounds of lists and ranges of numbers in leaves. Checked before encoding and after decoding.
+//! Validates the list lengths and numeric ranges in a leaf. These checks run before encoding and
+//! after decoding.
 
 use super::{COSTS_MAX, DETECTIONS_MAX, ERASED_MAX, LeafError, QUOTA_MAX, RULES_MAX};
 use crate::leaf::{ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, NoticeLeaf, ReservationLeaf};
@@ -28,7 +29,8 @@ pub(super) fn check_ended(ended: &ReservationLeaf) -> Result<(), LeafError> {
 }
 
 pub(super) fn check_approval(decided: &ApprovalLeaf) -> Result<(), LeafError> {
-    // Approved, denied, expired or closed. A use is recorded by its decision.
+    // The valid states are approved, denied, expired and closed. The use of an approval is recorded
+    // by the decision that uses it.
     range("state", matches!(decided.state, 1..=3 | 5))
 }
 
