@@ -1,76 +1,79 @@
-//! Generations of the cluster's signing key. Each is one Ed25519 key that signs for all logs, and
-//! is valid for a range of leaves in the cluster log.
+//! Generations of the cluster's signing key. Each generation is one Ed25519 key that signs the
+//! checkpoints of all logs, and is valid for a range of leaves in the cluster log.
 //!
-//! A checkpoint contains no time, but the cluster log has an order. The control group activates and
-//! retires keys between two of its leaves. This determines the exact leaves for which a generation
-//! was in force. Public keys only.
+//! Checkpoints have no timestamps, so validity is defined by position in the cluster log. The
+//! control group activates or retires a key between two leaves of the cluster log, which determines
+//! exactly for which leaves the generation was active. This module handles only public keys.
 
 use nethical_protocol::api::{ClusterKeyView, VerifierKeys};
 
 use crate::note::{KeyKind, NoteError, VerifierKey};
 
-/// Generations that a cluster may have.
+/// Maximum number of key generations in a cluster.
 pub const GENERATIONS_MAX: usize = 256;
 
-/// One generation.
+/// One generation of the cluster's signing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Generation {
-    /// From 1.
+    /// The generation number, starting at 1.
     pub number: u32,
-    /// The public key of all logs.
+    /// The Ed25519 public key, which all logs share.
     pub public: [u8; 32],
-    /// Size of the cluster log when the key came into force.
+    /// Size of the cluster log when the key became active.
     pub since_leaf: u64,
-    /// Size of the cluster log when the key retired. None while it is in force.
+    /// Size of the cluster log when the key was retired, or `None` while it is active.
     pub until_leaf: Option<u64>,
 }
 
 impl Generation {
-    /// The verifier key for one log.
+    /// Returns this generation's verifier key for the log named `origin`.
     ///
     /// # Errors
-    /// If the origin is not permitted as a key's name.
+    /// Returns an error if `origin` is not a valid key name.
     pub fn key(&self, origin: &str) -> Result<VerifierKey, NoteError> {
         VerifierKey::new(origin, KeyKind::Log, self.public)
     }
 
-    /// True while this key signs checkpoints.
+    /// Returns `true` if the key has not been retired, and therefore still signs checkpoints.
     pub fn is_currently_active(&self) -> bool {
         self.until_leaf.is_none()
     }
 
-    /// True if the key was in force when the cluster log got this leaf.
+    /// Returns `true` if the key was active when the leaf with this index was appended to the
+    /// cluster log.
     pub fn covers(&self, leaf: u64) -> bool {
         self.since_leaf <= leaf && self.until_leaf.is_none_or(|until| leaf < until)
     }
 }
 
-/// All generations so far, oldest first. An empty list means unknown; signatures are then not
-/// checked against generations.
+/// All generations of the cluster's signing key, oldest first. An empty list means that the
+/// generations are unknown, and disables the check that a signature's key was active.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Generations(pub Vec<Generation>);
 
 impl Generations {
-    /// Verifier keys of a log from all generations, newest first.
+    /// Returns the verifier keys of all generations for the log named `origin`, newest first.
     pub fn keys(&self, origin: &str) -> Vec<VerifierKey> {
         self.0.iter().rev().filter_map(|generation| generation.key(origin).ok()).collect()
     }
 
-    /// Verifier keys that sign the log's checkpoints now, newest first.
+    /// Returns the verifier keys of the active generations for the log named `origin`, newest
+    /// first.
     pub fn active_keys(&self, origin: &str) -> Vec<VerifierKey> {
         let in_force = self.0.iter().rev().filter(|generation| generation.is_currently_active());
         in_force.filter_map(|generation| generation.key(origin).ok()).collect()
     }
 
-    /// The generation whose key for that log has this id.
+    /// Returns the generation whose verifier key for `origin` has the id `key_id`.
     pub fn of_key(&self, origin: &str, key_id: u32) -> Option<&Generation> {
         self.0.iter().find(|generation| generation.key(origin).is_ok_and(|key| key.id() == key_id))
     }
 
-    /// Checks that the key with this id was in force at that leaf of the cluster log. Accepts any
-    /// key if no generation is known.
+    /// Checks that the key with the id `key_id` was active at index `leaf` of the cluster log.
+    /// Accepts any key if the list of generations is empty.
     ///
-    /// Explanation for a person.
+    /// # Errors
+    /// Returns a human-readable explanation if the key is unknown or was not active.
     pub fn may_have_signed(&self, origin: &str, key_id: u32, leaf: u64) -> Result<(), String> {
         if self.0.is_empty() {
             return Ok(());
@@ -78,19 +81,21 @@ impl Generations {
         match self.of_key(origin, key_id) {
             Some(generation) if generation.covers(leaf) => Ok(()),
             Some(Generation { number, .. }) => {
-                Err(format!("it is signed by generation {number} of the cluster's key, which was not in force then"))
+                Err(format!("signed by generation {number} of the cluster's key, which was not active at the time"))
             }
-            None => Err(format!("the cluster never had the key {key_id:08x}")),
+            None => Err(format!("signed by key {key_id:08x}, which never belonged to the cluster")),
         }
     }
 }
 
-/// Reads all generations of the cluster's key from a node's answer. Empty if the node reports none.
+/// Extracts all generations of the cluster's key from a node's API response. The result is empty if
+/// the node reports none.
 pub fn generations_of(keys: &VerifierKeys) -> Generations {
     Generations(keys.signing.iter().filter_map(generation_of).collect())
 }
 
-/// Reads one generation of the cluster's key. `None` while it is `distributing`.
+/// Converts one generation from its API representation. Returns `None` while the key is still being
+/// distributed (the state `distributing`).
 pub fn generation_of(view: &ClusterKeyView) -> Option<Generation> {
     let public = hex::decode(&view.public).ok()?.try_into().ok()?;
     let ClusterKeyView { generation: number, since_leaf, until_leaf, .. } = *view;
@@ -110,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_signs_between_its_turn_and_its_end_and_two_do_while_they_overlap() {
+    fn a_generation_is_valid_from_activation_to_retirement_and_generations_may_overlap() {
         let (one, old) = generation(1, 0, Some(9));
         let (two, new) = generation(2, 5, None);
         let known = Generations(vec![one, two]);
@@ -118,7 +123,7 @@ mod tests {
             assert_eq!(known.may_have_signed(ORIGIN, key, leaf).is_ok(), may, "{key:08x} at {leaf}");
         }
         assert!(known.may_have_signed(ORIGIN, 7, 6).is_err(), "a stranger");
-        assert!(known.may_have_signed("demo/p/4/1", old, 4).is_err(), "an id is of one name");
+        assert!(known.may_have_signed("demo/p/4/1", old, 4).is_err(), "a key id is specific to one log");
         assert!(Generations::default().may_have_signed(ORIGIN, 7, 6).is_ok());
         let ids = |keys: Vec<VerifierKey>| keys.iter().map(VerifierKey::id).collect::<Vec<_>>();
         assert_eq!((ids(known.keys(ORIGIN)), ids(known.active_keys(ORIGIN))), (vec![new, old], vec![new]));

@@ -1,8 +1,9 @@
-//! The RFC 6962 Merkle tree with SHA-256: hashes, proofs and their verification. No storage.
+//! The RFC 6962 Merkle tree with SHA-256: hashing, proofs and proof verification. This module
+//! performs no I/O.
 //!
-//! [`frontier::Frontier`] computes only roots. Apply keeps one per group, and snapshots contain it.
-//! [`tiles::TileTree`] also builds proofs. Verification follows RFC 9162, sections 2.1.3.2 and
-//! 2.1.4.2.
+//! [`frontier::Frontier`] computes only root hashes. Each Raft group's state machine maintains one
+//! and includes it in snapshots. [`tiles::TileTree`] can also build proofs. Verification follows
+//! RFC 9162, sections 2.1.3.2 and 2.1.4.2.
 
 use sha2::{Digest, Sha256};
 
@@ -18,12 +19,12 @@ pub use tiles::{TILE_LEAVES, TileTree, TreeError};
 /// A SHA-256 value.
 pub type Hash = [u8; 32];
 
-/// SHA-256(0x00 ‖ leaf).
+/// Returns the hash of a leaf, SHA-256(0x00 ‖ leaf).
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
     Sha256::new_with_prefix([0]).chain_update(leaf).finalize().into()
 }
 
-/// SHA-256(0x01 ‖ left ‖ right).
+/// Returns the hash of an interior node, SHA-256(0x01 ‖ left ‖ right).
 pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     let mut bytes = [1; 65];
     bytes[1..33].copy_from_slice(left);
@@ -31,21 +32,21 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Sha256::digest(bytes).into()
 }
 
-/// Root of the empty tree: SHA-256 of no bytes.
+/// Returns the root of the empty tree, which is the SHA-256 of the empty string.
 pub fn empty_root() -> Hash {
     Sha256::digest([]).into()
 }
 
-/// Root of the tree over these leaf hashes. Costs one hash per leaf. Use it for tests, tiles and
-/// short lists.
+/// Computes the root of the tree with these leaf hashes. This takes one hash operation per leaf, so
+/// it is intended for tests, tiles and short lists.
 pub fn root_of(leaves: &[Hash]) -> Hash {
     let mut frontier = Frontier::default();
     leaves.iter().for_each(|leaf| frontier.append(*leaf));
     frontier.root()
 }
 
-/// True if `proof` shows that the leaf with `leaf_hash` has position `index` in the tree of `size`
-/// leaves with `root` (RFC 9162, 2.1.3.2).
+/// Verifies an inclusion proof (RFC 9162, 2.1.3.2). Returns `true` if `proof` shows that
+/// `leaf_hash` is at position `index` in the tree with the given `size` and `root`.
 pub fn verify_inclusion(leaf_hash: &Hash, index: u64, size: u64, proof: &[Hash], root: &Hash) -> bool {
     if index >= size {
         return false;
@@ -57,8 +58,9 @@ pub fn verify_inclusion(leaf_hash: &Hash, index: u64, size: u64, proof: &[Hash],
     is_whole && hash == *root
 }
 
-/// True if `proof` shows that the new tree only appends leaves to the old one (RFC 9162, 2.1.4.2).
-/// Every tree extends the empty one; that proof is empty.
+/// Verifies a consistency proof (RFC 9162, 2.1.4.2). Returns `true` if `proof` shows that the old
+/// tree is a prefix of the new tree. Every tree is consistent with the empty tree, and the proof
+/// for that case is empty.
 pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root: &Hash, new_root: &Hash) -> bool {
     if old_size == new_size {
         return proof.is_empty() && old_root == new_root;
@@ -75,7 +77,7 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
         (false, Some((first, rest))) => (*first, rest),
         (false, None) => return false,
     };
-    // The path starts at the largest complete subtree that ends with the old tree.
+    // The path starts at the largest complete subtree that ends with the old tree's last leaf.
     let level = old_size.trailing_zeros();
     let mut old_hash = first;
     let mut new_hash = first;
@@ -90,9 +92,11 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
     is_whole && old_hash == *old_root && new_hash == *new_root
 }
 
-/// The loop of both verifications in RFC 9162. Follows a path up from `node`, in a level that ends
-/// with `last`, and tells `each` sibling and if it is on the left. True if the path ends at the
-/// root.
+/// Runs the loop that inclusion and consistency verification share in RFC 9162.
+///
+/// Walks up the tree from index `node`, at a level whose last index is `last`. Calls `each` with
+/// every sibling hash in `path` and whether that sibling is on the left. Returns `true` if the path
+/// ends exactly at the root.
 fn fold_path(mut node: u64, mut last: u64, path: &[Hash], mut each: impl FnMut(&Hash, bool)) -> bool {
     for sibling in path {
         if last == 0 {

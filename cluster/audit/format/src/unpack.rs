@@ -1,19 +1,20 @@
 //! Decompresses zstd frames with a prepared dictionary. Each thread reuses one context.
 //!
-//! A context takes about 160 KB of memory, which the system allocates each time. A new context per
-//! frame would make a body of 1 KB several times as slow, and 16 KiB of leaves twice as slow.
+//! Creating a context allocates about 160 KB from the system. With a new context for each frame,
+//! decompressing a 1 KB body would be several times slower, and decompressing 16 KiB of leaves
+//! would take twice as long.
 
 use std::cell::RefCell;
 
 use zstd::zstd_safe::{DCtx, DDict, get_frame_content_size};
 
 thread_local! {
-    /// Keeps no data between frames.
+    /// This thread's decompression context. No data carries over from one frame to the next.
     static CONTEXT: RefCell<Option<DCtx<'static>>> = const { RefCell::new(None) };
 }
 
-/// Decompresses a frame. None if it does not state its size, exceeds `bytes_max`, or was compressed
-/// with another dictionary.
+/// Decompresses a frame. Returns `None` if the frame does not declare its decompressed size, if
+/// that size exceeds `bytes_max`, or if the frame was compressed with a different dictionary.
 pub(crate) fn unpack(packed: &[u8], dictionary: &DDict<'_>, bytes_max: usize) -> Option<Vec<u8>> {
     let size = get_frame_content_size(packed).ok().flatten();
     let size = size.and_then(|size| usize::try_from(size).ok()).filter(|size| *size <= bytes_max)?;
@@ -22,7 +23,7 @@ pub(crate) fn unpack(packed: &[u8], dictionary: &DDict<'_>, bytes_max: usize) ->
         if context.is_none() {
             *context = DCtx::try_create();
         }
-        // Each call starts over, even after a failed one.
+        // Each call resets the context, even if the previous call failed.
         context.as_mut()?.decompress_using_ddict(&mut unpacked, packed, dictionary).ok()
     })?;
     Some(unpacked)
@@ -35,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_that_does_not_read_spoils_none_after_it_and_no_dictionary_is_taken_for_another() {
+    fn a_reused_context_is_unaffected_by_earlier_errors_and_dictionaries() {
         let words = |first: u8| (0..2_000u32).map(|at| first.wrapping_add((at * at / 7) as u8)).collect::<Vec<_>>();
         let one = words(1);
         let other = words(90);

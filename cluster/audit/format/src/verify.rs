@@ -1,14 +1,19 @@
-//! Offline verification. Rebuilds every log from segment bytes and names the first invalid entry.
+//! Offline verification of the audit trail. The verifier rebuilds each log from its segments and
+//! reports the first invalid entry.
 //!
-//! The verifier trusts only the verifier keys and the caller's list of logs. A log is a
-//! [`GroupLog`]. [`Verifier::verify`] reads one segment at a time. It uses memory for one segment,
-//! 32 B per leaf (its hash, for comparison with other copies), and 24 B per decision with a
-//! client-chosen request id (to find a second decision on the same id).
+//! It trusts only the verifier keys and the caller's list of logs, each given as a [`GroupLog`].
+//! [`Verifier::verify`] reads one segment at a time. Besides that segment, it needs 32 bytes of
+//! memory per leaf (for the leaf hash, which can be compared with other replicas), and 24 bytes per
+//! decision with a client-chosen request id (to detect a second decision for the same id).
 //!
-//! Three changes stay undetected. First, a log cut off at its end, if no checkpoint covers the end.
-//! Second, a body changed together with all checksums, if its key is not given. Third, a body
-//! removed together with all checksums: it looks like an erased one and is counted in
-//! `bodies_closed`. External checkpoints close the first gap, keys the second.
+//! Three kinds of tampering are not detected:
+//!
+//! 1. Truncating a log, if no checkpoint covers the removed leaves. Checkpoints that are stored
+//!    externally close this gap.
+//! 2. Modifying a body and recomputing all checksums, if the verifier does not have the body's key.
+//!    Providing the keys closes this gap.
+//! 3. Removing a body and recomputing all checksums. The result looks like an erased body, and is
+//!    counted in `bodies_closed`.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +37,8 @@ use cluster::Claims;
 use eras::Eras;
 use group::GroupCheck;
 
-/// Returns the keys of a body, if the verifier may open it.
+/// A callback that returns the keys for a body, given the agent and the body's key ids. It returns
+/// `None` if the verifier may not decrypt the body.
 pub type KeySource<'a> = &'a dyn Fn(KeyedId, BodyKeyIds) -> Option<BodyKeys>;
 
 /// One log to verify.
@@ -46,46 +52,50 @@ pub struct GroupLog<S> {
     pub checkpoints: Vec<String>,
 }
 
-/// Trusted data for a verification.
+/// Verifies audit logs. Its fields are the inputs that the verification trusts.
 pub struct Verifier<'a> {
-    /// The cluster's name, first part of every origin.
+    /// The cluster's name, which is the first component of every log's origin.
     pub cluster: &'a str,
-    /// Keys of the logs, each named after its log's origin. Without keys, roots are compared but
-    /// signatures are not checked. The cluster log also needs the keys of the logs that its leaves
-    /// name.
+    /// The verifier keys of the logs, each named after its log's origin. If this is empty, roots
+    /// are compared but signatures are not verified. Verifying the cluster log also requires the
+    /// keys of the partition logs whose checkpoints it contains.
     pub keys: &'a [VerifierKey],
-    /// Validity of these keys in the cluster log; empty if unknown.
+    /// The range of the cluster log in which each key was active. It is empty if the ranges are
+    /// unknown.
     pub generations: &'a Generations,
-    /// Opens bodies to compare their commitments, if given.
+    /// The source of body keys. If it is set, encrypted bodies are decrypted and checked against
+    /// their commitments.
     pub body_keys: Option<KeySource<'a>>,
 }
 
 /// Result of a verification.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// True if every entry is valid.
+    /// Whether every entry is valid.
     pub ok: bool,
-    /// Valid entries before the first invalid one of each log.
+    /// Total number of valid entries. Each log is counted up to its first invalid entry.
     pub entries: u64,
-    /// Logs read.
+    /// Number of logs that were read.
     #[serde(rename = "partitions")]
     pub groups: u64,
-    /// Checkpoints with the right root, and a valid signature if keys were given.
+    /// Number of checkpoints whose root matched and, if keys were given, whose signature was valid.
     pub checkpoints: u64,
-    /// Opened bodies with the right commitment.
+    /// Number of bodies that were read and that matched their commitment.
     pub bodies_opened: u64,
-    /// Encrypted bodies without a key, and entries without a body.
+    /// Number of entries whose body was not checked, because its key was unavailable or the entry
+    /// has no body.
     pub bodies_closed: u64,
-    /// Bodies whose keys were destroyed according to the log, stored or not.
+    /// Number of bodies whose keys were destroyed according to the log, whether or not the
+    /// ciphertext is still stored.
     pub bodies_erased: u64,
-    /// Erased bodies that are no longer stored.
+    /// Number of erased bodies that are no longer stored.
     #[serde(default)]
     pub bodies_dropped: u64,
-    /// Expired bodies that are no longer stored.
+    /// Number of expired bodies that are no longer stored.
     #[serde(default)]
     pub bodies_expired: u64,
-    /// Checkpoints of partitions in the cluster log, if it was among the logs. Not compared with
-    /// the partitions yet.
+    /// The partition checkpoints in the cluster log, if the cluster log was among the verified
+    /// logs. They have not yet been compared with the partitions' logs.
     #[serde(skip)]
     pub claims: Claims,
     /// First invalid entry of the first log that has one.
@@ -94,7 +104,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds the result of another log.
+    /// Merges the report of another log into this report.
     fn add(&mut self, other: Report) {
         self.ok &= other.ok;
         self.entries += other.entries;
@@ -112,36 +122,38 @@ impl Report {
     }
 }
 
-/// Result for one log.
+/// The result of verifying one log.
 #[derive(Debug, Clone)]
 pub struct LogVerification {
-    /// Report of this log alone.
+    /// The report for this log alone.
     pub report: Report,
-    /// Hashes of the valid leaves, in order: 32 B of memory per leaf.
+    /// Hashes of the valid leaves, in order. They take 32 bytes of memory per leaf.
     pub hashes: Vec<Hash>,
-    /// The eras of these leaves. The cluster log's leaves name none.
+    /// The eras that the valid leaves belong to. Leaves of the cluster log do not record an era.
     pub eras: Eras,
 }
 
 /// An invalid entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BadEntry {
-    /// The group whose log it is in.
+    /// The Raft group whose log contains the entry.
     #[serde(rename = "partition")]
     pub group: u32,
     /// The log's era.
     pub era: u32,
-    /// Index of the entry. If only a range is known: its start; the reason then names the range.
+    /// Index of the entry. If the problem can only be narrowed down to a range of entries, this is
+    /// the start of the range, and `reason` describes the range.
     pub leaf_index: u64,
     /// Name of the segment; empty if no single segment is at fault.
     pub segment: String,
-    /// Explanation for a person.
+    /// A human-readable explanation of why the entry is invalid.
     pub reason: String,
 }
 
 impl Verifier<'_> {
-    /// Verifies all logs. Reading a log stops at its first invalid entry; the other logs are still
-    /// read. Duplicate decisions on a request are found at the end of a log.
+    /// Verifies all logs. Verification of a log stops at its first invalid entry, and continues
+    /// with the next log. Duplicate decisions for one request are detected after a log has been
+    /// read.
     pub fn verify<S, B>(&self, logs: impl IntoIterator<Item = GroupLog<S>>) -> Report
     where
         S: IntoIterator<Item = (String, B)>,
@@ -155,7 +167,7 @@ impl Verifier<'_> {
     }
 
     /// Verifies one log up to its first invalid entry, and also returns its leaf hashes. Logs are
-    /// independent, so several threads can work at once.
+    /// independent of each other, so they can be verified in parallel.
     pub fn verify_one<S, B>(&self, log: GroupLog<S>) -> LogVerification
     where
         S: IntoIterator<Item = (String, B)>,
@@ -172,7 +184,8 @@ impl Verifier<'_> {
         check.into_checked(verified.err())
     }
 
-    /// Returns the roots in the checkpoints, by size. Two roots for one size are a split view.
+    /// Verifies the checkpoints and returns their roots by tree size. Two different roots for the
+    /// same size indicate a split view and are an error.
     fn open_checkpoints(&self, log: LogId, notes: &[String]) -> Result<BTreeMap<u64, [u8; 32]>, BadEntry> {
         let bad = |leaf_index, reason: String| BadEntry {
             group: log.group.0,
@@ -183,7 +196,8 @@ impl Verifier<'_> {
         };
         let mut roots = BTreeMap::new();
         for note in notes {
-            // The tree continues through restores, so a checkpoint of any era may be of it.
+            // The tree continues across restores, so a checkpoint from any era may belong to this
+            // log.
             let claimed = Checkpoint::parse_unverified(note).ok();
             let claimed = claimed.and_then(|claimed| LogId::of_origin(self.cluster, &claimed.origin));
             let origin = claimed.filter(|claimed| claimed.group == log.group).unwrap_or(log).origin(self.cluster);
@@ -192,9 +206,9 @@ impl Verifier<'_> {
             } else {
                 Checkpoint::open(note, &origin, self.keys)
             };
-            let checkpoint = opened.map_err(|error| bad(0, format!("a checkpoint is not to be believed: {error}")))?;
+            let checkpoint = opened.map_err(|error| bad(0, format!("invalid checkpoint: {error}")))?;
             if checkpoint.origin != origin {
-                return Err(bad(0, format!("a checkpoint is of log {:?}, not of {origin:?}", checkpoint.origin)));
+                return Err(bad(0, format!("a checkpoint is for log {:?}, expected {origin:?}", checkpoint.origin)));
             }
             if roots.insert(checkpoint.size, checkpoint.root).is_some_and(|root| root != checkpoint.root) {
                 let size = checkpoint.size;

@@ -1,31 +1,31 @@
-//! The witness protocol (c2sp.org/tlog-witness): a log's submission, the witness's check, and its
-//! answer.
+//! The witness protocol (c2sp.org/tlog-witness): the request that a log submits, the checks that
+//! the witness performs, and the witness's response.
 //!
-//! Pure code. A witness must durably store the result of [`judge`] *before* it signs. It must
-//! handle one submission per log at a time. The caller has to ensure both.
+//! This module performs no I/O. The caller must ensure that a witness durably stores the result of
+//! [`judge`] *before* it signs, and that it handles only one submission per log at a time.
 
 use crate::checkpoint::{Checkpoint, parse_decimal, parse_hashes, proof_text};
 use crate::note::{KeyKind, Note, VerifierKey};
 use crate::tree::{self, Hash};
 
-/// Path of the request, after the witness's submission prefix.
+/// Path of the submission endpoint, relative to the witness's URL prefix.
 pub const ADD_CHECKPOINT: &str = "add-checkpoint";
-/// Content type of an answer with a log's size.
+/// Content type of a response that contains a log size.
 pub const SIZE_TYPE: &str = "text/x.tlog.size";
-/// Bytes of a submission. Enough for 63 hashes and a checkpoint with the maximum of signature
-/// lines.
+/// Maximum size of a submission in bytes. This is enough for 63 hashes and a checkpoint with the
+/// maximum number of signature lines.
 pub const SUBMISSION_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of an answer: cosignature lines or a size.
+/// Maximum size in bytes of a response, which contains either cosignature lines or a log size.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
 /// A log's new checkpoint, with a proof that it extends the tree of `old` leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submission {
-    /// Size of the last checkpoint that the witness signed; 0 for none.
+    /// Size of the last checkpoint that the witness signed, or 0 if it has not signed any.
     pub old: u64,
     /// The consistency proof (RFC 6962, 2.1.2).
     pub proof: Vec<Hash>,
-    /// The new checkpoint, a signed note.
+    /// The new checkpoint, as a signed note.
     pub checkpoint: String,
 }
 
@@ -38,11 +38,11 @@ impl Submission {
     /// Parses the body of a request. Keeps the checkpoint verbatim.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`].
+    /// Returns [`Refusal::Malformed`] if the body is not a valid submission.
     pub fn parse(body: &[u8]) -> Result<Self, Refusal> {
         let refuse = Refusal::Malformed;
         let text = std::str::from_utf8(body).ok().filter(|text| text.len() <= SUBMISSION_BYTES_MAX);
-        let text = text.ok_or(refuse("not a text of at most 64 KiB"))?;
+        let text = text.ok_or(refuse("the body is not valid UTF-8 or is larger than 64 KiB"))?;
         let (head, checkpoint) = text.split_once("\n\n").ok_or(refuse("there is no empty line"))?;
         let mut lines = head.split('\n');
         let old = lines.next().and_then(|line| line.strip_prefix("old ")).and_then(parse_decimal);
@@ -52,47 +52,48 @@ impl Submission {
     }
 }
 
-/// The newest tree of a log that a witness signed.
+/// The most recent tree of a log that a witness has cosigned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CosignedTree {
-    /// Number of leaves.
+    /// Number of leaves in the tree.
     pub size: u64,
-    /// Its root.
+    /// Root hash of the tree.
     pub root: Hash,
 }
 
 impl CosignedTree {
-    /// The state before the first signature for a log.
+    /// Returns the empty tree, which is a witness's state before it has signed anything for a log.
     pub fn nothing() -> Self {
         Self { size: 0, root: tree::empty_root() }
     }
 }
 
-/// Reason why a witness refuses to sign.
+/// The reason why a witness refuses to cosign a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Not a valid submission, or the old size is above the new one.
-    #[error("malformed: {0}")]
+    /// The submission is malformed, or its old size is greater than its new size.
+    #[error("malformed submission: {0}")]
     Malformed(&'static str),
-    /// The witness does not know the log.
-    #[error("the log {0:?} is not known here")]
+    /// The witness has no key for the log.
+    #[error("this witness has no key for the log {0:?}")]
     UnknownLog(String),
-    /// No trusted key of the log signed the checkpoint.
+    /// The checkpoint is not signed by a trusted key of its log.
     #[error("the checkpoint is not signed by a trusted key of its log")]
     NotSigned,
-    /// The witness last signed another size, or another root of this size.
-    #[error("a checkpoint of {size} leaves was signed last")]
+    /// The submission's old size is not the size that the witness last signed, or the checkpoint
+    /// has that size but a different root.
+    #[error("the submission conflicts with the last cosigned checkpoint, which has {size} leaves")]
     Conflict {
-        /// Size that it signed last.
+        /// Size of the tree that the witness last signed.
         size: u64,
     },
-    /// The new tree does not extend the signed one.
-    #[error("the proof does not lead from the tree that was signed to this one")]
+    /// The proof does not show that the new tree extends the tree that the witness last signed.
+    #[error("the consistency proof does not show that this tree extends the last cosigned tree")]
     Inconsistent,
 }
 
 impl Refusal {
-    /// HTTP status, as specified.
+    /// Returns the HTTP status code that the specification assigns to this refusal.
     pub fn status(&self) -> u16 {
         match self {
             Self::Malformed(_) => 400,
@@ -103,7 +104,7 @@ impl Refusal {
         }
     }
 
-    /// Content type and body of the answer.
+    /// Returns the content type and body of the HTTP response.
     pub fn answer(&self) -> (&'static str, String) {
         match self {
             Self::Conflict { size } => (SIZE_TYPE, format!("{size}\n")),
@@ -112,27 +113,28 @@ impl Refusal {
     }
 }
 
-/// Returns the submitted checkpoint if a trusted key of its log signed it.
+/// Returns the submitted checkpoint if it is signed by a trusted key of its log.
 ///
 /// # Errors
-/// [`Refusal::Malformed`], [`Refusal::UnknownLog`], [`Refusal::NotSigned`].
+/// Returns [`Refusal::Malformed`], [`Refusal::UnknownLog`] or [`Refusal::NotSigned`].
 pub fn trusted(submission: &Submission, keys: &[VerifierKey]) -> Result<Checkpoint, Refusal> {
     let claimed = Checkpoint::parse_unverified(&submission.checkpoint);
-    let claimed = claimed.map_err(|_| Refusal::Malformed("the checkpoint is not one"))?;
+    let claimed = claimed.map_err(|_| Refusal::Malformed("the checkpoint cannot be parsed"))?;
     if !keys.iter().any(|key| key.kind() == KeyKind::Log && key.name() == claimed.origin) {
         return Err(Refusal::UnknownLog(claimed.origin));
     }
     Checkpoint::open(&submission.checkpoint, &claimed.origin, keys).map_err(|_| Refusal::NotSigned)
 }
 
-/// Decides if the witness may sign a trusted checkpoint after `seen`. Store the returned value
-/// durably before signing.
+/// Checks whether the witness may cosign `checkpoint`, given that `seen` is the last tree that it
+/// signed. The checkpoint's signature must already be verified. The caller must durably store the
+/// returned tree before signing.
 ///
 /// # Errors
-/// [`Refusal::Malformed`], [`Refusal::Conflict`], [`Refusal::Inconsistent`].
+/// Returns [`Refusal::Malformed`], [`Refusal::Conflict`] or [`Refusal::Inconsistent`].
 pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: CosignedTree) -> Result<CosignedTree, Refusal> {
     if submission.old > checkpoint.size {
-        return Err(Refusal::Malformed("the old size is above the checkpoint's"));
+        return Err(Refusal::Malformed("the old size is greater than the checkpoint's size"));
     }
     let is_another = checkpoint.size == seen.size && checkpoint.root != seen.root;
     if submission.old != seen.size || is_another {
@@ -144,7 +146,8 @@ pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: CosignedTre
     }
 }
 
-/// Returns the signature line that `key` wrote for this checkpoint. Ignores all others.
+/// Extracts from a witness's response the line that is a valid cosignature of `checkpoint` by
+/// `key`. All other lines are ignored.
 pub fn lines_of(answer: &[u8], checkpoint: &str, key: &VerifierKey) -> Option<String> {
     let lines = std::str::from_utf8(answer).ok().filter(|lines| lines.len() <= ANSWER_BYTES_MAX)?;
     let whole = Note::parse(&format!("{checkpoint}{lines}")).ok()?;
@@ -156,7 +159,7 @@ pub fn lines_of(answer: &[u8], checkpoint: &str, key: &VerifierKey) -> Option<St
     })
 }
 
-/// Parses the size in a conflict answer.
+/// Parses the log size in the body of a 409 Conflict response.
 pub fn size_of(answer: &[u8]) -> Option<u64> {
     std::str::from_utf8(answer).ok()?.strip_suffix('\n').and_then(parse_decimal)
 }

@@ -39,7 +39,7 @@ fn seen(tree: &TileTree) -> CosignedTree {
 }
 
 #[test]
-fn a_submission_reads_back_as_written() {
+fn a_submission_round_trips() {
     let sent = submission(&tree(9, None), 5);
     assert!(sent.encode().starts_with("old 5\n"));
     assert_eq!(Submission::parse(sent.encode().as_bytes()), Ok(sent));
@@ -57,7 +57,7 @@ fn a_submission_reads_back_as_written() {
 }
 
 #[test]
-fn what_extends_is_let_pass_also_for_a_second_time() {
+fn a_consistent_checkpoint_is_accepted_even_if_resubmitted() {
     let five = tree(5, None);
     let nine = tree(9, None);
     assert_eq!(decide(&submission(&five, 0), CosignedTree::nothing()), Ok(seen(&five)));
@@ -66,7 +66,7 @@ fn what_extends_is_let_pass_also_for_a_second_time() {
 }
 
 #[test]
-fn refusals_are_those_of_the_specification() {
+fn refusals_match_the_specification() {
     let five = tree(5, None);
     let nine = tree(9, None);
     assert_eq!(decide(&submission(&nine, 0), seen(&five)), Err(Refusal::Conflict { size: 5 }), "another old size");

@@ -1,7 +1,7 @@
-//! The growing end of a log: the Merkle frontier over all leaves, and the tail from which the
-//! segment writer writes them.
+//! Appends leaves to an audit log. Each leaf updates the Merkle frontier and is queued in the
+//! in-memory tail, from which the segment writer writes it to disk.
 //!
-//! Partitions and the cluster log both use it. The content of a leaf does not matter here.
+//! Partition logs and the cluster log both use this module, which treats leaves as opaque.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,66 +12,70 @@ use nethical_env::Fault;
 use crate::AuditStore;
 use crate::tail::Record;
 
-/// The growing end of a log.
+/// Appends leaves to a log and maintains its Merkle frontier.
 pub struct LogAppender {
     frontier: Frontier,
     store: Arc<AuditStore>,
-    /// Size and root of the stored segments. The replayed tree must have the same root at that
-    /// size.
+    /// Size and Merkle root of the segments already on disk. When Raft log replay reaches that
+    /// size, it must produce the same root.
     stored: Option<(u64, Hash)>,
 }
 
 impl LogAppender {
-    /// A log without leaves. Its replay must match the segments already in `store`.
+    /// Creates an appender with an empty tree. The leaves that are replayed into it must match the
+    /// segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Self {
         let stored = Some(store.stored()).filter(|(size, _)| *size > 0);
         Self { frontier: Frontier::default(), store, stored }
     }
 
-    /// Store of the leaves.
+    /// Returns the store that the leaves are written to.
     pub fn store(&self) -> &Arc<AuditStore> {
         &self.store
     }
 
-    /// Merkle frontier over all leaves.
+    /// Returns the Merkle frontier over all leaves.
     pub fn frontier(&self) -> &Frontier {
         &self.frontier
     }
 
-    /// Number of leaves.
+    /// Returns the number of leaves.
     pub fn size(&self) -> u64 {
         self.frontier.size()
     }
 
-    /// Adds the next leaf.
+    /// Appends the next leaf to the tree and queues its record for writing.
     pub fn keep(&mut self, record: &Arc<Record>) {
         self.frontier.append(record.hash);
         self.store.trail.push(record.clone());
     }
 
-    /// Continues from a snapshot with this number of leaves. `None` if the hashes do not fit that
-    /// number.
+    /// Resumes from a snapshot that covers `leaves` leaves. Returns `None` if `hashes` is not a
+    /// valid frontier for a tree of that size.
     pub fn restore(&mut self, leaves: u64, hashes: Vec<Hash>) -> Option<()> {
         self.frontier = Frontier::from_hashes(leaves, hashes)?;
         if self.store.trail.end() < leaves {
-            // This replica never applied the leaves in between. The segment writer fetches them and
-            // checks them against this root.
+            // This replica never applied the leaves between its tail and the snapshot. The segment
+            // writer fetches them from other replicas and verifies them against the snapshot's
+            // root.
             self.store.trail.reset(leaves);
             self.store.expect(leaves, self.frontier.root());
         }
-        // No replay brings these leaves back, also not those that this replica has applied itself.
+        // Leaves covered by the snapshot can no longer be recovered by replaying the Raft log, even
+        // if this replica applied them itself. Tell the segment writer to make them durable.
         self.store.fetched.fetch_max(leaves, Ordering::SeqCst);
         self.store.demand.notify_one();
         Some(())
     }
 
-    /// True after the replayed tree has reached and matched the stored segments, or if there were
-    /// none.
+    /// Returns `true` once the replayed tree has been compared with the stored segments, or if no
+    /// leaves were stored.
     pub fn has_passed_stored(&self) -> bool {
         self.stored.is_none()
     }
 
-    /// Compares the replayed tree with the stored segments when it reaches their size.
+    /// Compares the root of the replayed tree with the root of the stored segments. Does nothing
+    /// unless the two have the same size.
     ///
     /// # Errors
     /// Fails if the roots differ.

@@ -1,7 +1,8 @@
-//! Gives the files of closed segments to a backup, and takes them back from one.
+//! Reads closed segment files for a backup, and restores them from a backup.
 //!
-//! A restored store begins with the seals of all closed segments and without their files. The seals
-//! have their part of the tree, so the log can grow and be signed at once, however long it is.
+//! A restored store starts with the seals (hashes) of all closed segments, but without their files.
+//! The seals are enough to rebuild the Merkle tree, so the log can accept records and sign
+//! checkpoints immediately, regardless of its length.
 
 use nethical_audit::segment::WarmSeal;
 use nethical_audit::segment::warm::WARM_HEADER_BYTES;
@@ -12,30 +13,32 @@ use super::segment_writer::copy::digest_of;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// A closed segment, without its hashes.
+/// Identifies the file of a closed segment, without the hashes of its tiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClosedFile {
     /// Index of the first leaf.
     pub first: u64,
-    /// Index after the last leaf.
+    /// Index one past the last leaf.
     pub next: u64,
-    /// Seal of the file, if it is a warm one.
+    /// Seal of the warm file, if the segment is in the warm tier.
     pub warm: Option<WarmSeal>,
 }
 
-/// What a store needs to continue a log from its backup.
+/// The data from a backup that a store needs to resume a log.
 #[derive(Debug, Default)]
 pub struct Seed {
     /// Seals of the closed segments, in order.
     pub seals: Vec<SegmentSeal>,
-    /// The records after them.
+    /// The records that follow the last closed segment.
     pub tail: Vec<Pair>,
 }
 
-/// The seal that another replica's file of a segment must match: the hashes of leaves and bodies
-/// in `own`, and the digests that a warm file states of itself. Those differ if a replica has got
-/// the records without some bodies. If this replica has lost the body root of a tile, the
-/// file's root is used.
+/// Returns the seal against which a segment file from another replica must be verified.
+///
+/// The leaf and body hashes come from `own`, the local seal. For a warm file, the file digests come
+/// from the file's own header and footer, because they differ between replicas if one replica
+/// received the records after some bodies had been dropped. If this replica has lost the body root
+/// of a tile, the root from the file is used.
 pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
     let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
     match header.zip(WarmFooter::decode_end(file).ok()) {
@@ -51,10 +54,10 @@ pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
 }
 
 impl AuditStore {
-    /// Replaces whatever the disk has of a log by a seed, durably.
+    /// Deletes any local files of a log and durably recreates the log from `seed`.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn restore(
         disk: Arc<dyn Disk>,
         cluster: &str,
@@ -79,7 +82,7 @@ impl AuditStore {
         Ok(store)
     }
 
-    /// The closed segments that are durable, in order.
+    /// Lists the closed segments that are durable, in leaf order.
     pub fn closed_files(&self) -> Vec<ClosedFile> {
         let durable = self.sealed.borrow().durable;
         let inner = self.inner.lock();
@@ -87,20 +90,20 @@ impl AuditStore {
         closed.map(|segment| ClosedFile { first: segment.first(), next: segment.next, warm: segment.warm }).collect()
     }
 
-    /// Closed segments on this disk that are durable and undamaged. Each is given by its first leaf
-    /// and the index after its last.
+    /// Lists the closed segments on this disk that are durable and intact. Each is returned as the
+    /// half-open range `(first, next)` of its leaf indexes.
     pub fn whole_segments(&self) -> Vec<(u64, u64)> {
         let inner = self.inner.lock();
         self.undamaged(&inner).map(|segment| (segment.first(), segment.next)).collect()
     }
 
-    /// Seal of the closed segment that begins with a leaf.
+    /// Returns the seal of the closed segment that starts at leaf `first`.
     pub fn seal_at(&self, first: u64) -> Option<SegmentSeal> {
         self.target(first).map(|target| target.seal)
     }
 
-    /// The file of a closed segment, with its seal if it is a warm one. `None` if it is missing, or
-    /// does not have the digest with which it was sealed.
+    /// Reads the file of a closed segment. For a warm segment, also returns its warm seal. Returns
+    /// `None` if the file is missing or does not match the digest in its seal.
     pub async fn read_file(&self, first: u64, pool: &dyn BlockingPool) -> Option<(Bytes, Option<WarmSeal>)> {
         let target = self.target(first).filter(|_| !self.inner.lock().damages.contains_key(&first))?;
         let layout = target.segment.layout.clone()?;
@@ -123,31 +126,34 @@ impl AuditStore {
         if run_blocking(pool, is_whole).await? {
             return Some((bytes, target.seal.warm));
         }
-        self.record_unreadable(first, "the file does not have the digest with which it was sealed");
+        self.record_unreadable(first, "the file does not match its recorded digest");
         None
     }
 
-    /// First leaves of the closed segments that are damaged or missing, newest first.
+    /// Returns the first leaf index of each closed segment that is corrupt or missing, newest
+    /// first.
     pub fn missing_files(&self) -> Vec<u64> {
         let inner = self.inner.lock();
         inner.damages.keys().rev().copied().filter(|first| inner.closed_at(*first).is_some()).collect()
     }
 
-    /// Notes that the backup cannot give a segment. Other replicas are asked for it from now on.
+    /// Records that the backup cannot provide a segment. From now on, the segment is requested from
+    /// other replicas.
     pub fn stop_awaiting(&self, first: u64) {
         self.inner.lock().awaited.remove(&first);
     }
 
-    /// Replaces a damaged or missing segment by a file from a backup. Returns false if the file
-    /// does not have this log's leaves and bodies.
+    /// Replaces a corrupt or missing segment with a file from a backup. Returns `false` if the file
+    /// does not contain this log's leaves and bodies.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn install_file(&self, first: u64, bytes: Bytes, clock: &dyn Clock) -> io::Result<bool> {
         let _alone = self.begin_rewrite().await?;
         let Some(target) = self.target(first) else { return Ok(false) };
         let seal = seal_for(&bytes, target.seal.clone());
-        // The manifest cannot record a way back from the warm tier.
+        // A hot file cannot replace a warm file, because the manifest has no record type for
+        // leaving the warm tier.
         if seal.warm.is_none() && target.seal.warm.is_some() {
             return Ok(false);
         }
@@ -168,7 +174,8 @@ impl AuditStore {
         self.append_to_manifest(seal.encode()).await?;
         self.finish_move(first, clock).await?;
         self.clear_damage(first);
-        // The file may have bodies that were dropped here.
+        // The file may contain bodies that this replica had already dropped, so it must be swept
+        // again.
         self.moves.lock().swept.remove(&first);
         Ok(true)
     }

@@ -1,5 +1,5 @@
-//! Tests of segments: reading back, sizes, recovery from a crash at any byte, and detection of
-//! every changed byte.
+//! Tests of segments: round trips, size thresholds, recovery from a crash at any byte, and
+//! detection of modified bytes.
 
 use proptest::prelude::*;
 
@@ -22,8 +22,8 @@ fn record(index: u64) -> (Vec<u8>, Vec<u8>) {
     (leaf, vec![index as u8; (index % 7 * 40) as usize])
 }
 
-/// Writes until the segment is full or has `count` records. Flushes after the records that `flush`
-/// selects.
+/// Writes records until the segment is full or contains `count` records. Flushes after each record
+/// for which `flush` returns `true`.
 fn write(meta: SegmentMeta, count: u64, flush: impl Fn(u64) -> bool) -> (Vec<u8>, Option<SegmentWriter>) {
     let (mut writer, header) = SegmentWriter::create(meta);
     let mut file = header.to_vec();
@@ -43,7 +43,7 @@ fn write(meta: SegmentMeta, count: u64, flush: impl Fn(u64) -> bool) -> (Vec<u8>
     (file, Some(writer))
 }
 
-/// Index, leaf, body.
+/// A record that was read from a segment, as `(index, leaf, body)`.
 type Read = (u64, Vec<u8>, Vec<u8>);
 
 fn read(file: &[u8]) -> (Vec<Read>, ScanEnd) {
@@ -53,7 +53,7 @@ fn read(file: &[u8]) -> (Vec<Read>, ScanEnd) {
 }
 
 #[test]
-fn the_bytes_of_header_record_and_mark_are_pinned() {
+fn the_encoding_of_the_header_and_of_a_record_is_pinned() {
     let (mut writer, header) = SegmentWriter::create(meta(256, SMALL));
     let hash = hex::encode(Sha256::digest("demo"));
     let fields = "4e54484c534547310200000002000000".to_owned()
@@ -68,21 +68,21 @@ fn the_bytes_of_header_record_and_mark_are_pinned() {
 }
 
 #[test]
-fn a_segment_ends_at_its_leaves_or_at_the_first_tile_after_its_bytes() {
+fn a_segment_ends_at_its_leaf_limit_or_at_the_first_tile_boundary_after_its_byte_limit() {
     let (by_leaves, writer) = write(meta(512, SegmentRules { segment_raw_bytes: 1 << 40, ..SMALL }), 5_000, |_| false);
     assert!(writer.is_none());
     let (records, end) = read(&by_leaves);
     assert_eq!((records.len(), end), (512, ScanEnd::Closed));
     let (by_bytes, _) = write(meta(512, SegmentRules { segment_raw_bytes: 20_000, ..SMALL }), 5_000, |_| false);
     assert_eq!(read(&by_bytes).0.len(), 256);
-    // A segment that starts inside another segment's range still ends at a multiple of the log's
-    // index.
+    // The leaf threshold applies to the index in the log. A segment that starts between two
+    // multiples of the threshold therefore ends at the next multiple.
     let (rest, _) = write(meta(256, SegmentRules { segment_raw_bytes: 1 << 40, ..SMALL }), 5_000, |_| false);
     assert_eq!(read(&rest).0.len(), 256);
 }
 
 #[test]
-fn released_rules_end_a_segment_after_64_mib() {
+fn production_thresholds_end_a_segment_after_64_mib() {
     let (mut writer, header) = SegmentWriter::create(meta(0, SegmentRules::RELEASED));
     let mut bytes = header.len() as u64;
     let body = vec![3; 100_000];
@@ -94,7 +94,7 @@ fn released_rules_end_a_segment_after_64_mib() {
 }
 
 #[test]
-fn a_closed_segment_gives_its_hashes_and_any_record_by_one_read() {
+fn a_closed_segment_provides_its_hashes_and_any_record_with_a_single_read() {
     let (file, _) = write(meta(512, SMALL), 5_000, |_| false);
     let footer = SegmentFooter::decode_end(&file).expect("closed");
     let (records, _) = read(&file);
@@ -122,7 +122,7 @@ fn a_closed_segment_gives_its_hashes_and_any_record_by_one_read() {
 }
 
 #[test]
-fn an_open_segment_gives_any_record_that_was_given_out() {
+fn every_flushed_record_of_an_open_segment_can_be_read() {
     let (file, writer) = write(meta(0, SMALL), 100, |index| index % 3 == 0);
     let writer = writer.expect("still open");
     assert_eq!(read(&file).1, ScanEnd::Open);
@@ -135,7 +135,7 @@ fn an_open_segment_gives_any_record_that_was_given_out() {
 }
 
 #[test]
-fn a_crash_at_any_byte_and_going_on_gives_the_same_closed_file() {
+fn resuming_after_a_crash_at_any_byte_produces_the_same_closed_file() {
     let (whole, _) = write(meta(512, SMALL), 5_000, |_| false);
     let ends = SegmentFooter::decode_end(&whole).expect("closed").frames.iter().map(|f| f.offset as usize).collect();
     let near_ends: Vec<usize> = Vec::into_iter(ends).flat_map(|end: usize| end - 30..end + 30).collect();
@@ -207,7 +207,7 @@ proptest! {
 }
 
 #[test]
-fn a_wrong_bit_before_intact_records_is_no_torn_tail() {
+fn a_flipped_bit_before_intact_records_is_not_mistaken_for_a_torn_write() {
     let (file, _) = write(meta(0, SMALL), 20, |_| false);
     let is_damaged_inside = |bytes: &[u8]| {
         let mut scan = SegmentScan::new(bytes).expect("own header");

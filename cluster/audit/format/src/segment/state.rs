@@ -1,8 +1,8 @@
-//! State shared by writer and scanner. It determines the next expected bytes from all previous
-//! ones.
+//! The segment state that both the writer and the scanner maintain. It determines which end marker,
+//! search index or footer must follow the bytes processed so far.
 //!
-//! Both process the same bytes in the same order. The scanner therefore expects exactly the
-//! writer's output.
+//! The writer and the scanner process the same bytes in the same order, so the scanner expects
+//! exactly what the writer produces.
 
 use sha2::{Digest, Sha256};
 
@@ -14,16 +14,16 @@ use crate::body::{DICTIONARY, dropped};
 use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
 
-/// First bytes of a frame's end mark. No record starts with them, because they would be an invalid
-/// leaf length.
+/// Magic bytes at the start of a frame's end marker. They cannot be confused with the start of a
+/// record, because they are not a valid leaf length.
 const END_MARK_MAGIC: [u8; 4] = *b"FREN";
 
-/// State of a segment so far. Takes 32 B per leaf, so at most 2 MiB for an open segment, plus its
-/// rows ([`Rows`]).
+/// The state of a segment after the bytes processed so far. It takes 32 bytes per leaf, which is at
+/// most 2 MiB for an open segment, plus the search data in [`Rows`].
 #[derive(Debug, Clone)]
 pub(super) struct State {
     pub(super) meta: SegmentMeta,
-    /// Bytes processed, including the header.
+    /// Number of bytes processed, including the header.
     pub(super) bytes: u64,
     pub(super) leaf_hashes: Vec<Hash>,
     pub(super) frames: Vec<FrameStart>,
@@ -34,7 +34,7 @@ pub(super) struct State {
     frame: OpenFrame,
 }
 
-/// The current frame, which has no end mark yet.
+/// The current frame, which has no end marker yet.
 #[derive(Debug, Clone, Copy, Default)]
 struct OpenFrame {
     count: u32,
@@ -57,12 +57,12 @@ impl State {
         }
     }
 
-    /// Index of the next leaf.
+    /// Returns the index of the next leaf to be added.
     pub(super) fn next_index(&self) -> u64 {
         self.meta.first_index + self.leaf_hashes.len() as u64
     }
 
-    /// Adds a record. `record` is its encoding.
+    /// Adds the record `new`, whose encoded bytes are `record`.
     pub(super) fn take_record(&mut self, record: &[u8], new: &NewRecord<'_>) {
         if self.frame.count == 0 {
             self.frames.push(FrameStart { offset: self.bytes, first_index: self.next_index() });
@@ -70,7 +70,8 @@ impl State {
         self.frame.count += 1;
         self.frame.raw_bytes += record.len() as u32;
         self.frame.checksum = crc32c::crc32c_append(self.frame.checksum, record);
-        // A placeholder counts as its body did, so that all replicas end the segment at the same leaf.
+        // A placeholder is counted with the size of its original body, so that all replicas end the
+        // segment at the same leaf.
         let body_bytes = dropped(new.body).map_or(new.body.len() as u64, |gone| u64::from(gone.bytes));
         self.raw_bytes += (record.len() - new.body.len()) as u64 + body_bytes;
         self.leaf_hashes.push(new.hash);
@@ -82,7 +83,8 @@ impl State {
         self.take_bytes(record);
     }
 
-    /// True if the last record ended the segment.
+    /// Returns `true` if the segment has reached a size threshold and must end with its last
+    /// record.
     pub(super) fn is_full(&self) -> bool {
         let next = self.next_index();
         let rules = &self.meta.rules;
@@ -91,14 +93,14 @@ impl State {
         !self.leaf_hashes.is_empty() && (at_leaves || at_bytes)
     }
 
-    /// Returns the next end mark, if one is due.
+    /// Returns the end marker of the current frame if the frame is complete.
     pub(super) fn end_mark_due(&self) -> Option<[u8; END_MARK_BYTES]> {
         let frame = &self.frame;
         let due = frame.count > 0 && (frame.raw_bytes >= self.meta.rules.frame_raw_bytes || self.is_full());
         due.then(|| self.mark())
     }
 
-    /// Adds an end mark.
+    /// Adds the end marker of the current frame, and starts a new frame.
     pub(super) fn add_end_mark(&mut self, mark: &[u8; END_MARK_BYTES]) {
         self.frame = OpenFrame::default();
         self.take_bytes(mark);

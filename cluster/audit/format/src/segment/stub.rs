@@ -1,6 +1,7 @@
-//! Stubs: what a replica keeps of an offloaded segment, whose file only the backup has (FORMATS.md,
-//! section 4). A stub is enough to rebuild the log's tree, to check the file when it is fetched,
-//! and to tell when it need not be fetched.
+//! A stub is the small file that a replica retains after it offloads a segment, so that the
+//! segment's file exists only in the backup (FORMATS.md, section 4). The stub is sufficient to
+//! rebuild the log's Merkle tree, to verify the file when it is fetched, and to determine when
+//! fetching it is unnecessary.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::RetentionClass;
@@ -9,32 +10,33 @@ use super::SegmentSeal;
 use crate::field::{Field, put};
 use crate::reader::Reader;
 
-/// Ending of a stub's file name, after the index of its first leaf.
+/// File name extension of a stub. It follows the index of the segment's first leaf.
 pub const STUB_ENDING: &str = ".stub";
-/// First bytes of a stub.
+/// Magic bytes at the start of a stub.
 const MAGIC: [u8; 4] = *b"STB1";
 
 /// The stub of an offloaded segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentStub {
-    /// Hashes of the segment.
+    /// The segment's seal, which contains its hashes.
     pub seal: SegmentSeal,
-    /// Head of its search index.
+    /// The encoded header of the segment's search index.
     pub search_head: Vec<u8>,
-    /// The oldest record of each kind.
+    /// The oldest record for each combination of tenant, retention class and presence of a body.
     pub oldest: Vec<OldestRecord>,
 }
 
-/// The oldest record of one tenant and retention class in a segment, with a body or without.
+/// The age of a segment's oldest record for one tenant and retention class. Records with and
+/// without a body are tracked separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OldestRecord {
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The class.
+    /// The record's retention class.
     pub class: RetentionClass,
-    /// True if the segment's file has the body.
+    /// Whether the segment file still contains the record's body.
     pub has_body: bool,
-    /// Log time of the record, in nanoseconds since 1970.
+    /// Log time of the record, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
 }
 
@@ -51,7 +53,7 @@ impl Field for OldestRecord {
 }
 
 impl SegmentStub {
-    /// File name of the stub of the segment that begins with a leaf.
+    /// Returns the file name of the stub for the segment whose first leaf is `first_index`.
     pub fn file_name(first_index: u64) -> String {
         format!("{first_index:020}{STUB_ENDING}")
     }
@@ -67,7 +69,7 @@ impl SegmentStub {
         out
     }
 
-    /// Decodes a stub. `None` if it is damaged.
+    /// Decodes a stub. Returns `None` if it is corrupt.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(super::seal::checked(bytes)?.strip_prefix(&MAGIC)?);
         let seal_bytes = reader.u32()?;

@@ -1,16 +1,20 @@
-//! Warm segments as bytes: the form of old closed segments. Leaves are compressed together. Bodies
-//! stay sealed. Placeholders replace dropped bodies.
+//! The file format of warm segments, into which old closed segments are rewritten. Leaves are
+//! compressed in batches, bodies remain encrypted, and dropped bodies are replaced with
+//! placeholders.
 //!
 //! ```text
 //! header     cluster, log and first leaf; digests of the original segment and of the dictionary
-//! frames     each: compressed leaves with the heads of their bodies ‖ the rests of these bodies
+//! frames     each: compressed leaves and body heads ‖ the remaining bytes of these bodies
 //! index      the search index for these frames
-//! footer     statistics, digest, positions of frames, roots of each 256 leaves and their bodies
+//! footer     statistics, digest, frame positions, leaf root and body root of each 256 leaves
 //! ```
-//! A frame ends with the leaf that brings its leaves to 32 KiB. Leaf hashes are not stored. Readers
-//! recompute them and compare them with the tile's root. This module does no file access:
-//! [`WarmWriter`] produces bytes to append, [`WarmFooter`] gives positions, [`WarmCheck`] compares
-//! a file with its seal. FORMATS.md has the byte tables.
+//!
+//! A frame ends once its leaves total at least 32 KiB. Leaf hashes are not stored. Readers
+//! recompute them and verify them against the root of their tile (256 leaves).
+//!
+//! This module performs no I/O. [`WarmWriter`] produces the bytes to append, [`WarmFooter`] locates
+//! the frames, and [`WarmCheck`] verifies a file against its seal. FORMATS.md specifies the byte
+//! layout.
 
 use super::{HEADER_BYTES, SegmentMeta};
 use crate::field::{Field, put};
@@ -28,56 +32,57 @@ pub use footer::{WarmFooter, WarmSpan, WarmSums, warm_footer_bytes};
 pub use frame::{WarmFrame, WarmLeaves};
 pub use writer::WarmWriter;
 
-/// First bytes of a warm segment.
+/// Magic bytes at the start of a warm segment.
 const MAGIC: [u8; 8] = *b"NTHLWRM2";
-/// The layout written here.
+/// The format version that this release reads and writes.
 const VERSION: u16 = 2;
-/// Bytes of the header.
+/// Length of a warm segment's header in bytes.
 pub const WARM_HEADER_BYTES: usize = 8 + 4 + HEADER_BYTES + 32 + 32 + 4;
-/// A frame ends with the leaf that brings its leaves to this many bytes. Reading one leaf
-/// decompresses the whole frame, about 50 leaves. Frames of four times the size would save 10 of
-/// 120 bytes per leaf, but searches in old segments would take 50 % longer. Files with larger
-/// frames can also be read.
+/// A frame ends once its uncompressed leaves total at least this many bytes.
+///
+/// Reading one leaf requires decompressing its whole frame, which has about 50 leaves. Frames four
+/// times as large would save 10 of 120 bytes per leaf, but searches in old segments would take 50%
+/// longer. Readers also accept files with larger frames.
 const FRAME_LEAF_BYTES: usize = 32 * 1024;
 
-/// Reason why bytes are not a warm segment.
+/// An error from decoding a warm segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WarmError {
-    /// Too short, without the magic bytes, or with a changed header.
-    #[error("the bytes do not start with the header of a warm segment")]
+    /// The header is too short, lacks the magic bytes, or is corrupt.
+    #[error("the file does not start with a valid warm segment header")]
     Header,
-    /// This release does not know the layout.
-    #[error("warm segment version {0} is not known here; this release reads {VERSION}")]
+    /// This release does not support the format version.
+    #[error("unsupported warm segment version {0}; this release reads version {VERSION}")]
     Version(u16),
-    /// This release does not have the dictionary of the leaves.
-    #[error("the leaves are packed with dictionary {0}, which this release does not know; a later one does")]
+    /// This release does not include the dictionary that the leaves were compressed with.
+    #[error("the leaves are compressed with unknown dictionary {0}; use a newer release to read them")]
     Dictionary(String),
-    /// The footer is missing, changed or inconsistent.
-    #[error("the warm segment's footer does not read")]
+    /// The footer is missing, corrupt or inconsistent.
+    #[error("the warm segment's footer is missing or corrupt")]
     Footer,
     /// A frame cannot be decompressed.
-    #[error("a frame of the warm segment does not read")]
+    #[error("a frame of the warm segment is corrupt")]
     Frame,
 }
 
 /// Header of a warm segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WarmHeader {
-    /// Cluster, log and first leaf of the original segment.
+    /// The header of the original segment, which identifies its cluster, log and first leaf.
     pub meta: SegmentMeta,
-    /// SHA-256 over the original segment's bytes before its footer.
+    /// SHA-256 of all bytes before the footer of the original segment.
     pub hot_digest: Hash,
-    /// SHA-256 of the dictionary that compresses the leaves.
+    /// SHA-256 of the dictionary that the leaves are compressed with.
     pub dictionary: Hash,
 }
 
 impl WarmHeader {
-    /// Header for a segment, with the newest dictionary.
+    /// Creates the header for a segment's warm file, using the newest dictionary.
     pub fn new(meta: SegmentMeta, hot_digest: Hash) -> Self {
         Self { meta, hot_digest, dictionary: dictionary::NEWEST }
     }
 
-    /// The header's bytes.
+    /// Encodes the header.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         put!(&mut out, VERSION, 0u16, self.meta.encode(), self.hot_digest, self.dictionary);
@@ -85,12 +90,13 @@ impl WarmHeader {
         out
     }
 
-    /// True if the bytes start a warm segment of any version.
+    /// Returns `true` if `bytes` starts with the magic bytes of a warm segment, regardless of its
+    /// version.
     pub fn has_magic(bytes: &[u8]) -> bool {
         bytes.starts_with(&MAGIC)
     }
 
-    /// Reads the header at the start of `bytes`.
+    /// Decodes the header at the start of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<Self, WarmError> {
         let header = bytes.get(..WARM_HEADER_BYTES).ok_or(WarmError::Header)?;
         let mut reader = Reader::new(header);
@@ -114,7 +120,7 @@ impl WarmHeader {
 }
 
 impl SegmentMeta {
-    /// File name of the warm segment.
+    /// Returns the name of this segment's file in the warm tier.
     pub fn warm_file_name(&self) -> String {
         format!("{:020}.warm", self.first_index)
     }

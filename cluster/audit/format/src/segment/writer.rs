@@ -1,5 +1,5 @@
-//! Writer for segments. Takes records and produces bytes. The caller owns the file, appends the
-//! bytes in order and syncs them.
+//! Writes segments. The writer takes records and produces bytes. The caller owns the file, appends
+//! the bytes in order, and syncs them.
 
 use super::index::frame_among;
 use super::search::Rows;
@@ -7,38 +7,40 @@ use super::state::State;
 use super::{FrameSpan, HEADER_BYTES, NewRecord, SegmentFooter, SegmentIndex, SegmentMeta, put_record};
 use crate::tree::{Hash, TILE_LEAVES};
 
-/// An open segment. Append every returned vector to the file, in order. Its offset is
-/// [`SegmentWriter::bytes_written`] before the call.
+/// A writer for an open segment. The caller must append every returned buffer to the file, in
+/// order. A buffer's file offset is the value of [`SegmentWriter::bytes_written`] before the call
+/// that returned it.
 #[derive(Debug, Clone)]
 pub struct SegmentWriter {
     state: State,
-    /// Bytes not returned yet.
+    /// Encoded bytes that have not been returned to the caller yet.
     pending: Vec<u8>,
 }
 
 impl SegmentWriter {
-    /// Starts a new segment. Returns the writer and the header, which is the start of the file.
+    /// Starts a new segment. Returns the writer and the header, which must be written at the start
+    /// of the file.
     pub fn create(meta: SegmentMeta) -> (Self, [u8; HEADER_BYTES]) {
         assert!(meta.rules.are_valid(), "rules come from SegmentRules::RELEASED or from a simulation's own constant");
         assert!(meta.first_index.is_multiple_of(TILE_LEAVES), "segments end at multiples of 256 leaves");
         (Self { state: State::new(meta), pending: Vec::new() }, meta.encode())
     }
 
-    /// Continues after a scan.
+    /// Creates a writer that continues from the state at the end of a scan.
     pub(super) fn resume(state: State) -> Self {
         let mut writer = Self { state, pending: Vec::new() };
         writer.end_frame_if_due();
         writer
     }
 
-    /// Adds a leaf with its stored body. Returns bytes whenever a frame is complete. Then check
-    /// [`SegmentWriter::is_full`]: a full segment must be closed.
+    /// Adds a leaf with its stored body. If this completes a frame, returns the bytes to append.
+    /// The caller must then check [`SegmentWriter::is_full`], and close the segment if it is full.
     pub fn push(&mut self, leaf: &[u8], body: &[u8]) -> Option<Vec<u8>> {
         if self.add(&NewRecord::of(leaf, body)) { Some(std::mem::take(&mut self.pending)) } else { None }
     }
 
-    /// Adds records until the segment is full. Returns their number, and all bytes that were not
-    /// returned yet, in one allocation.
+    /// Adds records until all are added or the segment is full. Returns the number of records
+    /// added, and all pending bytes in a single buffer.
     pub fn push_all(&mut self, records: &[NewRecord<'_>]) -> (usize, Vec<u8>) {
         self.pending.reserve(records.iter().map(NewRecord::bytes_max).sum());
         let mut taken = 0;
@@ -49,7 +51,7 @@ impl SegmentWriter {
         (taken, std::mem::take(&mut self.pending))
     }
 
-    /// Adds a record to the pending bytes. True if it completes a frame.
+    /// Adds a record to the pending bytes. Returns `true` if the record completes a frame.
     fn add(&mut self, record: &NewRecord<'_>) -> bool {
         assert!(!self.is_full(), "a full segment is closed before the next leaf");
         let start = self.pending.len();
@@ -58,19 +60,21 @@ impl SegmentWriter {
         self.end_frame_if_due()
     }
 
-    /// Returns the bytes of an unfinished frame, so that they can be synced. Later bytes stay the
-    /// same. `None` if nothing is pending.
+    /// Returns the pending bytes of an unfinished frame so that they can be synced, or `None` if
+    /// nothing is pending. Flushing does not end the frame and does not affect the file's contents.
     pub fn flush_frame(&mut self) -> Option<Vec<u8>> {
         if self.pending.is_empty() { None } else { Some(std::mem::take(&mut self.pending)) }
     }
 
-    /// True if the segment is full. Then call [`SegmentWriter::close`].
+    /// Returns `true` if the segment is full, in which case the caller must call
+    /// [`SegmentWriter::close`].
     pub fn is_full(&self) -> bool {
         self.state.is_full()
     }
 
-    /// Returns the last bytes of a full segment (remaining frame, search index, footer) and the
-    /// footer's contents. The next segment starts at [`SegmentWriter::next_index`].
+    /// Closes a full segment. Returns the final bytes to append (the rest of the last frame, the
+    /// search index and the footer) and the decoded footer. The next segment starts at
+    /// [`SegmentWriter::next_index`]. Panics if the segment is not full.
     pub fn close(mut self) -> (Vec<u8>, SegmentFooter) {
         assert!(self.is_full(), "where a segment ends is not the caller's choice");
         let (index, footer) = self.state.ending();
@@ -79,44 +83,46 @@ impl SegmentWriter {
         (self.pending, footer)
     }
 
-    /// Cluster, log and first leaf of the segment.
+    /// Returns the contents of the segment's header.
     pub fn meta(&self) -> &SegmentMeta {
         &self.state.meta
     }
 
-    /// Index of the next leaf.
+    /// Returns the index of the next leaf to be added.
     pub fn next_index(&self) -> u64 {
         self.state.next_index()
     }
 
-    /// Number of bytes returned so far, including the header. The next bytes go to this offset.
+    /// Returns the number of bytes handed to the caller so far, including the header. The next
+    /// bytes must be written at this offset.
     pub fn bytes_written(&self) -> u64 {
         self.state.bytes - self.pending.len() as u64
     }
 
-    /// Hashes of the leaves in this segment, in order.
+    /// Returns the hashes of this segment's leaves, in order.
     pub fn leaf_hashes(&self) -> &[Hash] {
         &self.state.leaf_hashes
     }
 
-    /// Body roots of the complete tiles in this segment, in order.
+    /// Returns the body root of each complete tile in this segment, in order.
     pub fn body_roots(&self) -> &[Hash] {
         self.state.bodies.roots()
     }
 
-    /// Search data of this segment's leaves.
+    /// Returns the searchable fields of this segment's leaves.
     pub fn rows(&self) -> &Rows {
         &self.state.rows
     }
 
-    /// Positions of all records returned so far.
+    /// Returns an index of the frames whose bytes have been handed to the caller so far.
     pub fn index(&self) -> SegmentIndex {
         let given = self.bytes_written();
         let out = self.state.frames.partition_point(|frame| frame.offset < given);
         SegmentIndex::of(self.state.frames[..out].to_vec(), given, self.next_index())
     }
 
-    /// The frame that contains a leaf, if its bytes were already returned.
+    /// Returns the frame that contains a leaf, if the frame's bytes have already been handed to the
+    /// caller.
     pub fn frame_of(&self, leaf_index: u64) -> Option<FrameSpan> {
         let given = self.bytes_written();
         let frames = &self.state.frames;
@@ -164,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_come_decoded_and_together_give_the_same_file() {
+    fn a_batch_of_decoded_records_produces_the_same_file_as_single_records() {
         let rules = SegmentRules { frame_raw_bytes: 2_000, segment_leaves: 256, ..SegmentRules::RELEASED };
         let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LogId { group: GroupId(2), era: 1 }, 0) };
         let leaves: Vec<_> = (0..300).map(leaf).map(|leaf| (leaf.encode(), leaf)).collect();

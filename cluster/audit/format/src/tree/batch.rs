@@ -1,13 +1,13 @@
-//! Audit paths for leaves that were appended together, computed from the frontier before them and
-//! their own hashes.
+//! Computes audit paths (inclusion proofs) for a batch of newly appended leaves, using only their
+//! hashes and the tree's frontier from before the batch.
 //!
-//! A proof inside a decision's answer must not wait for a disk, so it uses no stored data. This
-//! works because every node to the left of the batch in such a path is a subtree of the frontier:
-//! its parent was incomplete before.
+//! A proof that is returned with a decision must not wait for disk I/O, so it cannot use stored
+//! data. The frontier is sufficient, because every node of such a path that lies to the left of the
+//! batch is one of the frontier's subtrees: its parent was still incomplete before the batch.
 
 use super::{Frontier, Hash, node_hash, split_at};
 
-/// Leaves that were appended together, and the frontier before them.
+/// The hashes of leaves that were appended together, and the tree's frontier before and after them.
 #[derive(Debug, Clone)]
 pub struct Batch {
     before: Frontier,
@@ -16,25 +16,27 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Creates a batch from leaf hashes that follow `before`.
+    /// Creates a batch that appends the leaf hashes `leaves` to the tree whose frontier is
+    /// `before`.
     pub fn new(before: Frontier, leaves: Vec<Hash>) -> Self {
         let mut after = before.clone();
         leaves.iter().for_each(|leaf| after.append(*leaf));
         Self { before, leaves, after }
     }
 
-    /// Size of the tree including the batch.
+    /// Returns the size of the tree, including the batch.
     pub fn size(&self) -> u64 {
         self.after.size()
     }
 
-    /// Root of the tree including the batch.
+    /// Returns the root of the tree, including the batch.
     pub fn root(&self) -> Hash {
         self.after.root()
     }
 
-    /// Audit path of leaf `index` of the log, from the leaf up (RFC 6962, 2.1.1). `None` for a leaf
-    /// outside the batch. Costs at most one hash per leaf of the batch.
+    /// Returns the audit path for the leaf at `index` in the log, ordered from the leaf towards the
+    /// root (RFC 6962, 2.1.1). Returns `None` if the leaf is not in the batch. This takes at most
+    /// one hash operation per leaf in the batch.
     pub fn path(&self, index: u64) -> Option<Vec<Hash>> {
         if index < self.before.size() || index >= self.size() {
             return None;
@@ -52,7 +54,8 @@ impl Batch {
         Some(path)
     }
 
-    /// Merkle tree hash (RFC 6962) of the leaves `from..to`, which form a node of the tree.
+    /// Returns the Merkle tree hash (RFC 6962) of the leaves `from..to`. The range must correspond
+    /// to a node of the tree.
     fn range(&self, from: u64, to: u64) -> Option<Hash> {
         let begin = self.before.size();
         if to <= begin {
@@ -75,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_leaf_of_a_batch_has_the_path_that_verifies(before in 0u64..1_100, added in 1u64..70) {
+        fn every_leaf_of_a_batch_has_a_valid_audit_path(before in 0u64..1_100, added in 1u64..70) {
             let hash = |n: u64| leaf_hash(&n.to_le_bytes());
             let mut frontier = Frontier::default();
             (0..before).for_each(|n| frontier.append(hash(n)));

@@ -1,10 +1,11 @@
-//! Right edge of a Merkle tree. It is enough to append leaves and to compute roots. At most 64
-//! hashes.
+//! The frontier (right edge) of a Merkle tree. It consists of at most 64 hashes, and is sufficient
+//! to append leaves and to compute the root.
 
 use super::{Hash, empty_root, node_hash};
 
-/// Roots of the complete subtrees that form a tree of `size` leaves, largest first. There is one
-/// for each bit set in `size`. Appending costs one node hash per leaf on average.
+/// The roots of the complete subtrees that make up a tree of `size` leaves, largest first. There is
+/// one subtree for each bit that is set in `size`. Appending a leaf takes one hash operation on
+/// average.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Frontier {
     size: u64,
@@ -12,24 +13,25 @@ pub struct Frontier {
 }
 
 impl Frontier {
-    /// Restores a frontier from [`Frontier::size`] and [`Frontier::to_hashes`]. `None` if the
-    /// number of hashes does not match the size. Wrong hashes show only in the root.
+    /// Restores a frontier from the results of [`Frontier::size`] and [`Frontier::to_hashes`].
+    /// Returns `None` if the number of hashes does not match the size. The hashes are not
+    /// validated, so incorrect hashes only result in an incorrect root.
     pub fn from_hashes(size: u64, subtrees: Vec<Hash>) -> Option<Self> {
         (subtrees.len() == size.count_ones() as usize).then_some(Self { size, subtrees })
     }
 
-    /// The hashes for a snapshot, largest subtree first.
+    /// Returns the subtree roots for storage in a snapshot, largest subtree first.
     pub fn to_hashes(&self) -> Vec<Hash> {
         self.subtrees.clone()
     }
 
-    /// Leaves appended so far.
+    /// Returns the number of leaves in the tree.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Root of a complete subtree, given its first leaf and its number of leaves. `None` if the
-    /// frontier has no such subtree.
+    /// Returns the root of the complete subtree that starts at leaf `first` and contains `leaves`
+    /// leaves, or `None` if that subtree is not part of the frontier.
     pub fn subtree(&self, first: u64, leaves: u64) -> Option<Hash> {
         let mut begin = 0;
         let sizes = (0..u64::BITS).rev().map(|bit| 1u64 << bit).filter(|size| self.size & size != 0);
@@ -42,7 +44,7 @@ impl Frontier {
         None
     }
 
-    /// Adds a leaf by its hash.
+    /// Appends a leaf, given its hash.
     pub fn append(&mut self, leaf_hash: Hash) {
         self.append_subtree(leaf_hash, 0);
     }
@@ -58,7 +60,8 @@ impl Frontier {
         root
     }
 
-    /// Adds a complete subtree of 2^level leaves. The size must be a multiple of that number.
+    /// Appends a complete subtree of 2^level leaves, given its root. Panics unless the tree's size
+    /// is a multiple of 2^level.
     pub fn append_subtree(&mut self, mut hash: Hash, level: u32) {
         let leaves = 1u64 << level;
         assert!(self.size.is_multiple_of(leaves), "a subtree starts at a multiple of its own size");
@@ -72,7 +75,7 @@ impl Frontier {
         self.size += leaves;
     }
 
-    /// Root of all leaves so far. Costs one hash less than there are subtrees.
+    /// Returns the root of the tree. For n subtrees, this takes n - 1 hash operations.
     pub fn root(&self) -> Hash {
         let Some((last, larger)) = self.subtrees.split_last() else { return empty_root() };
         larger.iter().rev().fold(*last, |right, left| node_hash(left, &right))

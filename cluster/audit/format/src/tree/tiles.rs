@@ -1,23 +1,25 @@
-//! A tree that builds proofs but keeps only every eighth level in memory: 0.126 B per leaf.
+//! A Merkle tree that can build proofs while it keeps only every eighth level in memory, which
+//! takes 0.126 bytes per leaf.
 //!
-//! Leaf hashes are in the segments. A proof reads at most a few tiles of 256 hashes through a
-//! callback.
+//! Leaf hashes are stored in the segments. To build a proof, the tree reads at most a few tiles of
+//! 256 leaf hashes through a callback.
 
 use super::{Frontier, Hash, node_hash, root_of};
 
-/// Leaf hashes in a tile.
+/// Number of leaf hashes in a tile.
 pub const TILE_LEAVES: u64 = 256;
-/// Distance between the levels kept.
+/// Height of a tile. The tree keeps only the levels that are multiples of this number in memory.
 const TILE_LEVEL: u32 = 8;
 
-/// Returns the 256 leaf hashes of a complete tile, counted from 0. `None` if they are unavailable.
+/// A callback that returns the 256 leaf hashes of the complete tile with the given zero-based
+/// index, or `None` if they are unavailable.
 pub type TileSource<'a> = &'a dyn Fn(u64) -> Option<Vec<Hash>>;
 
-/// Reason why a proof is impossible.
+/// An error from building a proof or computing an earlier root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// The index or size is outside the tree.
-    #[error("a tree of {size} leaves has no proof for {asked}")]
+    #[error("index or size {asked} is out of range for a tree of {size} leaves")]
     OutOfRange {
         /// The requested index or size.
         asked: u64,
@@ -25,29 +27,29 @@ pub enum TreeError {
         size: u64,
     },
     /// The callback did not return a tile.
-    #[error("the leaf hashes of tile {0} are not here")]
+    #[error("the leaf hashes of tile {0} are unavailable")]
     TileMissing(u64),
 }
 
-/// All hashes at levels 8, 16, 24 …, the leaf hashes of the last, incomplete tile, and the
-/// frontier.
+/// A Merkle tree that stores all hashes at levels 8, 16, 24 and so on, the leaf hashes of the
+/// incomplete last tile, and the frontier.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TileTree {
-    /// `levels[k]` holds the complete subtrees of 256^(k+1) leaves.
+    /// `levels[k]` contains the roots of the complete subtrees of 256^(k+1) leaves.
     levels: Vec<Vec<Hash>>,
     tail: Vec<Hash>,
     frontier: Frontier,
 }
 
 impl TileTree {
-    /// Adds 256 leaves by their root. The tree must have only complete tiles.
+    /// Appends a tile of 256 leaves, given its root. Panics if the tree ends in an incomplete tile.
     pub fn append_tile(&mut self, tile: Hash) {
         assert!(self.tail.is_empty(), "a tile follows complete tiles");
         self.frontier.append_subtree(tile, TILE_LEVEL);
         self.promote(tile);
     }
 
-    /// Adds a leaf by its hash.
+    /// Appends a leaf, given its hash.
     pub fn append(&mut self, leaf_hash: Hash) {
         if self.tail.len() as u64 + 1 < TILE_LEAVES {
             self.frontier.append(leaf_hash);
@@ -59,42 +61,43 @@ impl TileTree {
         }
     }
 
-    /// Number of leaves.
+    /// Returns the number of leaves in the tree.
     pub fn size(&self) -> u64 {
         self.frontier.size()
     }
 
-    /// Root of all leaves.
+    /// Returns the root of the tree.
     pub fn root(&self) -> Hash {
         self.frontier.root()
     }
 
-    /// The right edge, for snapshots.
+    /// Returns the tree's frontier (right edge), for use in snapshots.
     pub fn frontier(&self) -> &Frontier {
         &self.frontier
     }
 
-    /// The leaf hashes after the last complete tile.
+    /// Returns the leaf hashes that follow the last complete tile.
     pub fn tail(&self) -> &[Hash] {
         &self.tail
     }
 
-    /// Roots of complete subtrees of 256^level leaves: `count` of them, starting at `from`. `None`
-    /// if any is incomplete. `None` also for level 0: leaf hashes are in the segments.
+    /// Returns the roots of `count` consecutive subtrees of 256^level leaves, starting with the
+    /// subtree at index `from`. Returns `None` if any of them is incomplete. Also returns `None`
+    /// for level 0, because leaf hashes are stored in the segments.
     pub fn level(&self, level: u8, from: u64, count: usize) -> Option<&[Hash]> {
         let hashes = self.levels.get(usize::from(level).checked_sub(1)?)?;
         let from = usize::try_from(from).ok()?;
         hashes.get(from..from.checked_add(count)?)
     }
 
-    /// Root of the first `size` leaves.
+    /// Returns the root of the tree that consists of the first `size` leaves.
     pub fn root_at(&self, size: u64, source: TileSource<'_>) -> Result<Hash, TreeError> {
         self.check(size)?;
         if size == 0 { Ok(super::empty_root()) } else { self.range(&mut Tiles::new(source), 0, size) }
     }
 
-    /// The audit path of leaf `index` in the tree of the first `size` leaves, from the leaf up (RFC
-    /// 6962, 2.1.1).
+    /// Returns the audit path for leaf `index` in the tree of the first `size` leaves, ordered from
+    /// the leaf towards the root (RFC 6962, 2.1.1).
     pub fn inclusion_proof(&self, index: u64, size: u64, source: TileSource<'_>) -> Result<Vec<Hash>, TreeError> {
         self.check(size)?;
         if index >= size {
@@ -114,7 +117,8 @@ impl TileTree {
         Ok(proof)
     }
 
-    /// Proof that the tree of `new` leaves extends the tree of `old` leaves (RFC 6962, 2.1.2).
+    /// Returns a proof that the tree of `new` leaves extends the tree of `old` leaves (RFC 6962,
+    /// 2.1.2).
     pub fn consistency_proof(&self, old: u64, new: u64, source: TileSource<'_>) -> Result<Vec<Hash>, TreeError> {
         self.check(new)?;
         if old > new {
@@ -133,8 +137,8 @@ impl TileTree {
             proof.push(self.range(&mut tiles, sibling.0, sibling.1)?);
             (from, to) = if old <= middle { (from, middle) } else { (middle, to) };
         }
-        // The verifier knows the old root. A proof contains it only if the old tree is not the
-        // whole left subtree.
+        // If the remaining subtree starts at leaf 0, it is the entire old tree. The verifier
+        // already has that root, so the proof omits it.
         if from != 0 {
             proof.push(self.range(&mut tiles, from, to)?);
         }
@@ -161,8 +165,8 @@ impl TileTree {
         }
     }
 
-    /// Merkle tree hash of the leaves `from..to`. `from` must be a multiple of the power of two at
-    /// or above their number.
+    /// Returns the Merkle tree hash of the leaves `from..to`. `from` must be a multiple of the
+    /// number of leaves, rounded up to a power of two.
     fn range(&self, tiles: &mut Tiles<'_>, from: u64, to: u64) -> Result<Hash, TreeError> {
         let leaves = to - from;
         if leaves.is_power_of_two() {
@@ -172,7 +176,7 @@ impl TileTree {
         Ok(node_hash(&self.range(tiles, from, middle)?, &self.range(tiles, middle, to)?))
     }
 
-    /// Root of the complete subtree of 2^level leaves that starts at leaf `from`.
+    /// Returns the root of the complete subtree of 2^level leaves that starts at leaf `from`.
     fn subtree(&self, tiles: &mut Tiles<'_>, level: u32, from: u64) -> Result<Hash, TreeError> {
         let stored = level / TILE_LEVEL;
         let above = level % TILE_LEVEL;
@@ -190,12 +194,14 @@ impl TileTree {
     }
 }
 
-/// Largest power of two below `leaves`. RFC 6962 splits a tree there.
+/// Returns the largest power of two that is less than `leaves`. RFC 6962 splits a tree into its two
+/// subtrees at this index.
 pub(super) fn split_at(leaves: u64) -> u64 {
     1 << (leaves - 1).ilog2()
 }
 
-/// The callback with its last tile: the low levels of one proof are all in one tile.
+/// Wraps a tile callback and caches the last tile that it returned, because the lowest levels of a
+/// proof all come from the same tile.
 struct Tiles<'a> {
     source: TileSource<'a>,
     last: Option<(u64, Vec<Hash>)>,

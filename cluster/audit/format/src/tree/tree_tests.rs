@@ -69,9 +69,9 @@ fn source(leaves: &[Hash]) -> impl Fn(u64) -> Option<Vec<Hash>> + '_ {
     |tile| leaves.chunks_exact(TILE_LEAVES as usize).nth(tile as usize).map(<[Hash]>::to_vec)
 }
 
-/// The test vectors that the certificate transparency implementations share.
+/// Uses the test vectors that Certificate Transparency implementations share.
 #[test]
-fn published_roots_come_out() {
+fn roots_match_the_published_test_vectors() {
     let inputs = ["", "00", "10", "2021", "3031", "40414243", "5051525354555657", "606162636465666768696a6b6c6d6e6f"];
     let roots = [
         "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d",
@@ -149,7 +149,7 @@ fn proofs_in_large_trees_equal_the_definition() {
 }
 
 #[test]
-fn a_missing_tile_and_a_place_outside_the_tree_are_errors() {
+fn a_missing_tile_and_an_index_outside_the_tree_are_errors() {
     let leaves = leaves(600);
     let tree = tree_of(&leaves);
     assert_eq!(tree.inclusion_proof(3, 600, &|_| None), Err(TreeError::TileMissing(0)));
@@ -162,7 +162,7 @@ fn a_missing_tile_and_a_place_outside_the_tree_are_errors() {
 
 proptest! {
     #[test]
-    fn a_frontier_and_a_tile_tree_survive_being_written_down(count in 0usize..1_500, more in 0usize..300) {
+    fn a_frontier_and_a_tile_tree_can_be_restored_from_their_hashes(count in 0usize..1_500, more in 0usize..300) {
         let all = leaves(count + more);
         let mut frontier = Frontier::default();
         all[..count].iter().for_each(|leaf| frontier.append(*leaf));

@@ -1,7 +1,8 @@
-//! Claims of the cluster log about partitions' logs, and their comparison with those logs. A claim
-//! is the root of a log at a size.
+//! Compares the cluster log with the logs of the partitions. Each leaf of the cluster log makes a
+//! *claim*: that a partition's log had a certain root at a certain size.
 //!
-//! With keys, a leaf counts only if its log's key signed it.
+//! If verifier keys are given, a leaf is accepted only if it is signed with the key of the
+//! partition's log.
 
 use std::collections::BTreeMap;
 
@@ -12,39 +13,40 @@ use crate::note::VerifierKey;
 use crate::signing_keys::Generations;
 use crate::tree::{Frontier, Hash};
 
-/// Claim of one leaf in the cluster log.
+/// A statement in the cluster log that a partition's log had a certain root at a certain size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
     /// Index of the leaf in the cluster log.
     pub index: u64,
     /// Size of the partition's log.
     pub size: u64,
-    /// Root at that size.
+    /// Root of the partition's log at that size.
     pub root: Hash,
 }
 
-/// All claims of a cluster log, in order, by partition log.
+/// All claims in a cluster log, grouped by partition log and kept in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Claims {
     by_log: BTreeMap<LogId, Vec<Claim>>,
     leaves: u64,
 }
 
-/// A false claim.
+/// A claim in the cluster log that does not match the partition's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FalseClaim {
-    /// The claim.
+    /// The claim that does not match.
     pub claim: Claim,
-    /// Explanation for a person.
+    /// A human-readable explanation of the mismatch.
     pub reason: String,
 }
 
 impl Claims {
-    /// Adds the next leaf of the cluster log. Checks its signature if `keys` are given. Checks that
-    /// the key was in force at this leaf if `generations` are given.
+    /// Adds the next leaf of the cluster log. If `keys` is not empty, verifies the leaf's
+    /// signature. If `generations` is not empty, also checks that the signing key was active at
+    /// this leaf.
     ///
     /// # Errors
-    /// Defect of the leaf, for a person.
+    /// Returns a human-readable explanation if the leaf is invalid.
     pub fn add(
         &mut self,
         cluster: &str,
@@ -61,33 +63,33 @@ impl Claims {
         let claims = self.by_log.entry(log).or_default();
         if let Some(last) = claims.last().filter(|last| last.size >= checkpoint.size) {
             let origin = checkpoint.origin;
-            return Err(format!("leaf {} has a checkpoint of {origin} that covers as much already", last.index));
+            return Err(format!("leaf {} already has a checkpoint of {origin} at least as large", last.index));
         }
         claims.push(Claim { index: self.leaves, size: checkpoint.size, root: checkpoint.root });
         self.leaves += 1;
         Ok(())
     }
 
-    /// Number of leaves added.
+    /// Returns the number of leaves that have been added.
     pub fn leaves(&self) -> u64 {
         self.leaves
     }
 
-    /// The partition logs with claims.
+    /// Returns the partition logs that have at least one claim.
     pub fn logs(&self) -> impl Iterator<Item = LogId> + '_ {
         self.by_log.keys().copied()
     }
 
-    /// The claims about one log, in order.
+    /// Returns the claims about one log, in order.
     pub fn of(&self, log: LogId) -> &[Claim] {
         self.by_log.get(&log).map_or(&[], Vec::as_slice)
     }
 
-    /// Compares the claims about a log with its leaf hashes. Returns the claims for sizes beyond
-    /// these leaves.
+    /// Checks the claims about a log against the log's leaf hashes. Returns the claims that could
+    /// not be checked because their size exceeds the number of hashes.
     ///
     /// # Errors
-    /// The first claim with a wrong root.
+    /// Returns the first claim whose root does not match.
     pub fn hold(&self, log: LogId, hashes: &[Hash]) -> Result<&[Claim], FalseClaim> {
         let mut tree = Frontier::default();
         let claims = self.of(log);
@@ -104,17 +106,17 @@ impl Claims {
 }
 
 impl Claim {
-    /// Compares the claim with a tree of the same size.
+    /// Checks the claim against a tree, which must have the claimed size.
     ///
     /// # Errors
-    /// If the tree has another root.
+    /// Returns an error if the tree's size or root differs from the claim.
     pub fn check(&self, tree: &Frontier) -> Result<(), FalseClaim> {
         match tree.size() == self.size && tree.root() == self.root {
             true => Ok(()),
             false => Err(FalseClaim {
                 claim: *self,
                 reason: format!(
-                    "leaf {} of the cluster log has another root of these {} leaves",
+                    "leaf {} of the cluster log records a different root for the first {} leaves",
                     self.index, self.size
                 ),
             }),
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_grew_as_the_cluster_log_says_holds() {
+    fn a_log_that_matches_the_cluster_log_verifies() {
         let claims = claims(&[signer().verifier_key()]);
         assert_eq!((claims.leaves(), claims.hold(LOG, &hashes(12)).expect("it holds")), (3, &[] as &[Claim]));
         let beyond = claims.hold(LOG, &hashes(8)).expect("what is there holds");
@@ -162,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_claim_that_another_history_breaks_is_named() {
+    fn a_modified_history_is_reported_at_the_first_mismatching_claim() {
         let mut other = hashes(12);
         other[3] = leaf_hash(b"changed");
         assert_eq!(claims(&[]).hold(LOG, &other).expect_err("changed").claim.index, 1);
     }
 
     #[test]
-    fn strangers_and_checkpoints_that_say_no_more_are_refused() {
+    fn repeated_checkpoints_other_clusters_and_unknown_signers_are_rejected() {
         let mut claims = claims(&[]);
         assert!(
             claims.add("demo", leaf(&hashes(9)).as_bytes(), &[], &Generations::default()).is_err(),
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_that_a_retired_key_signed_is_refused_behind_its_end() {
+    fn a_leaf_signed_by_a_key_after_its_retirement_is_rejected() {
         use crate::signing_keys::Generation;
         let public = *signer().verifier_key().public();
         let until = |until_leaf| Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf }]);

@@ -1,30 +1,33 @@
-//! Follows the eras of a log while its leaves are verified.
+//! Tracks the eras of a log while its leaves are verified. An era is the period between two
+//! restores.
 //!
-//! A restore continues a tree under a new origin. The first leaf of the new era names the size and
-//! root of what was kept. Checkpoints of an earlier era beyond that size cover leaves that are lost.
+//! After a restore, the Merkle tree continues under a new origin. The first leaf of the new era
+//! records the size and root of the restored tree. Checkpoints from an earlier era that exceed this
+//! size cover leaves that were lost.
 
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::tree::Frontier;
 
-/// The eras that were opened so far, each with its first leaf.
+/// The eras that have started so far, each with the index of its first leaf.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Eras(Vec<(u32, u64)>);
 
 impl Eras {
-    /// Era of the last leaf. 1 before the first one.
+    /// Returns the era of the most recent leaf, or 1 if there are no leaves yet.
     pub fn current(&self) -> u32 {
         self.0.last().map_or(1, |(era, _)| *era)
     }
 
-    /// Number of leaves that the log kept of an era. `None` while the era has not ended.
+    /// Returns the number of leaves that the log retained when `era` ended, or `None` if the era
+    /// has not ended.
     pub fn end_of(&self, era: u32) -> Option<u64> {
         self.0.iter().find(|(later, _)| *later > era).map(|(_, first)| *first)
     }
 
-    /// Checks the leaf that follows those in `tree`.
+    /// Checks the era of the next leaf. `tree` must contain all preceding leaves.
     ///
     /// # Errors
-    /// Explains to a person why the leaf cannot stand there.
+    /// Returns a human-readable explanation if the leaf is not valid at this position.
     pub fn admit(&mut self, leaf: &LeafV1, tree: &Frontier) -> Result<(), String> {
         let era = leaf.era;
         let current = self.current();
@@ -32,14 +35,14 @@ impl Eras {
         let LeafEvent::EraOpened { old_size, old_root } = &leaf.event else {
             return match era == current {
                 true => Ok(()),
-                false => Err(format!("the leaf says that it is of era {era}, but the log is in era {current}")),
+                false => Err(format!("the leaf belongs to era {era}, but the log is in era {current}")),
             };
         };
         if era < current + u32::from(size > 0) {
-            return Err(format!("the leaf opens era {era}, but the log is in era {current}"));
+            return Err(format!("the leaf starts era {era}, but the log is already in era {current}"));
         }
         if *old_size != size || (size > 0 && *old_root != tree.root()) {
-            return Err(format!("era {era} continues another log than the {size} leaves before it"));
+            return Err(format!("the first leaf of era {era} does not match the {size} preceding leaves"));
         }
         self.0.push((era, size));
         Ok(())
@@ -56,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn an_era_begins_only_with_a_leaf_that_names_the_tree_before_it() {
+    fn an_era_must_start_with_a_leaf_that_matches_the_preceding_tree() {
         let mut eras = Eras::default();
         let mut tree = Frontier::default();
         let opened = |era, old_size, old_root| leaf(era, LeafEvent::EraOpened { old_size, old_root });

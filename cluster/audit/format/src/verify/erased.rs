@@ -1,5 +1,6 @@
-//! Counts closed bodies that are erased according to the log. The log records an erasure after the
-//! bodies that it covers. Until then, bodies are counted by key.
+//! Counts the encrypted bodies that have been erased according to the log. The log records an
+//! erasure after the bodies that it affects, so bodies are tallied by key until an erasure of that
+//! key appears.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +9,24 @@ use nethical_protocol::ids::KeyedId;
 use crate::body::{self, BodyKeyIds, Reason};
 use crate::leaf::{ErasedLeaf, LeafEvent, LeafV1};
 
-/// (tenant, agent or person, generation of the key).
+/// Identifies a subject key as `(tenant, agent or person, key generation)`.
 type Key = (KeyedId, KeyedId, u32);
 
-/// Closed bodies, by the keys that open them. About 100 B for each subject key.
+/// Tracks encrypted bodies by the keys that are needed to decrypt them. It takes about 100 bytes
+/// per subject key.
 #[derive(Debug, Default)]
 pub struct Erased {
-    /// Number of closed bodies by their two keys. A body with one key has it twice.
+    /// Number of encrypted bodies that are not yet erased, by agent key and person key. For a body
+    /// that does not concern a person, both keys are the agent's key.
     closed: BTreeMap<(Key, Key), u64>,
-    /// First leaf of each kind whose body was dropped as erased, but without a recorded erasure so
-    /// far.
+    /// For each pair of keys, the index of the first leaf whose body was dropped as erased although
+    /// the log has not yet recorded the erasure.
     dropped: BTreeMap<(Key, Key), u64>,
     count: u64,
 }
 
 impl Erased {
-    /// Adds the next entry with its stored body. A plain body is not counted.
+    /// Processes the next leaf and its stored body. Plaintext bodies are not counted.
     pub fn take(&mut self, leaf: &LeafV1, stored: &[u8]) {
         if let LeafEvent::SubjectsErased(gone) = &leaf.event {
             self.tell(gone);
@@ -47,7 +50,7 @@ impl Erased {
         (own, other)
     }
 
-    /// Handles a recorded erasure. A body is erased if any of its keys is gone.
+    /// Processes a recorded erasure. A body is erased if any one of its keys was destroyed.
     fn tell(&mut self, gone: &[ErasedLeaf]) {
         let is_gone =
             |key: &Key| gone.iter().any(|one| one.tenant == key.0 && one.subject == key.1 && key.2 < one.below);
@@ -60,13 +63,14 @@ impl Erased {
         });
     }
 
-    /// A leaf whose body was dropped as erased without a recorded erasure. Normal in a copy that
-    /// ends before that record.
+    /// Returns the index of the first leaf whose body was dropped as erased although the log
+    /// records no such erasure. This is expected in a copy of the log that ends before the erasure
+    /// record.
     pub fn unexplained(&self) -> Option<u64> {
         self.dropped.values().min().copied()
     }
 
-    /// Number of erased bodies according to the log.
+    /// Returns the number of bodies that have been erased according to the log.
     pub fn count(&self) -> u64 {
         self.count
     }

@@ -18,21 +18,22 @@ use crate::segment::{
 };
 use crate::tree::{self, Frontier, Hash};
 
-/// Progress of one log's verification.
+/// The state of an ongoing verification of one log.
 pub(super) struct GroupCheck<'a> {
     verifier: &'a Verifier<'a>,
     log: LogId,
     cluster_hash: Hash,
     tree: Frontier,
-    /// Roots of checkpoints not reached yet, by size.
+    /// The roots of the checkpoints that have not been reached yet, by tree size.
     roots: BTreeMap<u64, Hash>,
-    /// Largest size with a matching checkpoint.
+    /// The largest tree size at which the computed root matched a checkpoint.
     believed_size: u64,
-    /// First leaf and name of each segment read.
+    /// The first leaf index and the name of each segment that has been read.
     segments: Vec<(u64, String)>,
-    /// True if the last segment was closed, or before the first segment.
+    /// Whether the previous segment was closed. This is also `true` before the first segment.
     last_is_closed: bool,
-    /// Client-chosen request ids with their times, and their leaves. Sorted once at the end.
+    /// Each client-chosen request id with its timestamp, and the index of the leaf that decided it.
+    /// The list is sorted once at the end to find duplicates.
     requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
     eras: Eras,
@@ -61,14 +62,15 @@ impl<'a> GroupCheck<'a> {
         }
     }
 
-    /// Number of valid entries.
+    /// Returns the number of valid entries so far.
     fn entries(&self) -> u64 {
         self.tree.size()
     }
 
-    /// Returns the result. `bad` is the entry at which reading ended.
+    /// Returns the final result. `bad` is the invalid entry that stopped the verification, if any.
     pub(super) fn into_checked(mut self, bad: Option<BadEntry>) -> LogVerification {
-        // Duplicates can only be among the entries read, so they come before `bad`.
+        // A duplicate decision is among the entries that were read, so it precedes `bad` and is
+        // reported first.
         let first_bad = self.decided_twice().or(bad);
         let report = Report {
             ok: first_bad.is_none(),
@@ -81,12 +83,13 @@ impl<'a> GroupCheck<'a> {
         LogVerification { report, hashes: self.hashes, eras: self.eras }
     }
 
-    /// Finds the first leaf that decides an earlier leaf's request again.
+    /// Finds the first leaf that contains a second decision for a request that an earlier leaf
+    /// already decided.
     fn decided_twice(&mut self) -> Option<BadEntry> {
         self.requests.sort_unstable();
         let again = self.requests.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| (pair[1].1, pair[0].1));
         let (at, first) = again.min()?;
-        Some(self.bad(at, format!("the request was decided before, by leaf {first}")))
+        Some(self.bad(at, format!("duplicate decision: leaf {first} already decided this request")))
     }
 
     fn append(&mut self, hash: Hash) -> Result<(), BadEntry> {
@@ -95,7 +98,7 @@ impl<'a> GroupCheck<'a> {
         self.check_root()
     }
 
-    /// Adds the roots of the checkpoints.
+    /// Sets the checkpoint roots, by tree size, that the log must match.
     pub(super) fn expect_checkpoints(&mut self, roots: BTreeMap<u64, Hash>) -> Result<(), BadEntry> {
         self.roots = roots;
         self.check_root()
@@ -105,7 +108,7 @@ impl<'a> GroupCheck<'a> {
     pub(super) fn segment(&mut self, name: &str, bytes: &[u8]) -> Result<(), BadEntry> {
         let next = self.entries();
         if !self.last_is_closed {
-            return Err(self.bad(next, "the segment before has no footer, yet another one follows"));
+            return Err(self.bad(next, "the previous segment has no footer, but is not the last segment"));
         }
         self.segments.push((next, name.to_owned()));
         if WarmHeader::has_magic(bytes) {
@@ -122,7 +125,7 @@ impl<'a> GroupCheck<'a> {
             let hash = tree::leaf_hash(record.leaf);
             let inside = (record.leaf_index - next) as usize;
             if claimed.as_ref().is_some_and(|footer| footer.leaf_hashes.get(inside) != Some(&hash)) {
-                return Err(self.bad(record.leaf_index, "the leaf's hash is not the one in the segment's footer"));
+                return Err(self.bad(record.leaf_index, "the leaf's hash does not match the segment's footer"));
             }
             self.record(record, hash)?;
         }
@@ -136,16 +139,16 @@ impl<'a> GroupCheck<'a> {
         Ok(())
     }
 
-    /// Checks that are possible only after the last segment.
+    /// Runs the checks that are possible only after the last segment has been read.
     pub(super) fn finish(&mut self) -> Result<(), BadEntry> {
         let entries = self.entries();
         if let Some(at) = self.erased.unexplained() {
-            let reason = "its body was dropped as erased, and no leaf here says that a key that it needs is gone";
+            let reason = "the body was dropped as erased, but the log records no erasure of its keys";
             return Err(self.bad(at, reason));
         }
         match self.roots.last_key_value() {
             Some((size, _)) => {
-                let reason = format!("a checkpoint covers {size} leaves, only {entries} are here");
+                let reason = format!("a checkpoint covers {size} leaves, but only {entries} are present");
                 Err(self.bad(entries, reason))
             }
             None => Ok(()),
@@ -175,13 +178,13 @@ impl<'a> GroupCheck<'a> {
     fn check_meta(&self, meta: &SegmentMeta) -> Result<(), BadEntry> {
         let next = self.entries();
         if meta.cluster_hash != self.cluster_hash {
-            return Err(self.bad(next, format!("the segment is not of cluster {:?}", self.verifier.cluster)));
+            return Err(self.bad(next, format!("the segment is not from cluster {:?}", self.verifier.cluster)));
         }
         if meta.log != self.log.first_era() {
-            return Err(self.bad(next, format!("the segment is of partition {} era {}", meta.log.group, meta.log.era)));
+            return Err(self.bad(next, format!("the segment is for partition {} era {}", meta.log.group, meta.log.era)));
         }
         if meta.first_index != next {
-            let reason = format!("the segment starts at leaf {}, leaf {next} is expected", meta.first_index);
+            let reason = format!("the segment starts at leaf {}, but leaf {next} is expected", meta.first_index);
             return Err(self.bad(next, reason));
         }
         Ok(())
@@ -200,11 +203,11 @@ impl<'a> GroupCheck<'a> {
         self.append(hash)
     }
 
-    /// Checks a leaf of the cluster log. It must be a checkpoint newer than the last one of its
-    /// log, without a body.
+    /// Checks a leaf of the cluster log. It must have no body, and must be a checkpoint that is
+    /// larger than the previous checkpoint of the same partition log.
     fn check_cluster_leaf(&mut self, record: &Record<'_>) -> Result<(), BadEntry> {
         if !record.body.is_empty() {
-            return Err(self.bad(record.leaf_index, "a leaf of the cluster log has no body"));
+            return Err(self.bad(record.leaf_index, "a leaf of the cluster log must not have a body"));
         }
         let added =
             self.report.claims.add(self.verifier.cluster, record.leaf, self.verifier.keys, self.verifier.generations);
@@ -213,16 +216,17 @@ impl<'a> GroupCheck<'a> {
 
     fn check_position(&mut self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
         if leaf.leaf_index != at {
-            return Err(self.bad(at, format!("the leaf says that it is number {}", leaf.leaf_index)));
+            return Err(self.bad(at, format!("the leaf at this position is number {}", leaf.leaf_index)));
         }
         if leaf.group != self.log.group.0 {
-            return Err(self.bad(at, format!("the leaf says that it is of partition {} era {}", leaf.group, leaf.era)));
+            return Err(self.bad(at, format!("the leaf belongs to partition {} era {}", leaf.group, leaf.era)));
         }
         self.eras.admit(leaf, &self.tree).map_err(|reason| self.bad(at, reason))
     }
 
-    /// Notes an id that may be decided only once for ever. One without a time, or with a time in
-    /// the future, counts as issued at its decision, and stands for a new request later.
+    /// Records a client-chosen request id for the duplicate check. Ids without a timestamp, or with
+    /// a timestamp too far in the future, are skipped. Such an id is treated as issued at the time
+    /// of its decision, so it may later be reused for a new request.
     fn note_request(&mut self, at: u64, leaf: &LeafV1) {
         if let LeafEvent::Decision(decision) = &leaf.event
             && decision.client_chosen
@@ -236,7 +240,7 @@ impl<'a> GroupCheck<'a> {
         self.erased.take(leaf, stored);
         if let Some(dropped) = body::dropped(stored) {
             match dropped.reason {
-                // A missing erasure record is found at the end of the log.
+                // `finish` checks at the end of the log that this erasure was recorded.
                 body::Reason::Erased => self.report.bodies_dropped += 1,
                 body::Reason::Expired => self.report.bodies_expired += 1,
             }
@@ -256,19 +260,19 @@ impl<'a> GroupCheck<'a> {
         };
         let (_, commitment) = opened.map_err(|error| self.bad(at, error))?;
         if commitment != leaf.body_commitment {
-            return Err(self.bad(at, "the body is not the one that the leaf commits to"));
+            return Err(self.bad(at, "the body does not match the commitment in its leaf"));
         }
         self.report.bodies_opened += 1;
         Ok(())
     }
 
-    /// Compares the root if a checkpoint covers exactly the leaves so far.
+    /// Compares the tree's root with a checkpoint, if there is a checkpoint for the current size.
     fn check_root(&mut self) -> Result<(), BadEntry> {
         let size = self.entries();
         let Some(signed) = self.roots.remove(&size) else { return Ok(()) };
         if signed != self.tree.root() {
             let from = self.believed_size;
-            let reason = format!("the root of {size} leaves is not the signed one: a leaf from {from} on was changed");
+            let reason = format!("the root of {size} leaves is not the signed root: leaf {from} or later was changed");
             return Err(self.bad(from, reason));
         }
         self.believed_size = size;

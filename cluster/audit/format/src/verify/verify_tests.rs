@@ -1,4 +1,5 @@
-//! Sabotage tests: each kind of tampering that the design names must be found and reported.
+//! Tampering tests. The verifier must detect and report each kind of tampering that the design
+//! protects against.
 
 use proptest::prelude::*;
 
@@ -36,7 +37,8 @@ fn signer(group: u32) -> Signer {
     Signer::from_seed(&log(group).origin(CLUSTER), &[7; 32]).expect("a good name")
 }
 
-/// Every tenth record is a control leaf with a plain body, the others are decisions.
+/// Builds a record. Every tenth record is a control leaf with a plaintext body, and the others are
+/// decisions.
 fn record(group: u32, index: u64) -> (Vec<u8>, Vec<u8>) {
     let text = format!("body {index} of group {group}");
     let (event, (stored, body_commitment)) = if index % 10 == 9 {
@@ -58,7 +60,8 @@ fn records(group: u32, count: u64) -> Stored {
     (0..count).map(|index| record(group, index)).collect()
 }
 
-/// Builds segments from any records, like an attacker with access to the disk.
+/// Builds well-formed segments from arbitrary records, as an attacker with access to the disk
+/// could.
 fn segments(group: u32, records: &Stored) -> Vec<(String, Vec<u8>)> {
     let mut files = Vec::new();
     let mut first = 0;
@@ -105,7 +108,8 @@ fn verify(logs: Vec<Log>) -> Report {
         .verify(logs)
 }
 
-/// Returns the report for a log of 600 leaves with changed records and the original checkpoints.
+/// Tampers with a log of 600 leaves, verifies it against the original checkpoints, and returns the
+/// first invalid entry.
 fn sabotage(tamper: impl FnOnce(&mut Stored)) -> BadEntry {
     let honest = records(3, 600);
     let mut stored = honest.clone();
@@ -126,7 +130,7 @@ fn edit(record: &mut (Vec<u8>, Vec<u8>), change: impl FnOnce(&mut LeafV1)) {
 }
 
 #[test]
-fn an_honest_log_verifies() {
+fn an_unmodified_log_verifies() {
     let report = verify(vec![group_log(2, &records(2, 600)), group_log(3, &records(3, 40)), group_log(4, &Vec::new())]);
     assert_eq!(report.first_bad, None);
     assert_eq!((report.ok, report.entries, report.groups, report.checkpoints), (true, 640, 3, 3));
@@ -135,14 +139,14 @@ fn an_honest_log_verifies() {
     assert_eq!((json["ok"].as_bool(), json.get("first_bad")), (Some(true), None));
 }
 
-/// Report of a verifier without body keys for a log of group 2.
+/// Verifies the records as the log of group 2, without any keys.
 fn without_keys(records: &Stored) -> Report {
     let verifier = Verifier { cluster: CLUSTER, keys: &[], generations: &Generations::default(), body_keys: None };
     verifier.verify([group_log(2, records)])
 }
 
 #[test]
-fn a_plain_body_with_an_unknown_codec_is_named() {
+fn a_plain_body_with_an_unknown_codec_is_reported() {
     let bad = sabotage(|stored| {
         let at = stored.iter().position(|(_, body)| body::is_plain(body)).expect("a plain body");
         stored[at].1 = vec![0, 2, 1, 2, 3, 4, 5];
@@ -151,40 +155,40 @@ fn a_plain_body_with_an_unknown_codec_is_named() {
 }
 
 #[test]
-fn without_keys_only_plain_bodies_are_opened() {
+fn without_keys_only_plaintext_bodies_are_checked() {
     let report = without_keys(&records(2, 100));
     assert_eq!((report.ok, report.bodies_opened, report.bodies_closed), (true, 10, 90));
 }
 
 #[test]
-fn a_dropped_leaf_is_named() {
+fn a_removed_leaf_is_reported() {
     let bad = sabotage(|stored| drop(stored.remove(300)));
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (300, "3/256"));
     assert!(bad.reason.contains("number 301"), "{}", bad.reason);
 }
 
 #[test]
-fn two_swapped_leaves_are_named() {
+fn two_swapped_leaves_are_reported() {
     let bad = sabotage(|stored| stored.swap(300, 301));
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (300, "3/256"));
 }
 
 #[test]
-fn leaves_cut_off_at_the_end_are_found_by_the_checkpoint() {
+fn a_truncated_log_is_detected_by_the_checkpoint() {
     let bad = sabotage(|stored| stored.truncate(590));
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (590, "3/512"));
     assert!(bad.reason.contains("600"), "{}", bad.reason);
 }
 
 #[test]
-fn a_changed_leaf_with_everything_but_the_checkpoint_made_to_fit_is_found_by_the_root() {
+fn a_modified_leaf_in_a_rebuilt_segment_is_detected_by_the_signed_root() {
     let bad = sabotage(|stored| edit(&mut stored[300], |leaf| leaf.now_ns += 1));
     assert_eq!(bad.leaf_index, 100, "the last size whose root is as signed");
     assert!(bad.reason.contains("root of 600 leaves"), "{}", bad.reason);
 }
 
 #[test]
-fn a_changed_leaf_under_a_kept_footer_is_named() {
+fn a_modified_leaf_with_the_original_footer_is_reported() {
     let mut log = group_log(3, &records(3, 600));
     let mut forged = records(3, 600);
     edit(&mut forged[20], |leaf| leaf.now_ns += 1);
@@ -199,7 +203,7 @@ fn a_changed_leaf_under_a_kept_footer_is_named() {
 }
 
 #[test]
-fn a_second_decision_of_one_request_is_named() {
+fn a_second_decision_for_one_request_is_reported() {
     let bad = sabotage(|stored| {
         let LeafEvent::Decision(first) = LeafV1::decode(&stored[7].0).expect("own leaf").event else { panic!() };
         edit(&mut stored[44], |leaf| {
@@ -212,7 +216,7 @@ fn a_second_decision_of_one_request_is_named() {
 }
 
 #[test]
-fn the_same_request_id_twice_is_fine_where_it_stands_for_another_request() {
+fn a_repeated_request_id_is_accepted_if_it_identifies_a_different_request() {
     let by_the_server = (false, [1, 1]);
     let undated = (true, [0, 0]);
     let ahead = (true, [5_000; 2]);
@@ -232,7 +236,7 @@ fn the_same_request_id_twice_is_fine_where_it_stands_for_another_request() {
 }
 
 #[test]
-fn an_exchanged_body_is_named() {
+fn a_replaced_body_is_reported() {
     let bad = sabotage(|stored| stored[30].1 = body::seal(&keys_of_agent(), SEALED_FOR, &[9; 24], b"something else").0);
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (30, "3/0"));
     let bad = sabotage(|stored| stored[39].1 = body::plain(b"something else").0);
@@ -250,14 +254,14 @@ fn an_erased_body_is_fine() {
 }
 
 #[test]
-fn a_leaf_of_another_group_and_a_late_era_opening_are_named() {
+fn a_leaf_of_another_group_and_a_misplaced_era_start_are_reported() {
     assert_eq!(sabotage(|stored| stored[5] = record(2, 5)).leaf_index, 5);
     let opened = |leaf: &mut LeafV1| leaf.event = LeafEvent::EraOpened { old_size: 1, old_root: [0; 32] };
     assert_eq!(sabotage(|stored| edit(&mut stored[6], opened)).leaf_index, 6);
 }
 
 #[test]
-fn a_missing_a_repeated_and_a_foreign_segment_are_named() {
+fn a_missing_segment_a_repeated_segment_and_a_segment_of_another_log_are_reported() {
     let honest = || group_log(3, &records(3, 600));
     let mut missing = honest();
     let mut repeated = honest();
@@ -277,7 +281,7 @@ fn a_missing_a_repeated_and_a_foreign_segment_are_named() {
 }
 
 #[test]
-fn checkpoints_by_strangers_and_two_roots_of_one_size_are_refused() {
+fn checkpoints_from_unknown_keys_and_two_roots_for_one_size_are_rejected() {
     let honest = records(3, 50);
     let mut log = group_log(3, &honest);
     log.checkpoints[0] = Signer::from_seed("demo/p/3/1", &[8; 32])
@@ -313,7 +317,7 @@ proptest! {
 }
 
 #[test]
-fn bodies_whose_keys_the_log_says_are_gone_are_erased_and_every_proof_stays_valid() {
+fn bodies_with_destroyed_keys_are_counted_as_erased_and_the_log_still_verifies() {
     let tenant = KeyedId([2; 16]);
     let agent = KeyedId([3; 16]);
     let other = KeyedId([4; 16]);
@@ -347,8 +351,8 @@ fn bodies_whose_keys_the_log_says_are_gone_are_erased_and_every_proof_stays_vali
     assert_eq!((report.bodies_opened, report.bodies_closed, report.bodies_erased), (0, 6, 2));
 }
 
-/// Position of each kind of byte in the first segment of 256 leaves, with the leaf that must be
-/// named if the byte changes.
+/// Returns the offset of each kind of field in the first segment, which has 256 leaves. Each offset
+/// is paired with the leaf index that the verifier must report if that byte is modified.
 fn kinds_of_bytes(file: &[u8]) -> Vec<(&'static str, usize, u64)> {
     let footer = crate::segment::footer_bytes(file.last_chunk().expect("long enough")).expect("closed");
     let behind = file.len() - footer;
@@ -381,7 +385,7 @@ fn kinds_of_bytes(file: &[u8]) -> Vec<(&'static str, usize, u64)> {
 }
 
 #[test]
-fn a_flip_of_every_kind_of_byte_is_found_and_its_leaf_is_named() {
+fn a_flipped_bit_in_each_kind_of_field_is_reported_with_its_leaf() {
     let log = group_log(3, &records(3, 600));
     for (what, at, leaf) in kinds_of_bytes(&log.segments[0].1) {
         let mut bad = log.clone();

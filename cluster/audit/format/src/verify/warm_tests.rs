@@ -1,4 +1,4 @@
-//! Tests with warm segments: they verify like the original ones, and a missing body without a
+//! Tests that warm segments verify like the original segments, and that a dropped body without a
 //! recorded erasure is reported.
 
 use nethical_protocol::ids::{GroupId, KeyedId};
@@ -15,7 +15,8 @@ const TENANT: KeyedId = KeyedId([2; 16]);
 const AGENT: KeyedId = KeyedId([3; 16]);
 const LEAVES: u64 = 300;
 
-/// Decisions of one agent. With `is_recorded`, the last leaf records the destruction of its key.
+/// Builds the record at `index` in a log of one agent's decisions. If `is_recorded` is set, the
+/// log's last leaf records the destruction of the agent's key.
 fn record(index: u64, is_recorded: bool) -> (Vec<u8>, Vec<u8>) {
     let sealed_for = BodyKeyIds { generation: 0, person: None };
     let (stored, commitment) = body::seal(&BodyKeys::new(&[1; 32], None), sealed_for, &[index as u8; 24], b"words");
@@ -28,8 +29,8 @@ fn record(index: u64, is_recorded: bool) -> (Vec<u8>, Vec<u8>) {
     (LeafV1 { group: 2, era: 1, leaf_index: index, now_ns: index, term: 1, body_commitment, event }.encode(), stored)
 }
 
-/// Report for a warm segment of 256 leaves and an open one after it. `drops` selects the missing
-/// bodies of the warm one.
+/// Verifies a log that consists of a warm segment of 256 leaves and an open segment. `drops`
+/// selects the bodies to drop from the warm segment, and `harm` can corrupt its file.
 fn report(is_recorded: bool, drops: impl Fn(u64) -> Option<Reason>, harm: impl Fn(&mut Vec<u8>)) -> Report {
     let rules = SegmentRules { segment_leaves: 256, ..SegmentRules::RELEASED };
     let meta = |first| SegmentMeta { rules, ..SegmentMeta::new(CLUSTER, LOG, first) };
@@ -72,7 +73,7 @@ fn a_warm_segment_verifies_and_its_dropped_bodies_are_counted() {
 }
 
 #[test]
-fn a_body_that_was_dropped_as_erased_without_a_word_in_the_log_is_named() {
+fn a_body_dropped_as_erased_without_a_recorded_erasure_is_reported() {
     let bad = report(false, |index| (index == 42).then_some(Reason::Erased), |_| {}).first_bad.expect("it is found");
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (42, "warm"));
     assert!(bad.reason.contains("dropped as erased"), "{}", bad.reason);

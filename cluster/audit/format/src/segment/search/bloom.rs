@@ -1,25 +1,27 @@
-//! Bloom filter (Bloom 1970) of the tenants, agents, tools and rules in a segment. Takes at most 2
-//! KiB.
+//! A Bloom filter (Bloom 1970) of the tenants, agents, tools and rules in a segment. It takes at
+//! most 2 KiB.
 //!
-//! It stays in memory, so that a search for a rare agent skips whole segments without a read. A
-//! "no" is certain. Sessions are left out: there are many, they are short, and searches for them
-//! usually have a time range.
+//! The filter stays in memory, so that a search for a rarely active agent can skip whole segments
+//! without reading them. It has no false negatives. Sessions are not included, because they are
+//! numerous and short-lived, and searches for them usually specify a time range.
 
 use super::posting::Dimension;
 
-/// Bits for each key, if there is capacity. One absent key in a hundred then seems present.
+/// Number of bits per key, as long as the filter is below its maximum size. This gives a false
+/// positive rate of about 1%.
 const BITS_PER_KEY: usize = 10;
 const PROBES: usize = 4;
 const BYTES_MIN: usize = 64;
-/// Bytes of the largest filter.
+/// Maximum size of a filter in bytes.
 pub const BYTES_MAX: usize = 2_048;
-/// Dimensions in the filter: frequent in searches and worth the saved reads.
+/// The dimensions that the filter covers. They are searched often enough that the saved reads
+/// justify the space.
 const DIMENSIONS: [Dimension; 4] = [Dimension::Tenant, Dimension::Agent, Dimension::Tool, Dimension::Rule];
 
 /// The Bloom filter of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentBloomFilter {
-    /// The bits. The length is a power of two.
+    /// The bit array. Its length is a power of two.
     bytes: Vec<u8>,
 }
 
@@ -36,7 +38,7 @@ impl SegmentBloomFilter {
         presence
     }
 
-    /// Reads a stored filter.
+    /// Decodes a stored filter. Returns `None` if its length is invalid.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let fits = bytes.len().is_power_of_two() && (BYTES_MIN..=BYTES_MAX).contains(&bytes.len());
         fits.then(|| Self { bytes: bytes.to_vec() })
@@ -46,14 +48,15 @@ impl SegmentBloomFilter {
         &self.bytes
     }
 
-    /// False if no leaf of the segment has the key.
+    /// Returns `false` if no leaf in the segment has the key. A result of `true` may be a false
+    /// positive.
     pub(super) fn may_hold(&self, dimension: Dimension, key: u64) -> bool {
         let held = |bit: usize| self.bytes[bit / 8] & (1 << (bit % 8)) != 0;
         !DIMENSIONS.contains(&dimension) || self.bits(dimension, key).into_iter().all(held)
     }
 
-    /// Chooses bits by double hashing (Kirsch, Mitzenmacher 2006). Keys are already random. Mixing
-    /// only separates the dimensions.
+    /// Selects the bits for a key by double hashing (Kirsch, Mitzenmacher 2006). Keys are already
+    /// uniformly random, so the mixing step only serves to separate the dimensions.
     fn bits(&self, dimension: Dimension, key: u64) -> [usize; PROBES] {
         let mixed = (key ^ (dimension as u64 + 1)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let start = mixed >> 32;

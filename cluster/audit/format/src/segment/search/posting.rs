@@ -1,17 +1,23 @@
-//! One dimension of a search index: for each key, the positions of the leaves that have it.
+//! The posting lists for one dimension of a search index. They map each key to the positions of the
+//! leaves that have that key.
 //!
-//! There are two forms. The writer takes the smaller one. *Keyed*: a sorted table of keys, then the
-//! positions of each, as plain u16 or as a roaring bitmap (RoaringFormatSpec, with runs) if that is
-//! smaller. *Hashed*: for dimensions with a key for every other leaf. It holds 24 bits of the key
-//! and the position, sorted: 4 B per leaf, whatever clients do. An absent key then seems present in
-//! one of 256 segments. Positions are candidates; the leaf decides.
+//! There are two encodings, and the writer chooses the smaller one:
+//!
+//! - *Keyed*: a sorted table of keys, followed by the positions for each key. The positions are
+//!   stored as a `u16` array, or as a roaring bitmap (RoaringFormatSpec, with run containers) if
+//!   that is smaller.
+//! - *Hashed*: a sorted list of 24-bit key prefixes and positions, for dimensions with many
+//!   distinct keys, such as one for every second leaf. It takes 4 bytes per leaf regardless of what
+//!   clients send. A lookup of an absent key gives a false positive in about one of 256 segments.
+//!
+//! The positions are only candidates, so the caller must check the leaves themselves.
 
 use roaring::RoaringBitmap;
 
 use crate::field::{Field, put};
 use crate::reader::Reader;
 
-/// Searchable properties of leaves.
+/// A property of leaves that the search index covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dimension {
     /// The tenant.
@@ -24,9 +30,9 @@ pub enum Dimension {
     Tool,
     /// The final verdict.
     Verdict,
-    /// The risk, in 32 buckets.
+    /// The risk score, divided into 32 buckets.
     Risk,
-    /// A rule behind the decision.
+    /// A rule that determined the policy's verdict.
     Rule,
     /// The leaf's kind.
     Kind,
@@ -40,15 +46,15 @@ impl Dimension {
 
 const KEYED: u32 = 1;
 const HASHED: u32 = 2;
-/// Bytes of form and count.
+/// Length in bytes of the header, which contains the encoding type and a count.
 const HEAD_BYTES: usize = 8;
-/// Bytes of a key and the offset of its positions.
+/// Length in bytes of an entry in the key table: a key and the offset of its positions.
 const KEY_BYTES: usize = 12;
-/// Flag in the offset of a key: its positions are a roaring bitmap.
+/// The bit that is set in a key's offset if its positions are stored as a roaring bitmap.
 const IS_ROARING: u32 = 1 << 31;
-/// Up to this many positions, no bitmap is smaller than the plain form.
+/// For up to this many positions, a bitmap is never smaller than a `u16` array.
 const PLAIN_MAX: usize = 7;
-/// Buckets of the hashed form, by the highest byte of the key.
+/// Number of buckets in the hashed encoding. The highest byte of a key selects its bucket.
 const BUCKETS: usize = 256;
 const DIRECTORY_BYTES: usize = (BUCKETS + 1) * 4;
 
@@ -58,7 +64,7 @@ pub(super) fn encode(pairs: &[(u64, u16)]) -> Vec<u8> {
     encode_keyed(pairs, hashed_bytes).unwrap_or_else(|| encode_hashed(pairs))
 }
 
-/// Encodes the keyed form. `None` if it takes more than `bytes_max`.
+/// Produces the keyed encoding. Returns `None` if it would be larger than `bytes_max`.
 fn encode_keyed(pairs: &[(u64, u16)], bytes_max: usize) -> Option<Vec<u8>> {
     let keys = pairs.chunk_by(|left, right| left.0 == right.0).count();
     let places_at = HEAD_BYTES + keys * KEY_BYTES;
@@ -81,7 +87,8 @@ fn encode_keyed(pairs: &[(u64, u16)], bytes_max: usize) -> Option<Vec<u8>> {
     (out.len() <= bytes_max).then_some(out)
 }
 
-/// Builds the bitmap of a key's positions, if it is smaller than the plain form.
+/// Builds a bitmap of one key's positions. Returns `None` unless the bitmap is smaller than a `u16`
+/// array.
 fn bitmap_of(of_key: &[(u64, u16)]) -> Option<RoaringBitmap> {
     if of_key.len() <= PLAIN_MAX {
         return None;
@@ -104,13 +111,14 @@ fn encode_hashed(pairs: &[(u64, u16)]) -> Vec<u8> {
     out
 }
 
-/// Returns the highest 24 bits of a key. They are random in all dimensions that need the hashed
-/// form.
+/// Returns the highest 24 bits of a key. These bits are uniformly random in every dimension that
+/// needs the hashed encoding.
 fn hash_of(key: u64) -> u32 {
     (key >> 40) as u32
 }
 
-/// One stored dimension. Keys are decoded one at a time.
+/// The encoded posting lists of one dimension. The positions of a key are decoded only when it is
+/// looked up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Postings {
     bytes: Vec<u8>,
@@ -119,7 +127,8 @@ pub struct Postings {
 }
 
 impl Postings {
-    /// Decodes a dimension after its checksum was verified. `None` if its numbers are inconsistent.
+    /// Decodes a dimension whose checksum has already been verified. Returns `None` if its header
+    /// is inconsistent with its length.
     pub(super) fn decode(bytes: Vec<u8>) -> Option<Self> {
         let mut reader = Reader::new(&bytes);
         let form = reader.u32()?;
@@ -133,12 +142,13 @@ impl Postings {
         fits.then_some(Self { is_hashed: form == HASHED, bytes, count })
     }
 
-    /// Approximate size in memory.
+    /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// All keys, ascending. None in the hashed form.
+    /// Returns all keys in ascending order, or `None` for the hashed encoding, which does not store
+    /// full keys.
     pub fn keys(&self) -> Option<Vec<u64>> {
         if self.is_hashed {
             return None;
@@ -146,7 +156,8 @@ impl Postings {
         (0..self.count).map(|number| self.entry(number).map(|(key, _)| key)).collect()
     }
 
-    /// Positions of a key. May include a few of other keys. `None` if the bytes are inconsistent.
+    /// Returns the positions of the leaves that have `key`. The result may include a few false
+    /// positives. Returns `None` if the stored data is inconsistent.
     pub fn find(&self, key: u64) -> Option<RoaringBitmap> {
         if self.is_hashed { self.find_hashed(hash_of(key)) } else { self.find_keyed(key) }
     }
@@ -198,7 +209,7 @@ fn plain(bytes: &[u8]) -> Option<RoaringBitmap> {
     RoaringBitmap::from_sorted_iter(positions).ok()
 }
 
-/// Returns the first of `count` numbers for which `is_before` is false.
+/// Returns the first index in `0..count` for which `is_before` is false, using binary search.
 fn partition_point(count: usize, is_before: impl Fn(usize) -> bool) -> usize {
     let mut from = 0;
     let mut to = count;

@@ -1,29 +1,30 @@
-//! Zone maps: range of log times and risks in each frame. They allow skipping whole frames.
+//! Zone maps, which store the minimum and maximum log time and risk score of each frame. A search
+//! uses them to skip whole frames.
 
 use crate::field::{Field, layout};
 use crate::filter::Filter;
 use crate::reader::Reader;
 
-/// Bytes of one zone.
+/// Length of an encoded zone map in bytes.
 pub const ZONE_BYTES: usize = 20;
 
-/// Range of log times and risks of some leaves.
+/// The minimum and maximum log time and risk score of a set of leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ZoneMap {
-    /// Earliest log time, nanoseconds since 1970.
+    /// Earliest log time, in nanoseconds since the Unix epoch.
     pub first_ns: u64,
-    /// Latest log time, nanoseconds since 1970.
+    /// Latest log time, in nanoseconds since the Unix epoch.
     pub last_ns: u64,
-    /// Lowest risk; 65,535 if no leaf has one.
+    /// Lowest risk score, or 65,535 if no leaf has a risk score.
     pub risk_min: u16,
-    /// Highest risk; 0 if no leaf has one.
+    /// Highest risk score, or 0 if no leaf has a risk score.
     pub risk_max: u16,
 }
 
 layout!(ZoneMap: first_ns, last_ns, risk_min, risk_max);
 
 impl ZoneMap {
-    /// The zone of no leaves.
+    /// The zone map of an empty set of leaves.
     pub const EMPTY: Self = Self { first_ns: u64::MAX, last_ns: 0, risk_min: u16::MAX, risk_max: 0 };
 
     pub(super) fn take(&mut self, at_ns: u64, risk: Option<u16>) {
@@ -35,7 +36,7 @@ impl ZoneMap {
         }
     }
 
-    /// False if no leaf in the zone can match.
+    /// Returns `false` if no leaf that this zone map covers can match the filter.
     pub fn admits(&self, filter: &Filter) -> bool {
         let Some((first, last)) = filter.times() else { return false };
         let (least, most) = filter.risks();

@@ -1,8 +1,9 @@
-//! Search data of each leaf, collected while a segment is written.
+//! The searchable fields of each leaf, which are collected in memory as *rows* while a segment is
+//! written.
 //!
-//! An open segment is searched by these rows. On closing they become the segment's index. A leaf
-//! takes 48 B, plus 16 B for each rule. A full segment takes 3 MiB, plus 1 MiB with one rule per
-//! decision; 11 MiB at most.
+//! An open segment is searched by scanning its rows. When the segment is closed, the rows are
+//! encoded as its search index. Each leaf takes 48 bytes, plus 16 bytes per rule. A full segment
+//! therefore takes 3 MiB, plus 1 MiB if each decision has one rule, and at most 11 MiB.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -11,13 +12,13 @@ use super::ranges::ZoneMap;
 use crate::filter::{Filter, RISK_MAX, owner_of};
 use crate::leaf::{LeafEvent, LeafV1};
 
-/// Number of risk ranges.
+/// Number of buckets into which the index divides risk scores.
 pub const RISK_BUCKETS: u16 = 32;
-/// Stands for an absent verdict.
+/// Sentinel value for a leaf that has no verdict.
 const NO_VERDICT: u8 = u8::MAX;
 const NO_RISK: u16 = u16::MAX;
 
-/// Search data of one leaf. Absent keys are 0.
+/// The searchable fields of one leaf. An index key is 0 if the leaf does not have that id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Row {
     at_ns: u64,
@@ -30,38 +31,39 @@ struct Row {
     kind: u8,
 }
 
-/// Search data of all leaves so far.
+/// The searchable fields of all leaves that have been added to a segment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rows {
     rows: Vec<Row>,
-    /// Pairs of leaf position and rule, in order of positions.
+    /// Pairs of leaf position and rule key, sorted by position.
     rules: Vec<(u32, u64)>,
 }
 
-/// Key of a keyed id in the index: its first 8 bytes, which are practically random. 0 stands only
-/// for an absent id.
+/// Returns the index key of a keyed id. The key is the id's first 8 bytes, which are effectively
+/// random. The key 0 is reserved for an absent id.
 pub fn key_of(id: KeyedId) -> u64 {
     if id.is_none() { 0 } else { rule_key(*id.0.first_chunk().expect("16 bytes begin with 8")) }
 }
 
-/// Key of a rule in the index, from the first bytes of its hash.
+/// Returns the index key of a rule, given the first 8 bytes of its hash.
 pub(super) fn rule_key(rule: [u8; 8]) -> u64 {
     u64::from_be_bytes(rule).max(1)
 }
 
-/// Bucket of a risk.
+/// Returns the index bucket of a risk score.
 pub fn bucket_of(risk: u16) -> u16 {
-    // At most 1000 × 32, which fits into u16.
+    // The product is at most 1000 × 32, which fits into a `u16`.
     risk.min(RISK_MAX) * RISK_BUCKETS / (RISK_MAX + 1)
 }
 
 impl Rows {
-    /// Adds the next leaf. An undecodable leaf can only be found by its position.
+    /// Adds the next leaf. A leaf that cannot be decoded gets no index keys, so it can be found
+    /// only by its position.
     pub fn push(&mut self, leaf: &[u8]) {
         self.push_decoded(LeafV1::decode(leaf).ok().as_ref());
     }
 
-    /// Adds the next leaf, which is `None` if it does not decode.
+    /// Adds the next leaf in decoded form. Pass `None` for a leaf that could not be decoded.
     pub(in crate::segment) fn push_decoded(&mut self, leaf: Option<&LeafV1>) {
         let mut row = Row { risk: NO_RISK, verdict: NO_VERDICT, ..Row::default() };
         if let Some(leaf) = leaf {
@@ -82,18 +84,18 @@ impl Rows {
         self.rows.push(row);
     }
 
-    /// Number of leaves.
+    /// Returns the number of leaves.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// True if there are no leaves.
+    /// Returns `true` if there are no leaves.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Sorted pairs of key and position for all leaves that have a key. A rule that a leaf names
-    /// twice counts once.
+    /// Returns the sorted `(key, position)` pairs of all leaves that have a key in this dimension.
+    /// If a leaf lists the same rule twice, the pair appears once.
     pub(super) fn pairs(&self, dimension: Dimension) -> Vec<(u64, u16)> {
         let mut pairs: Vec<(u64, u16)> = match dimension {
             Dimension::Rule => self.rules.iter().map(|(position, rule)| (*rule, *position as u16)).collect(),
@@ -108,8 +110,8 @@ impl Rows {
         pairs
     }
 
-    /// Range of log times and risks of some leaves. Without any risk, the lowest is above the
-    /// highest.
+    /// Computes the zone map of the leaves at `positions`. If none of them has a risk score, the
+    /// minimum risk is greater than the maximum.
     pub(super) fn zone(&self, positions: std::ops::Range<usize>) -> ZoneMap {
         let mut zone = ZoneMap::EMPTY;
         for row in self.rows.get(positions).unwrap_or_default() {
@@ -118,8 +120,9 @@ impl Rows {
         zone
     }
 
-    /// Positions of leaves that may match, in order, within `positions`. Exact except for ids, of
-    /// which only 8 bytes are compared, and for cohorts and regions, which are not indexed.
+    /// Returns, in order, the positions within `positions` of the leaves that may match the filter.
+    /// False positives are possible only because ids are compared by their first 8 bytes, and
+    /// because cohorts and regions are not indexed.
     pub fn find(&self, filter: &Filter, positions: std::ops::Range<usize>) -> Vec<u32> {
         let Some((first, last)) = filter.times() else { return Vec::new() };
         let (least, most) = filter.risks();

@@ -1,5 +1,5 @@
-//! Tests of search indexes: they find every matching leaf, their bytes are pinned, and damage is
-//! detected in each part.
+//! Tests that search indexes find every matching leaf, that their encoding is stable, and that
+//! corruption is detected in each part.
 
 use proptest::prelude::*;
 
@@ -23,7 +23,7 @@ fn rule(number: u16) -> [u8; 8] {
     *id(9, number + 1).0.first_chunk().expect("16 bytes begin with 8")
 }
 
-/// Random numbers that determine a leaf.
+/// The random inputs from which `leaf` builds a leaf.
 type Draw = (u8, u16, u16, u16, u16, u8, Vec<u16>);
 
 fn leaf((kind, agent, session, tool, risk, verdict, rules): &Draw, index: u64) -> LeafV1 {
@@ -68,8 +68,8 @@ fn frames_of(leaves: &[LeafV1]) -> Vec<FrameStart> {
     starts.map(|at| FrameStart { offset: at as u64 * 100, first_index: 512 + at as u64 }).collect()
 }
 
-/// Candidates of an index: positions in frames that the zone maps admit and in all requested
-/// bitmaps.
+/// Searches an index and returns the candidate positions. A candidate is in a frame whose zone map
+/// matches the filter, and is in the postings of every requested dimension.
 fn candidates(index: &[u8], filter: &Filter) -> Vec<u32> {
     let head = SearchHead::decode(index).expect("own head");
     assert_eq!(head.index_bytes(), index.len() as u64);
@@ -136,7 +136,7 @@ fn filters() -> impl Strategy<Value = Filter> {
 }
 
 impl Filter {
-    /// Removes empty tenants and agents, because nodes refuse empty names.
+    /// Removes empty tenant and agent ids from the filter, because nodes reject empty names.
     fn named(self) -> Self {
         Self { tenant: self.tenant.filter(|id| !id.is_none()), agent: self.agent.filter(|id| !id.is_none()), ..self }
     }
@@ -145,9 +145,10 @@ impl Filter {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
-    fn an_index_and_its_rows_name_every_leaf_that_matches(draws in draws(1..600, 200), filter in filters()) {
+    fn the_index_and_the_rows_find_every_matching_leaf(draws in draws(1..600, 200), filter in filters()) {
         let leaves: Vec<LeafV1> = (512..).zip(&draws).map(|(index, draw)| leaf(draw, index)).collect();
-        // An agent belongs to one tenant. A filter with another tenant finds nothing in either way.
+        // An agent belongs to one tenant. If the filter specifies a different tenant, neither the
+        // index nor the naive search finds anything.
         let naive = |leaf: &&(u32, &LeafV1)| filter.matches(leaf.1);
         let numbered: Vec<(u32, &LeafV1)> = (0..).zip(&leaves).collect();
         let matching: Vec<u32> = numbered.iter().filter(naive).map(|(position, _)| *position).collect();
@@ -161,7 +162,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_nobody_wrote_are_refused_or_read_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..2_000), key: u64) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..2_000), key: u64) {
         let _ = SearchHead::decode(&bytes);
         for form in [1u32, 2] {
             let mut bytes = bytes.clone();
@@ -178,7 +179,7 @@ proptest! {
 }
 
 #[test]
-fn a_dimension_with_a_key_for_every_leaf_takes_four_bytes_a_leaf_and_finds_them_all() {
+fn a_dimension_with_unique_keys_takes_four_bytes_per_leaf_and_finds_every_key() {
     let draws: Vec<Draw> = (0..20_000u16).map(|number| (0, 1, number + 1, 1, 500, 0, vec![])).collect();
     let leaves: Vec<LeafV1> = (512..).zip(&draws).map(|(index, draw)| leaf(draw, index)).collect();
     let index = encode(&rows_of(&leaves), 512, &frames_of(&leaves));
@@ -192,25 +193,25 @@ fn a_dimension_with_a_key_for_every_leaf_takes_four_bytes_a_leaf_and_finds_them_
         assert!(found.contains(position) && found.len() < 4, "{found:?}");
     }
     let absent = (30_000..31_000u16).filter(|number| !postings.find(key_of(id(3, *number))).expect("reads").is_empty());
-    assert!(absent.count() <= 5, "about one in eight hundred keys that are not there seems to be");
+    assert!(absent.count() <= 5, "the false positive rate should be about 1 in 800");
 }
 
 #[test]
-fn few_places_are_plain_runs_are_short_and_the_bytes_are_pinned() {
+fn short_lists_are_encoded_as_arrays_and_long_runs_as_bitmaps() {
     let pairs = [(5, 9), (7, 1), (7, 2)];
     let plain = posting::encode(&pairs);
     assert_eq!(hex::encode(&plain), "0100000002000000050000000000000000000000070000000000000002000000090001000200");
     let run: Vec<(u64, u16)> = (100..60_000).map(|position| (3, position)).collect();
     let roaring = posting::encode(&run);
-    // RoaringFormatSpec: cookie 12347 with one container, run flag, key 0 with 59,900 values, one
-    // run from 100 on.
+    // The expected bytes follow RoaringFormatSpec: cookie 12347 with one container, the run flag,
+    // key 0 with 59,900 values, and one run that starts at 100.
     let wanted =
         "010000000100000003000000000000000000008".to_owned() + "0" + "3b30000001" + "0000fbe9" + "0100" + "6400fbe9";
     assert_eq!(hex::encode(&roaring), wanted);
 }
 
 #[test]
-fn every_changed_byte_of_an_index_is_found_in_its_own_part() {
+fn a_modified_byte_invalidates_only_the_index_part_that_contains_it() {
     let draws: Vec<Draw> =
         (0..300u16).map(|n| (0, n % 5 + 1, n % 40, n % 3 + 1, n * 3, (n % 5) as u8, vec![n % 4])).collect();
     let leaves: Vec<LeafV1> = (512..).zip(&draws).map(|(index, draw)| leaf(draw, index)).collect();

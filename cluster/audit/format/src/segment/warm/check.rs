@@ -1,9 +1,10 @@
-//! Integrity check of a warm segment's file. Compares each frame with the roots of its leaves and
-//! bodies, and the rest with the bytes that a writer would write.
+//! Checks the integrity of a warm segment file. The leaves and bodies in the frames are verified
+//! against their roots, and the search index and footer are compared with the bytes that a writer
+//! would produce.
 //!
-//! The check trusts the seal, not the file. Dropped bodies do not change the roots, so the check
-//! also reports them. The caller must know if they may be missing. The check reads no files and
-//! repairs nothing.
+//! The check trusts the seal instead of the file. Dropping a body does not change any root, so the
+//! check passes dropped bodies on to the caller, which must decide whether they were allowed to be
+//! dropped. The check performs no I/O and repairs nothing.
 
 use sha2::{Digest, Sha256};
 
@@ -15,7 +16,7 @@ use crate::segment::check::{Findings, part};
 use crate::segment::{Damage, DefectKind, FrameSpan, SegmentDefect, SegmentSeal};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
 
-/// Progress of a check.
+/// An incremental integrity check of a warm segment file, which is fed one frame at a time.
 pub struct WarmCheck<'a> {
     footer: &'a WarmFooter,
     dictionary: Hash,
@@ -39,9 +40,9 @@ impl<'a> WarmCheck<'a> {
         Self { footer, dictionary, summary, bodies: BodyRoots::default(), findings }
     }
 
-    /// Checks the next frame. `next_index` is the index of the leaf after the frame. `bytes` may be
-    /// incomplete if the file could not be read. Passes each readable record to `each`: index,
-    /// leaf, stored body.
+    /// Checks the next frame. `next_index` is the index of the first leaf after the frame. `bytes`
+    /// may be incomplete if the file could not be read. Calls `each` with the index, leaf and
+    /// stored body of every readable record.
     pub fn frame(&mut self, span: &FrameSpan, next_index: u64, bytes: &[u8], mut each: impl FnMut(u64, &[u8], &[u8])) {
         self.summary.content.update(bytes);
         let mut reached = span.first_index;
@@ -60,10 +61,10 @@ impl<'a> WarmCheck<'a> {
         }
     }
 
-    /// Checks the bytes after the last frame and returns the overall result.
+    /// Checks the bytes after the last frame and returns the segment's statistics.
     ///
     /// # Errors
-    /// The affected leaves and the first defect.
+    /// Returns the kind of the first defect and the range of affected leaves.
     pub fn finish(self, behind: &[u8]) -> Result<WarmSums, SegmentDefect> {
         let Self { footer, summary, bodies, mut findings, .. } = self;
         let seal = findings.seal;
@@ -87,10 +88,12 @@ impl<'a> WarmCheck<'a> {
     }
 }
 
-/// Checks a whole file in memory against its seal. Passes each readable record to `each`.
+/// Checks a complete, in-memory warm segment file against its seal. Calls `each` with the index,
+/// leaf and stored body of every readable record.
 ///
 /// # Errors
-/// As [`WarmCheck::finish`]. Covers the whole segment if the footer is unreadable.
+/// Returns the same errors as [`WarmCheck::finish`]. If the footer is unreadable, the defect covers
+/// the whole segment.
 pub fn check_warm(
     seal: &SegmentSeal,
     bytes: &[u8],

@@ -1,8 +1,8 @@
-//! Dictionaries that compress the leaves of warm segments. Each is identified by the SHA-256 of its
-//! bytes.
+//! The zstd dictionaries for compressing the leaves of warm segments. Each dictionary is identified
+//! by the SHA-256 of its contents.
 //!
-//! Every release must be able to read every dictionary, so none is ever removed. Dictionaries were
-//! trained only on invented leaves.
+//! Every release must be able to read every dictionary, so dictionaries are never removed. They
+//! were trained only on synthetic leaves.
 
 use std::sync::LazyLock;
 
@@ -11,27 +11,30 @@ use zstd::dict::{DecoderDictionary, EncoderDictionary};
 use super::WarmError;
 use crate::tree::Hash;
 
-/// Dictionary 1.
+/// Contents of dictionary 1.
 pub const LEAVES_1: &[u8] = include_bytes!("leaves-1.zdict");
-/// Digest of dictionary 1. Pinned, because every warm segment names it.
+/// SHA-256 of dictionary 1. It must never change, because the header of every warm segment refers
+/// to it.
 const DIGEST_1: Hash = [
     0x77, 0x1c, 0x0c, 0x8e, 0x7a, 0x90, 0xc3, 0xaf, 0x73, 0x4a, 0xa6, 0x10, 0xf8, 0x91, 0x1a, 0xc3, 0xc8, 0x7c, 0x57,
     0x52, 0xca, 0xdc, 0xc9, 0xa0, 0x46, 0x0e, 0x8a, 0x6d, 0x21, 0x64, 0xf1, 0x4c,
 ];
-/// The dictionary that this release writes with.
+/// Digest of the dictionary that this release uses for new warm segments.
 pub(super) const NEWEST: Hash = DIGEST_1;
-/// Slow but small: a segment is compressed once, in the background, and kept for years.
+/// The zstd compression level. It favours size over speed, because a segment is compressed once in
+/// the background and then stored for years.
 const LEVEL: i32 = 9;
 
 static ENCODER: LazyLock<EncoderDictionary<'static>> = LazyLock::new(|| EncoderDictionary::copy(LEAVES_1, LEVEL));
 static DECODER: LazyLock<DecoderDictionary<'static>> = LazyLock::new(|| DecoderDictionary::copy(LEAVES_1));
 
-/// Compresses with [`NEWEST`].
+/// Returns the prepared dictionary for compressing with [`NEWEST`].
 pub(super) fn encoder() -> &'static EncoderDictionary<'static> {
     &ENCODER
 }
 
-/// Returns the decoder for a dictionary. The error names an unknown dictionary.
+/// Returns the prepared dictionary with this digest, for decompression. If the dictionary is
+/// unknown, the error contains its digest.
 pub(super) fn named(digest: &Hash) -> Result<&'static DecoderDictionary<'static>, WarmError> {
     if *digest == DIGEST_1 { Ok(&DECODER) } else { Err(WarmError::Dictionary(hex::encode(digest))) }
 }
@@ -43,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dictionary_is_the_one_that_warm_segments_name() {
+    fn the_dictionary_matches_the_digest_in_warm_segment_headers() {
         assert_eq!(hex::encode(Sha256::digest(LEAVES_1)), hex::encode(DIGEST_1));
     }
 
     #[test]
-    fn a_dictionary_of_a_later_release_is_refused_by_its_name() {
+    fn an_unknown_dictionary_is_rejected_with_its_digest() {
         let Err(WarmError::Dictionary(name)) = named(&[9; 32]) else { panic!("it is not known") };
         assert_eq!(name, "09".repeat(32));
     }

@@ -1,6 +1,6 @@
-//! Footer of a warm segment: statistics, positions of frames and search index, and the roots of
-//! leaves and bodies. The bytes before the footer determine it. Readers must not trust it
-//! unchecked.
+//! The footer of a warm segment. It contains statistics, the positions of the frames and the search
+//! index, and the roots of the leaves and bodies. The footer is fully determined by the bytes
+//! before it, and readers must not trust it without verification.
 
 use sha2::{Digest, Sha256};
 
@@ -15,28 +15,30 @@ use crate::tree::{Hash, TILE_LEAVES};
 
 const MAGIC: [u8; 4] = *b"WFO2";
 const END_MAGIC: [u8; 8] = *b"NTHLWEND";
-/// Magic, three counts, sums, digest, position of the search index.
+/// Length in bytes of the footer's leading fields: magic bytes, three counts, statistics, digest
+/// and location of the search index.
 const HEAD_BYTES: usize = 16 + 40 + 32 + 16;
 const FIXED_BYTES: usize = HEAD_BYTES + END_BYTES;
 
 /// Statistics of a warm segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WarmSums {
-    /// Bytes of its leaves before compression.
+    /// Total size of the leaves in bytes, before compression.
     pub leaf_bytes: u64,
-    /// Bytes of its stored bodies, including dropped ones.
+    /// Total size of the stored bodies in bytes, including the original size of dropped bodies.
     pub body_bytes: u64,
-    /// Bodies dropped because of an erasure.
+    /// Number of bodies that were dropped because of an erasure.
     pub erased: u32,
-    /// Bodies dropped because they expired.
+    /// Number of bodies that were dropped because they expired.
     pub expired: u32,
-    /// Bytes freed by these bodies.
+    /// Number of bytes saved by dropping bodies.
     pub freed_bytes: u64,
-    /// Bytes of the frames' compressed parts.
+    /// Total size in bytes of the compressed parts of all frames.
     pub packed_bytes: u64,
 }
 
-/// What the records of a warm segment determine of its ending. Writer and check both collect it.
+/// Accumulates the data from a warm segment's records that is needed to build its search index and
+/// footer. Both the writer and the integrity check use it.
 #[derive(Default)]
 pub(super) struct Summary {
     /// Digest of the file's bytes so far.
@@ -62,8 +64,8 @@ impl Summary {
         }
     }
 
-    /// Returns search index and footer as bytes, and the footer's contents. The frames end at
-    /// `offset`.
+    /// Returns the encoded search index and footer, together with the decoded footer. `offset` is
+    /// the file offset at which the last frame ends.
     pub(super) fn ending(self, seal: SegmentSeal, frames: Vec<WarmSpan>, offset: u64) -> (Vec<u8>, WarmFooter) {
         let mut out = search::encode(&self.rows, seal.meta.first_index, &starts(&frames));
         let footer = WarmFooter {
@@ -83,11 +85,12 @@ impl Summary {
 /// Position of a frame and the length of its compressed part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WarmSpan {
-    /// Offset from the start of the file.
+    /// Byte offset of the frame from the start of the file.
     pub offset: u64,
     /// Index of the frame's first leaf.
     pub first_index: u64,
-    /// Bytes of the compressed part. The rests of the bodies follow it.
+    /// Length of the compressed part in bytes. The ciphertext and other remaining bytes of the
+    /// bodies follow it.
     pub packed_bytes: u32,
     /// CRC-32C of the compressed part.
     pub checksum: u32,
@@ -96,26 +99,26 @@ pub struct WarmSpan {
 layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired);
 layout!(WarmSpan: offset, first_index, packed_bytes, checksum);
 
-/// A footer's contents.
+/// The decoded footer of a warm segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WarmFooter {
-    /// Number of leaves.
+    /// Number of leaves in the segment.
     pub leaves: u32,
-    /// Statistics.
+    /// Sizes of the segment's contents, and counts of its dropped bodies.
     pub sums: WarmSums,
-    /// SHA-256 over all bytes before the footer.
+    /// SHA-256 of all bytes before the footer.
     pub content_digest: Hash,
-    /// The search index.
+    /// The location of the search index.
     pub index: IndexLocation,
-    /// Frames in order.
+    /// The position of each frame, in order.
     pub frames: Vec<WarmSpan>,
-    /// Root of each 256 leaves, in order.
+    /// Root hash of each tile of 256 leaves, in order.
     pub tile_hashes: Vec<Hash>,
-    /// Body root of each 256 leaves, in order.
+    /// Body root of each tile of 256 leaves, in order.
     pub body_hashes: Vec<Hash>,
 }
 
-/// Returns the footer's length, from the last [`END_BYTES`] bytes of a file.
+/// Returns the footer's length, given the last [`END_BYTES`] bytes of a warm segment file.
 pub fn warm_footer_bytes(end: &[u8; END_BYTES]) -> Option<usize> {
     length_in(end, END_MAGIC).filter(|length| *length >= FIXED_BYTES)
 }
@@ -125,7 +128,8 @@ fn starts(frames: &[WarmSpan]) -> Vec<FrameStart> {
 }
 
 impl WarmFooter {
-    /// Positions of the frames, as an index that finds a leaf's frame.
+    /// Returns an index that maps each leaf to its frame. `first_index` is the index of the
+    /// segment's first leaf.
     pub fn frame_index(&self, first_index: u64) -> SegmentIndex {
         let next = first_index.saturating_add(u64::from(self.leaves));
         SegmentIndex::of(starts(&self.frames), self.index.offset, next)
@@ -143,7 +147,8 @@ impl WarmFooter {
         out
     }
 
-    /// Reads the footer at the end of `bytes`: a footer alone or a whole warm segment.
+    /// Decodes the footer at the end of `bytes`, which may be just the footer or a whole warm
+    /// segment.
     pub fn decode_end(bytes: &[u8]) -> Result<Self, WarmError> {
         let footer = last_bytes(bytes, warm_footer_bytes).filter(|footer| is_intact(footer));
         footer.and_then(Self::read_fields).ok_or(WarmError::Footer)
@@ -169,7 +174,7 @@ impl WarmFooter {
 }
 
 impl WarmSeal {
-    /// Takes the hashes from a warm file's footer.
+    /// Builds a warm seal from the digest and the counts of dropped bodies in a warm file's footer.
     pub fn of(footer: &WarmFooter) -> Self {
         let WarmSums { erased, expired, .. } = footer.sums;
         Self { digest: footer.content_digest, erased, expired }
@@ -177,8 +182,8 @@ impl WarmSeal {
 }
 
 impl SegmentSeal {
-    /// Builds the seal that a warm file claims. A caller with another seal of the segment must
-    /// compare the two.
+    /// Builds a seal from a warm file's own header and footer, without verifying them. If the
+    /// caller has an independent seal for the segment, it must compare the two.
     pub fn of_warm(header: &WarmHeader, footer: &WarmFooter) -> Self {
         Self {
             meta: header.meta,

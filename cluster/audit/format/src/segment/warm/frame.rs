@@ -1,12 +1,22 @@
-//! One frame of a warm segment: leaves and body heads, compressed together, then the uncompressed
-//! rests of the bodies.
+//! One frame of a warm segment.
 //!
-//! Reading leaves needs only the compressed part. The rest of one body can be read alone. Its
-//! checksum is in the compressed part, whose own checksum is in the footer.
+//! Each stored body is split into its *head*, which identifies its encryption keys, and the *rest*.
+//! A frame starts with the leaves and body heads, which are compressed together. The rest of each
+//! body follows uncompressed.
 //!
-//! Compressed part: count u32; for each leaf its length u16; for each body the length of its head
-//! u8, the length of its rest u32 and the rest's CRC-32C u32, column by column; then all heads;
-//! then all leaves.
+//! Reading leaves requires only the compressed part, and the rest of a single body can be read on
+//! its own. The checksum of each rest is stored in the compressed part, whose own checksum is
+//! stored in the footer.
+//!
+//! The compressed part is stored by column. It contains, in order:
+//!
+//! - the number of records (`u32`)
+//! - the length of each leaf (`u16`)
+//! - the length of each body's head (`u8`)
+//! - the length of each body's rest (`u32`)
+//! - the CRC-32C of each body's rest (`u32`)
+//! - all heads
+//! - all leaves
 
 use std::ops::Range;
 
@@ -22,14 +32,14 @@ use crate::segment::record_fits;
 use crate::tree::Hash;
 use crate::unpack;
 
-/// Bytes of a record in the columns.
+/// Number of bytes that one record occupies in the length and checksum columns.
 const ROW_BYTES: usize = 2 + 1 + 4 + 4;
-/// Largest size of a decompressed part: the leaves up to a frame's end, and a row and a head for
-/// each.
+/// Maximum size in bytes of a frame's compressed part after decompression. It allows for a full
+/// frame of leaves, plus the column entries and body head of each leaf.
 const UNPACKED_BYTES_MAX: usize =
     4 + FRAME_LEAF_BYTES + LEAF_BYTES_MAX + SEGMENT_LEAVES_MAX as usize * (ROW_BYTES + u8::MAX as usize);
 
-/// A frame under construction, as encoded columns.
+/// Builds a frame by collecting its records in encoded columns.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FrameBuilder {
     leaf_lengths: Vec<u8>,
@@ -43,7 +53,7 @@ pub(super) struct FrameBuilder {
 
 impl FrameBuilder {
     pub(super) fn push(&mut self, leaf: &[u8], stored: &[u8]) {
-        assert!(record_fits(leaf, stored), "whoever reads records off a segment has checked their bounds");
+        assert!(record_fits(leaf, stored), "the caller must validate the lengths of the leaf and the body");
         let (head, rest) = split(stored);
         put!(&mut self.leaf_lengths, leaf.len() as u16);
         self.head_lengths.push(u8::try_from(head.len()).expect("a head has at most 87 bytes"));
@@ -62,18 +72,19 @@ impl FrameBuilder {
         self.leaves.is_empty()
     }
 
-    /// Returns the compressed part and the rests.
+    /// Finishes the frame and resets the builder. Returns the compressed part, and the concatenated
+    /// remaining bytes of the bodies.
     pub(super) fn finish(&mut self) -> (Vec<u8>, Vec<u8>) {
         let Self { leaf_lengths, head_lengths, rest_lengths, checksums, leaves, heads, rests } = std::mem::take(self);
         let count = (head_lengths.len() as u32).to_le_bytes().to_vec();
         let raw = [count, leaf_lengths, head_lengths, rest_lengths, checksums, heads, leaves].concat();
         let packer = Compressor::with_prepared_dictionary(dictionary::encoder());
         let packed = packer.and_then(|mut packer| packer.compress(&raw));
-        (packed.expect("packing in memory fails only where there is none"), rests)
+        (packed.expect("in-memory compression fails only when out of memory"), rests)
     }
 }
 
-/// The leaves of a frame, with the heads of their bodies.
+/// The decompressed leaves of a frame, with the head of each leaf's body.
 #[derive(Debug, Clone)]
 pub struct WarmLeaves {
     raw: Vec<u8>,
@@ -81,8 +92,8 @@ pub struct WarmLeaves {
     records: Vec<RecordOffsets>,
 }
 
-/// Positions of a record's parts: leaf and head in the decompressed bytes, the rest after the
-/// compressed part.
+/// The byte ranges of one record's parts. `leaf` and `head` refer to the decompressed data, and
+/// `rest` is relative to the end of the frame's compressed part.
 #[derive(Debug, Clone)]
 struct RecordOffsets {
     leaf: Range<usize>,
@@ -92,10 +103,11 @@ struct RecordOffsets {
 }
 
 impl WarmLeaves {
-    /// Decompresses the first part of a frame. Its length is in `span`.
+    /// Verifies and decompresses the compressed part of a frame. `span` provides its expected
+    /// length and checksum.
     ///
     /// # Errors
-    /// If the bytes are damaged or the dictionary is unknown.
+    /// Returns an error if the bytes are corrupt or the dictionary is unknown.
     pub fn unpack(packed: &[u8], span: &WarmSpan, dictionary: &Hash) -> Result<Self, WarmError> {
         if packed.len() != span.packed_bytes as usize || crc32c::crc32c(packed) != span.checksum {
             return Err(WarmError::Frame);
@@ -106,27 +118,29 @@ impl WarmLeaves {
         Ok(Self { raw, first_index: span.first_index, records })
     }
 
-    /// Index after the last leaf.
+    /// Returns the index that follows the frame's last leaf.
     pub fn next_index(&self) -> u64 {
         self.first_index.saturating_add(self.records.len() as u64)
     }
 
-    /// Returns a leaf, the head of its body, and the length of the body's rest in bytes.
+    /// Returns the leaf with this index, the head of its body, and the length in bytes of the
+    /// remainder of its body.
     pub fn get(&self, leaf_index: u64) -> Option<(&[u8], &[u8], u64)> {
         let record = self.records.get(self.place(leaf_index)?)?;
         let rest_bytes = record.rest.end - record.rest.start;
         Some((self.raw.get(record.leaf.clone())?, self.raw.get(record.head.clone())?, rest_bytes))
     }
 
-    /// Range of the rests of some leaves' bodies, counted from the end of the compressed part.
+    /// Returns the byte range that contains the bodies of `leaves`, excluding their heads. The
+    /// range is relative to the end of the frame's compressed part.
     pub fn rests(&self, leaves: Range<u64>) -> Range<u64> {
         let at = |index: u64| self.records.get(index.saturating_sub(self.first_index) as usize).map(|it| it.rest.start);
         let end = self.records.last().map_or(0, |last| last.rest.end);
         at(leaves.start).unwrap_or(end)..at(leaves.end).unwrap_or(end)
     }
 
-    /// Returns the rest of a body if its checksum matches. `rests` starts `from` bytes after the
-    /// compressed part.
+    /// Returns the bytes of a leaf's body after its head, if their checksum matches. The buffer
+    /// `rests` starts `from` bytes after the end of the frame's compressed part.
     fn rest<'a>(&self, leaf_index: u64, from: u64, rests: &'a [u8]) -> Option<&'a [u8]> {
         let record = self.records.get(self.place(leaf_index)?)?;
         let at = |position: u64| position.checked_sub(from).map(|position| position as usize);
@@ -168,19 +182,21 @@ fn read_rows(raw: &[u8]) -> Option<Vec<RecordOffsets>> {
     (leaf_at == raw.len() && count > 0).then_some(records)
 }
 
-/// A frame or a part of it: all leaves, and the rests of some bodies.
+/// A frame that has been read completely or in part. It contains all of the frame's leaves, but
+/// possibly only some of its bodies.
 #[derive(Debug, Clone)]
 pub struct WarmFrame<B> {
-    /// All of its leaves.
+    /// All leaves of the frame.
     pub leaves: WarmLeaves,
-    /// Offset of `rests` from the end of the compressed part.
+    /// Byte offset of `rests`, relative to the end of the frame's compressed part.
     pub from: u64,
-    /// The rests that were read.
+    /// The body data that was read, excluding the body heads.
     pub rests: B,
 }
 
 impl<B: AsRef<[u8]>> WarmFrame<B> {
-    /// Returns a leaf with its stored body. `None` if it was not read or its checksum is wrong.
+    /// Returns a leaf and its stored body. Returns `None` if the body was not read or its checksum
+    /// does not match.
     pub fn record(&self, leaf_index: u64) -> Option<(&[u8], Vec<u8>)> {
         let (leaf, head, _) = self.leaves.get(leaf_index)?;
         let rest = self.leaves.rest(leaf_index, self.from, self.rests.as_ref())?;

@@ -1,4 +1,4 @@
-//! Tests of warm segments: reading back, dropping bodies, and detection of every changed byte.
+//! Tests of warm segments: round trips, dropping bodies, and detection of modified bytes.
 
 use proptest::prelude::*;
 
@@ -49,7 +49,7 @@ fn body(index: u64) -> Vec<u8> {
 /// Leaves with their bodies.
 type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A closed segment of two tiles, its seal and its records.
+/// Builds a closed segment of two tiles, and returns its seal and its records.
 fn hot() -> (SegmentSeal, Records) {
     let rules = SegmentRules { segment_leaves: 512, ..SegmentRules::RELEASED };
     let meta = SegmentMeta { rules, ..SegmentMeta::new("demo", LogId { group: GroupId(2), era: 1 }, FIRST) };
@@ -61,7 +61,8 @@ fn hot() -> (SegmentSeal, Records) {
     (SegmentSeal::of(meta, &footer, bodies).expect("full"), records)
 }
 
-/// Builds the warm segment of these records. Drops the bodies that `drops` selects.
+/// Builds a warm segment from these records, dropping each body for whose index `drops` returns
+/// `true`.
 fn warm(seal: &SegmentSeal, records: &[(Vec<u8>, Vec<u8>)], drops: impl Fn(u64) -> bool) -> (Vec<u8>, WarmFooter) {
     let (mut writer, mut file) = WarmWriter::create(seal);
     for (leaf, stored) in records {
@@ -82,7 +83,7 @@ fn read(seal: &SegmentSeal, file: &[u8]) -> (Vec<Read>, Result<WarmSums, crate::
 }
 
 #[test]
-fn a_warm_segment_holds_what_the_hot_one_held_in_fewer_bytes_for_its_leaves() {
+fn a_warm_segment_preserves_all_records_and_compresses_the_leaves() {
     let (seal, records) = hot();
     let (file, footer) = warm(&seal, &records, |_| false);
     let (found, checked) = read(&seal, &file);
@@ -98,7 +99,7 @@ fn a_warm_segment_holds_what_the_hot_one_held_in_fewer_bytes_for_its_leaves() {
 }
 
 #[test]
-fn one_record_reads_without_those_beside_it() {
+fn a_record_can_be_read_without_the_neighbouring_bodies() {
     let (seal, records) = hot();
     let (file, footer) = warm(&seal, &records, |index| index % 10 == 2);
     for span in &footer.frames {
@@ -135,7 +136,7 @@ fn dropping_bodies_frees_their_bytes_and_changes_no_root() {
 }
 
 #[test]
-fn every_changed_byte_and_every_cut_is_found() {
+fn modified_bytes_and_truncation_are_detected() {
     let (seal, records) = hot();
     let (file, _) = warm(&seal, &records, |index| index % 50 == 3);
     for at in (0..file.len()).step_by(37).chain(file.len() - 700..file.len()) {
@@ -151,7 +152,7 @@ fn every_changed_byte_and_every_cut_is_found() {
 }
 
 #[test]
-fn a_body_that_was_changed_with_all_checksums_made_to_fit_is_found_by_its_root() {
+fn a_modified_body_with_recomputed_checksums_is_detected_by_its_body_root() {
     let (seal, mut records) = hot();
     records[7].1 = plain(b"other facts!").0;
     let (file, _) = warm(&seal, &records, |_| false);
@@ -163,7 +164,7 @@ fn a_body_that_was_changed_with_all_checksums_made_to_fit_is_found_by_its_root()
 }
 
 #[test]
-fn headers_of_later_releases_are_refused_by_what_they_say() {
+fn headers_with_an_unknown_version_or_dictionary_are_rejected_with_specific_errors() {
     let (seal, _) = hot();
     let header = WarmHeader::new(seal.meta, seal.content_digest);
     let bytes = header.encode();

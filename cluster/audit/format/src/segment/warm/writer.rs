@@ -1,4 +1,5 @@
-//! Writer for warm segments. Takes the records of a closed segment and produces bytes to append.
+//! Writes warm segments. The writer takes the records of a closed segment and produces the bytes to
+//! append to the warm file.
 
 use sha2::{Digest, Sha256};
 
@@ -8,11 +9,11 @@ use super::{WARM_HEADER_BYTES, WarmHeader};
 use crate::segment::SegmentSeal;
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
-/// A warm segment under construction. Uses memory for one frame, one tile's hashes and the
-/// segment's search data.
+/// A writer for one warm segment. It needs memory for one frame, the leaf hashes of one tile, and
+/// the segment's search data.
 pub struct WarmWriter {
-    /// Seal of the original segment, with the roots of the leaves added so far. Dropping a body
-    /// does not change its body roots.
+    /// The seal of the original segment, except that its tile hashes are recomputed from the leaves
+    /// added so far. The body roots are reused, because dropping a body does not change them.
     seal: SegmentSeal,
     /// Number of bytes returned so far.
     bytes: u64,
@@ -24,8 +25,8 @@ pub struct WarmWriter {
 }
 
 impl WarmWriter {
-    /// Starts the warm segment of a sealed one. Returns the writer and the header, which is the
-    /// start of the file.
+    /// Starts the warm file for the segment with this seal. Returns the writer and the header,
+    /// which must be written at the start of the file.
     pub fn create(seal: &SegmentSeal) -> (Self, Vec<u8>) {
         let header = WarmHeader::new(seal.meta, seal.content_digest).encode();
         let writer = Self {
@@ -40,8 +41,9 @@ impl WarmWriter {
         (writer, header)
     }
 
-    /// Adds a leaf with its stored body or placeholder. Returns bytes whenever a frame is complete.
-    /// The caller must have checked the bounds of both.
+    /// Adds a leaf with its stored body or placeholder. If this completes a frame, returns the
+    /// bytes to append. Panics if the length of the leaf or body is invalid for a record, so the
+    /// caller must validate both.
     pub fn push(&mut self, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         self.frame.push(leaf, stored);
         self.summary.push(leaf, stored);
@@ -53,17 +55,19 @@ impl WarmWriter {
         self.frame.is_full().then(|| self.end_frame())
     }
 
-    /// Index of the next leaf.
+    /// Returns the index of the next leaf to be added.
     pub fn next_index(&self) -> u64 {
         self.seal.meta.first_index + self.summary.rows.len() as u64
     }
 
-    /// Number of bytes returned so far, including the header. The next bytes go to this offset.
+    /// Returns the number of bytes produced so far, including the header. The next bytes must be
+    /// written at this offset.
     pub fn bytes_written(&self) -> u64 {
         self.bytes
     }
 
-    /// Returns the last bytes (remaining frame, search index, footer) and the footer's contents.
+    /// Finishes the segment. Returns the final bytes to append (the last frame, the search index
+    /// and the footer) and the decoded footer.
     pub fn close(mut self) -> (Vec<u8>, WarmFooter) {
         let mut out = if self.frame.is_empty() { Vec::new() } else { self.end_frame() };
         let (ending, footer) = self.summary.ending(self.seal, self.frames, self.bytes);
