@@ -1,8 +1,8 @@
-//! Content of a leaf's encrypted body: an action with its evaluation, or the text of a hold or
-//! approval.
+//! The plaintext of an audit record's encrypted body: an action with its evaluation, or the details
+//! of a hold or an approval.
 //!
-//! Encoded with rkyv in a protocol frame. Kind and version are checked first, so old bodies stay
-//! readable.
+//! A body is encoded with rkyv inside a protocol frame. The frame's kind and version are checked
+//! before decoding, so that bodies written by older releases remain readable.
 
 use rkyv::rancor::Error;
 use serde::Serialize;
@@ -21,39 +21,40 @@ use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::frame;
 use nethical_protocol::json::Json;
 
-/// Frame kind of a body.
+/// The frame kind that identifies a record body.
 pub const KIND_BODY: u16 = 60;
 
-/// Content of a body.
+/// The decrypted content of a record body.
 #[allow(clippy::large_enum_variant, reason = "built or read once and never kept in numbers")]
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum BodyV1 {
-    /// A decision: the action and its evaluation, complete enough to be evaluated again.
+    /// A decision. It stores the action and its evaluation in enough detail to evaluate the action
+    /// again.
     Decision {
-        /// The action as decoded from the request, or redacted.
+        /// The action as it was decoded from the request, possibly redacted.
         action: Action,
         /// The evaluation of the action.
         evaluation: EvaluationV1,
-        /// Facts that policy saw beside the action.
+        /// The inputs to policy evaluation other than the action.
         seen: PolicyFactsV1,
-        /// Result of the shadow policy. `None` if there was none.
+        /// Result of the shadow policy, or `None` if no shadow policy was configured.
         shadow: Option<ShadowV1>,
-        /// Version of the detectors that examined the action.
+        /// Version of the detectors that scanned the action.
         detectors: u16,
-        /// Redaction of the action and of what policy saw, before sealing.
+        /// The redaction that was applied to the action and the policy inputs before encryption.
         redaction: Redaction,
         /// The price at which a model call is charged.
         price: Option<Box<Price>>,
     },
     /// A hold with its reason.
     Hold(HoldSpec),
-    /// A person's decision on an approval.
+    /// An approver's answer to an approval request.
     Word(ApprovalBodyV1),
-    /// The person who has seen a decision without masks.
+    /// Records who viewed a decision with its sensitive values unmasked.
     Reveal(RevealBodyV1),
 }
 
-/// The person who has seen a decision without masks.
+/// Identifies the person who viewed a decision with its sensitive values unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RevealBodyV1 {
     /// The person's name.
@@ -62,58 +63,61 @@ pub struct RevealBodyV1 {
     pub credential: String,
 }
 
-/// Decision on an approval, with the person and the reason.
+/// An approver's answer to an approval request, with the approver's name and reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalBodyV1 {
-    /// True to approve, false to deny.
+    /// `true` if the request was approved, `false` if it was denied.
     pub approves: bool,
-    /// The person who decided.
+    /// The person who approved or denied the request.
     pub approver: String,
-    /// The person's reason.
+    /// The reason that the approver gave.
     pub reason: String,
-    /// Reach of the approval. `None` if it covers one exact action once.
+    /// Scope of the approval. `None` means that it allows only this exact action, once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scope: Option<ApprovalScope>,
 }
 
-/// Facts that policy saw beside the action: the agent, its limits, the time, and what the action
-/// does. A replay uses the same, whatever later releases would read in the action.
+/// The inputs to policy evaluation other than the action: the agent's state, its quota levels, the
+/// time, and the analysis of the action. A replay uses these recorded values, even if a later
+/// release would analyse the action differently.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PolicyFactsV1 {
     /// Status of the agent.
     pub status: AgentStatus,
     /// Risk tier of the agent.
     pub tier: RiskTier,
-    /// Increases with every change of the agent's state.
+    /// A counter that increases whenever the agent's state changes.
     pub epoch: u64,
-    /// Time on the tenant's clocks.
+    /// The time in the tenant's time zone.
     pub time: LocalTime,
-    /// Remaining capacity under each limit named by an active bundle, the canary or the shadow
-    /// policy, by id.
+    /// Quota level, by limit id, of each limit that the active, canary or shadow bundle refers to.
     pub bands: Vec<(String, QuotaLevel)>,
-    /// First bytes of the digest of the bundle that decided.
+    /// First 8 bytes of the digest of the bundle that made the decision.
     pub bundle: [u8; 8],
-    /// The reading of the action.
+    /// Result of the static analysis of the action.
     pub read: AnalysisFactsV1,
-    /// Leaf index of the content that named the action's target, in the same log.
+    /// If the action's target is tainted, the index of the leaf in this log that recorded the
+    /// content from which the target came.
     pub tainted_by: Option<u64>,
 }
 
-/// The parts of a [`Analysis`] that policy can see. Its effects are in the evaluation.
+/// The parts of an [`Analysis`] that are visible to policies. The action's effects are stored in
+/// the evaluation instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AnalysisFactsV1 {
-    /// Largest amount of money.
+    /// Largest monetary amount in the action.
     pub amount: u64,
-    /// Paths, changed paths, hosts, programs and recipients.
+    /// Five lists, in this order: paths, changed paths, hosts, programs and recipients.
     pub places: [Vec<String>; 5],
-    /// Dangers with their objects.
+    /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
-    /// What policy asked about the session, and was true.
+    /// The tools for which a policy's condition on the session (`context.returned` or
+    /// `context.after`) was true.
     pub answers: QueriedTools,
 }
 
 impl AnalysisFactsV1 {
-    /// Keeps what policy sees of a reading.
+    /// Extracts the parts of `analysis` that are visible to policies.
     pub fn of(analysis: &Analysis<'_>) -> Self {
         let Footprint { paths, changed, hosts, programs, .. } = &analysis.found;
         let places = [paths, changed, hosts, programs, &analysis.recipients].map(Clone::clone);
@@ -125,7 +129,7 @@ impl AnalysisFactsV1 {
         }
     }
 
-    /// The reading of a recorded action.
+    /// Reconstructs the analysis of a recorded action from the stored values.
     pub fn analysis<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
         let mut found = Footprint::default();
         found.does(Effects::from_bits_retain(evaluation.effects));
@@ -145,12 +149,14 @@ impl AnalysisFactsV1 {
 }
 
 impl PolicyFactsV1 {
-    /// First limit named by the bundle that was not recorded at the evaluation.
+    /// Returns the first limit that `bundle` refers to whose quota level was not recorded with the
+    /// decision.
     pub fn lacks<'b>(&self, bundle: &'b Bundle) -> Option<&'b String> {
         bundle.limits_named().iter().find(|limit| self.band(limit).is_none())
     }
 
-    /// Remaining capacity under the limits named by a bundle, in the bundle's order.
+    /// Returns the recorded quota level of each limit that `bundle` refers to, in the bundle's
+    /// order.
     pub fn bands_for(&self, bundle: &Bundle) -> Vec<QuotaLevel> {
         bundle.limits_named().iter().map(|limit| self.band(limit).unwrap_or_default()).collect()
     }
@@ -166,26 +172,26 @@ impl From<&PolicyFactsV1> for AgentFacts {
     }
 }
 
-/// Result of a candidate bundle that ran beside the active policy.
+/// Result of a shadow bundle, which is evaluated alongside the active bundle but is not enforced.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ShadowV1 {
-    /// SHA-256 of the candidate's text.
+    /// SHA-256 digest of the shadow bundle's text.
     pub digest: [u8; 32],
-    /// Verdict of the candidate.
+    /// The verdict that the shadow bundle produced.
     pub verdict: Verdict,
-    /// Rules that determined the verdict, as in an evaluation.
+    /// The rules that determined the verdict, in the same format as in an evaluation.
     pub rules: Vec<[u8; 8]>,
 }
 
 impl BodyV1 {
-    /// Encodes the plaintext for sealing.
+    /// Encodes the body as plaintext, ready for encryption.
     pub fn to_bytes(&self) -> Vec<u8> {
         let text_bytes = if let Self::Decision { action, .. } = self { action.text_bytes() } else { 0 };
         let bytes = rkyv::api::high::to_bytes_in::<_, Error>(self, Vec::with_capacity(text_bytes + 1_024));
         frame::encode(KIND_BODY, 0, &bytes.expect("encoding into memory cannot fail"))
     }
 
-    /// Decodes an opened body.
+    /// Decodes a decrypted body.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         let (header, body, _) = frame::decode(bytes).map_err(|error| error.to_string())?;
         match header.kind {
@@ -194,7 +200,7 @@ impl BodyV1 {
         }
     }
 
-    /// The action or hold as JSON for people. Numbers keep their digits.
+    /// Renders the body as human-readable JSON. Numbers keep their full precision.
     pub fn to_json(&self) -> Json {
         match self {
             Self::Hold(spec) => Json::of(spec),
@@ -227,7 +233,7 @@ impl BodyV1 {
     }
 }
 
-/// A decision's body as people see it.
+/// The human-readable JSON form of a decision's body.
 #[derive(Serialize)]
 struct DecisionBodyView<'a> {
     request_id: &'a str,
@@ -269,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_keeps_all_that_policy_saw_and_what_the_shadow_said() {
+    fn a_decision_body_preserves_policy_inputs_and_the_shadow_result() {
         let action = Action {
             request_id: "r".into(),
             client_chosen: true,

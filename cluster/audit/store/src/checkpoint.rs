@@ -1,22 +1,22 @@
-//! Signers of a log's checkpoints, and the last published checkpoint.
+//! Types for the signers of a log's checkpoints and for its most recently published checkpoint.
 
 use std::time::Duration;
 
 use nethical_audit::keys::KEY_BYTES;
 use nethical_audit::note::Signer;
 
-/// The last published checkpoint.
+/// The most recently published checkpoint of a log.
 #[derive(Debug, Clone)]
 pub struct PublishedCheckpoint {
-    /// Number of covered leaves.
+    /// Number of leaves that the checkpoint covers.
     pub size: u64,
-    /// Signed note with its cosignatures.
+    /// The checkpoint as a C2SP signed note, including its cosignatures.
     pub note: String,
-    /// Monotonic time of publication.
+    /// Time of publication on the monotonic clock.
     pub at: Duration,
-    /// True if every other replica has vouched for it.
+    /// `true` if every other replica has cosigned the checkpoint.
     pub is_whole: bool,
-    /// Cluster keys that signed it, newest first.
+    /// The cluster keys that signed the checkpoint, newest first.
     pub signed_by: Vec<Public>,
 }
 
@@ -27,6 +27,6 @@ pub type Public = [u8; KEY_BYTES];
 pub struct Signers {
     /// Public keys of the signers.
     pub by: Vec<Public>,
-    /// Signers under the log's name.
+    /// The signers, each of which uses the log's name as its key name.
     pub signers: Vec<Signer>,
 }

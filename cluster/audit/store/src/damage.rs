@@ -1,8 +1,8 @@
-//! Damage in a log's segments on this node. Starts, reads and the scrubber report it; repairs clear
-//! it.
+//! Tracks the corrupt and missing segments of a log on this node. Startup recovery, reads and the
+//! scrubber record damage, and a successful repair clears it.
 //!
-//! There is at most one entry per segment. An entry concerns only this node's copy; the replicated
-//! log is unaffected.
+//! Each segment has at most one entry. An entry describes only this node's copy of the segment and
+//! does not affect the replicated log.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,49 +13,50 @@ use nethical_protocol::ids::LogId;
 
 use super::{AuditStore, Inner};
 
-/// Number of audit entries that are damaged on this node.
+/// Metric: number of audit records that are corrupt or missing on this node.
 pub const DAMAGED_LEAVES: &str = "nethical_audit_damaged_leaves";
-/// Number of entries restored in damaged segments since the start.
+/// Metric: number of records restored in damaged segments since the node started.
 pub const REPAIRED_LEAVES_TOTAL: &str = "nethical_audit_repaired_leaves_total";
-/// Bytes of closed segments read again since the start.
+/// Metric: bytes of closed segments that the scrubber has read since the node started.
 pub const SCRUBBED_BYTES_TOTAL: &str = "nethical_audit_scrubbed_bytes_total";
 
-/// Damage, by the first leaf of its segment.
+/// Damage entries, keyed by the first leaf index of their segment.
 pub(super) type DamagedSegments = BTreeMap<u64, Damage>;
 
-/// A damaged segment.
+/// Describes the damage in one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// File of the segment.
+    /// Name of the segment file.
     pub segment: String,
-    /// First damaged leaf.
+    /// Index of the first damaged leaf.
     pub first: u64,
-    /// Last damaged leaf.
+    /// Index of the last damaged leaf.
     pub last: u64,
-    /// Description of the first finding.
+    /// Description of the first problem that was detected.
     pub why: String,
-    /// True if the file's own records must not be used for a repair, although their checksums
-    /// match.
+    /// `true` if the file's records have valid checksums but the wrong content. A repair must not
+    /// reuse these records.
     pub is_forged: bool,
-    /// Reason why the last repair failed. Empty before the first attempt.
+    /// The reason why the last repair failed. It is empty before the first attempt.
     pub tried: String,
 }
 
 impl AuditStore {
-    /// Current damage, sorted by leaf.
+    /// Lists the damage that has not been repaired yet, sorted by leaf index.
     pub fn damages(&self) -> Vec<Damage> {
         self.inner.lock().damages.values().cloned().collect()
     }
 
-    /// Leaves covered by a snapshot but not stored here yet, as start and end. They are being
-    /// fetched.
+    /// Returns the half-open range of leaves that a snapshot covers but that are not yet stored on
+    /// this node. The segment writer is fetching these leaves from other replicas.
     pub fn gap(&self) -> Option<(u64, u64)> {
         let stored = self.stored().0;
         let expected = self.trail.first();
         (stored < expected).then_some((stored, expected))
     }
 
-    /// Like [`AuditStore::gap`], but fetched leaves count only once they are synced.
+    /// Works like [`AuditStore::gap`], but treats fetched leaves as missing until they are synced
+    /// to disk.
     pub fn durable_gap(&self) -> Option<(u64, u64)> {
         self.gap().or_else(|| {
             let durable = self.sealed.borrow().durable;
@@ -64,12 +65,13 @@ impl AuditStore {
         })
     }
 
-    /// True if none of the first `size` leaves is known to be damaged.
+    /// Returns `true` if none of the first `size` leaves is known to be damaged.
     pub fn is_whole(&self, size: u64) -> bool {
         self.inner.lock().damages.values().all(|damage| size <= damage.first)
     }
 
-    /// Records the result of checking a closed segment. Replaces its earlier entry.
+    /// Records a defect found while verifying a closed segment, replacing any earlier entry for
+    /// that segment.
     pub(super) fn record_defect(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
         let mut inner = self.inner.lock();
         let tried = inner.damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
@@ -77,13 +79,14 @@ impl AuditStore {
         inner.record_damage(self.log, segment_first, fault.first..=fault.last, is_forged, why).tried = tried;
     }
 
-    /// Records that a leaf could not be read although it should be on disk.
+    /// Records that a leaf that should be on disk could not be read.
     pub(super) fn record_unreadable(&self, index: u64, why: &str) {
         let durable = self.sealed.borrow().durable;
         let segment = {
             let inner = self.inner.lock();
             match inner.closed_with(index) {
-                // The next reader fetches it again.
+                // Evict the cached copy of the offloaded segment, so that the next reader fetches
+                // it again.
                 Some(closed) if closed.offloaded.is_some() => return self.fetches.forget(closed.first()),
                 Some(closed) => (closed.next <= durable).then_some(closed.first()),
                 None => inner.writer_of(index).filter(|_| index < durable).map(|writer| writer.meta().first_index),
@@ -94,7 +97,7 @@ impl AuditStore {
         }
     }
 
-    /// Clears the damage of a segment.
+    /// Removes the damage entry of a segment.
     pub(super) fn clear_damage(&self, segment_first: u64) {
         let mut inner = self.inner.lock();
         inner.damages.remove(&segment_first);
@@ -110,7 +113,8 @@ impl AuditStore {
 }
 
 impl Inner {
-    /// Records damaged leaves of a segment, or widens its entry by them. Returns the entry.
+    /// Records a range of damaged leaves in a segment and returns the segment's entry. If an entry
+    /// already exists, its range is extended to include `leaves`.
     pub(super) fn record_damage(
         &mut self,
         log: LogId,
@@ -123,10 +127,10 @@ impl Inner {
         let closed = self.closed_at(segment_first);
         let segment = closed.map_or_else(|| format!("{segment_first:020}.seg"), |segment| segment.file_name());
         let is_awaited = self.awaited.contains(&segment_first);
-        let why = if is_awaited { "the file is on its way from the backup" } else { why };
+        let why = if is_awaited { "the file is being restored from the backup" } else { why };
         let held = self.damages.entry(segment_first).or_insert_with(|| {
             if !is_awaited {
-                tracing::error!(partition = %log.group, segment, first, last, why, "the audit trail's copy on this node is damaged");
+                tracing::error!(partition = %log.group, segment, first, last, why, "local audit segment is damaged");
             }
             Damage { segment, first, last, why: why.to_owned(), is_forged: false, tried: String::new() }
         });

@@ -1,10 +1,12 @@
-//! Decides which bodies may be dropped from a log's segments, based on the state applied by this
-//! replica. No other code decides this.
+//! Decides which record bodies may be dropped from a log's segments, based on the state that this
+//! replica has applied. This is the only module that makes this decision.
 //!
-//! An *erased* body may be dropped after the log records that one of its keys is destroyed; nobody
-//! can decrypt it any more. An *expired* body may be dropped some time after nobody may read it any
-//! more, unless a legal hold keeps it. [`Rule::stamp`] changes whenever the answers may change, and
-//! at least once a day. Segments are then checked again.
+//! An *erased* body may be dropped once the log records that one of its encryption keys was
+//! destroyed, because it can no longer be decrypted. An *expired* body may be dropped some time
+//! after it stops being available to readers, unless it is under a legal hold.
+//!
+//! [`Rule::stamp`] changes whenever the set of droppable bodies may have changed, and at least once
+//! a day. Each change causes the segments to be checked again.
 
 use std::collections::BTreeMap;
 
@@ -24,46 +26,48 @@ use crate::expiry::facts_of;
 /// Interval in seconds of log time between checks for expired bodies.
 const SWEEP_INTERVAL_S: u64 = 24 * 3_600;
 
-/// Interval between checks for expired bodies, in nanoseconds of log time. The log time of a quiet
-/// group must not stand still for longer, or its bodies would stay.
+/// Returns the interval between checks for expired bodies, in nanoseconds of log time. An idle
+/// group must advance its log time at least this often, or its expired bodies would never be
+/// dropped.
 pub fn sweep_interval_ns() -> u64 {
     probe::knob("retention.look-s", SWEEP_INTERVAL_S).saturating_mul(1_000_000_000).max(1)
 }
 
-/// Bodies that may be dropped, according to a replica's state at one moment.
+/// Determines which bodies may be dropped, based on a replica's state at one point in time.
 #[derive(Debug, Clone, Default)]
 pub struct Rule {
-    /// Subjects with destroyed keys. All generations below the given one are destroyed.
+    /// Maps each erased data subject to a key generation. The subject's keys of all lower
+    /// generations have been destroyed.
     gone: BTreeMap<SubjectId, u32>,
-    /// Retention periods, and the log time to compare them with.
+    /// The retention periods, which are evaluated at log time `now_ns`.
     retention: Retention,
     now_ns: u64,
     is_current: bool,
 }
 
 impl Rule {
-    /// Builds the rule from a group's applied state. Set `is_current` if that state includes the
-    /// stored segments.
+    /// Builds the rule from a group's applied state. Set `is_current` if that state has caught up
+    /// with the segments stored on this node.
     pub fn new(ledger: &Ledger, is_current: bool) -> Self {
         let retention = ledger.retention().clone();
         let now_ns = ledger.now_ns();
         Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
     }
 
-    /// True if the applied state includes this node's stored segments. Only then can a dropped body
-    /// be judged.
+    /// Returns `true` if the applied state has caught up with the segments stored on this node.
+    /// Until then, the rule cannot tell whether a missing body was dropped legitimately.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
 
-    /// Changes whenever the answers may change.
+    /// Returns a value that changes whenever the set of droppable bodies may have changed.
     pub fn stamp(&self) -> u64 {
         let gone: u64 = self.gone.values().map(|below| u64::from(*below)).sum();
         gone.wrapping_add(self.retention.stamp()).wrapping_add(self.now_ns / sweep_interval_ns())
     }
 
-    /// Reason for dropping a leaf's body, given the keys that it needs. `None` if the body must
-    /// stay.
+    /// Returns the reason why a leaf's body may be dropped, or `None` if the body must be retained.
+    /// `sealed_for` identifies the keys that the body is encrypted with.
     pub fn may_drop(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<Reason> {
         if self.is_gone(leaf, sealed_for?) {
             return Some(Reason::Erased);
@@ -71,7 +75,8 @@ impl Rule {
         self.has_expired(leaf, sealed_for).then_some(Reason::Expired)
     }
 
-    /// True if this reason for a missing body is valid, even if the body would not be dropped now.
+    /// Returns `true` if `reason` is a valid explanation for a missing body, even if
+    /// [`Rule::may_drop`] would not give that reason now.
     pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, reason: Reason) -> bool {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
@@ -79,12 +84,14 @@ impl Rule {
         }
     }
 
-    /// True if a record's body may be dropped as expired, unless a legal hold keeps it.
+    /// Returns `true` if a record is old enough for its body to be dropped as expired. Legal holds
+    /// are not taken into account.
     pub fn is_past_retention(&self, record: &OldestRecord) -> bool {
         self.retention.is_past_retention(record.tenant, record.class, record.at_ns, self.now_ns)
     }
 
-    /// A rule with destroyed keys for one subject.
+    /// Creates a rule in which one subject's keys with a generation lower than `below` are
+    /// destroyed.
     #[cfg(test)]
     pub fn for_tests(tenant: KeyedId, subject: KeyedId, below: u32) -> Self {
         let gone = BTreeMap::from([(SubjectId { tenant, subject }, below)]);
@@ -104,12 +111,14 @@ impl Rule {
     }
 }
 
-/// The [`Rule::stamp`] with which each segment was last checked, by its first leaf.
+/// Records the [`Rule::stamp`] with which each segment was last checked, keyed by the segment's
+/// first leaf index.
 #[derive(Debug, Default)]
 pub struct Stamps(Mutex<BTreeMap<u64, u64>>);
 
 impl Stamps {
-    /// True if checking the segment with this rule would find nothing new.
+    /// Returns `true` if the segment was already checked with an equivalent rule, so that checking
+    /// it again is unnecessary.
     pub fn is_checked(&self, first: u64, rule: &Rule) -> bool {
         self.0.lock().get(&first) == Some(&rule.stamp())
     }
@@ -137,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_goes_once_one_of_its_keys_is_gone_and_no_other_body_does() {
+    fn only_bodies_with_a_destroyed_key_may_be_dropped() {
         let subject = |subject| SubjectId { tenant: id(1), subject: id(subject) };
         let gone = BTreeMap::from([(subject(7), 2), (subject(50), 1)]);
         let rule = Rule { gone, is_current: true, ..Rule::default() };

@@ -1,6 +1,8 @@
-//! Locates and reads frames in segment files. Hot frames are read whole; of warm ones, only the
-//! leaves and the requested bodies. Unreadable records are left out; the caller decides what that
-//! means.
+//! Locates and reads frames (batches of records) in segment files.
+//!
+//! A hot frame is always read in full. For a large warm frame, only the leaves and the requested
+//! bodies are read. Unreadable records are omitted from the result, and the caller decides how to
+//! handle them.
 
 use std::borrow::Cow;
 use std::io;
@@ -15,41 +17,43 @@ use nethical_env::File;
 
 use super::SegmentLayout;
 
-/// Maximum size of a warm frame that is read at once. Of a larger one, first the leaves and then
-/// the wanted bodies are read.
+/// Warm frames up to this size are fetched in a single read. Larger frames take two reads: one for
+/// the leaves and one for the requested bodies.
 pub(super) const WHOLE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Position of a frame.
+/// Location of a frame in a segment file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FrameLocation {
     span: FrameSpan,
-    /// Span and dictionary, if the segment is warm.
+    /// For a warm segment, the span of the compressed frame and the hash of its compression
+    /// dictionary.
     warm: Option<(WarmSpan, Hash)>,
 }
 
-/// Index, leaf and stored body.
+/// A record as a tuple of its leaf index, leaf bytes and stored body.
 pub(super) type Stored<'a> = (u64, &'a [u8], Cow<'a, [u8]>);
 
-/// A frame, or the requested part of it.
+/// A frame that was read from disk, either in full or in part.
 pub(super) enum Frame {
     Hot(FrameSpan, Bytes),
     Warm(WarmFrame<Bytes>),
 }
 
 impl SegmentLayout {
-    /// Bytes of leaves and bodies in a hot segment with this number of leaves.
+    /// Returns the combined size in bytes of the leaves and bodies in a hot segment of `leaves`
+    /// leaves, excluding headers and end markers.
     pub(super) fn hot_raw_bytes(&self, leaves: u64) -> u64 {
         let marks = (END_MARK_BYTES * self.index.frames().len()) as u64;
         let around = HEADER_BYTES as u64 + marks + leaves * RECORD_HEAD_BYTES as u64;
         self.index.frames_end().saturating_sub(around)
     }
 
-    /// Frame that contains a leaf.
+    /// Locates the frame that contains leaf `leaf_index`.
     pub(super) fn frame_of(&self, leaf_index: u64) -> Option<FrameLocation> {
         self.location(self.index.frame_of(leaf_index)?)
     }
 
-    /// Position of a frame from this segment's index.
+    /// Converts a span from this segment's frame index into a frame location.
     pub(super) fn location(&self, span: FrameSpan) -> Option<FrameLocation> {
         let Some(warm) = &self.warm else { return Some(FrameLocation::hot(span)) };
         let frames = &warm.footer.frames;
@@ -57,7 +61,7 @@ impl SegmentLayout {
         Some(FrameLocation { span, warm: Some((frames[at], warm.dictionary)) })
     }
 
-    /// Frames that contain any of these leaves, in order.
+    /// Returns the frames that overlap the range `leaves`, in order.
     pub(super) fn frames_over(&self, leaves: Range<u64>) -> impl Iterator<Item = FrameLocation> + use<'_> {
         let spans =
             self.index.spans().filter(move |(span, next)| span.first_index < leaves.end && *next > leaves.start);
@@ -66,17 +70,17 @@ impl SegmentLayout {
 }
 
 impl FrameLocation {
-    /// Position in a hot segment, open or closed.
+    /// Creates the location of a frame in a hot segment, which may be open or closed.
     pub(super) fn hot(span: FrameSpan) -> Self {
         Self { span, warm: None }
     }
 
-    /// Index of the first leaf in the frame.
+    /// Returns the index of the first leaf in the frame.
     pub(super) fn first_index(&self) -> u64 {
         self.span.first_index
     }
 
-    /// Reads the frame with at least the bodies of these leaves.
+    /// Reads the frame. The result includes at least the bodies of the leaves in `leaves`.
     pub(super) async fn read(&self, file: &dyn File, leaves: Range<u64>) -> io::Result<Frame> {
         let whole = || file.read_at(self.span.offset, self.bytes());
         let Some((packed, _)) = self.warm else { return Ok(Frame::Hot(self.span, whole().await?)) };
@@ -95,13 +99,13 @@ impl FrameLocation {
         Ok(Frame::Warm(WarmFrame { leaves: leaves_read, from: start, rests }))
     }
 
-    /// Reads only the leaves of a warm frame and the heads of their bodies.
+    /// Reads only the leaves and body headers of a warm frame.
     pub(super) async fn leaves(&self, file: &dyn File) -> io::Result<WarmLeaves> {
         let packed_bytes = self.warm.map_or(0, |(span, _)| span.packed_bytes);
         self.unpack(&file.read_at(self.span.offset, packed_bytes as usize).await?)
     }
 
-    /// Unpacks the leaves from the start of a warm frame.
+    /// Decompresses the leaves, which are stored at the start of a warm frame.
     fn unpack(&self, frame: &[u8]) -> io::Result<WarmLeaves> {
         let (span, dictionary) = self.warm.ok_or_else(|| io::Error::other("the segment is not warm"))?;
         let packed = frame.get(..span.packed_bytes as usize).unwrap_or(frame);
@@ -109,15 +113,15 @@ impl FrameLocation {
         read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
-    /// Size of the whole frame in the file.
+    /// Returns the size of the frame on disk, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.span.length as usize
     }
 }
 
 impl Frame {
-    /// Records of the given leaves, ascending. Ends at the first one that cannot be read or was not
-    /// read.
+    /// Returns the records with the given leaf indexes, in ascending order. Iteration stops at the
+    /// first record that is corrupt or lies outside the part of the frame that was read.
     pub(super) fn picked<'a>(&'a self, leaves: &'a [u64]) -> Box<dyn Iterator<Item = Stored<'a>> + Send + 'a> {
         match self {
             Self::Hot(..) => {
@@ -126,13 +130,15 @@ impl Frame {
                 let near = records.take_while(move |(index, ..)| *index <= last);
                 Box::new(near.filter(|(index, ..)| leaves.binary_search(index).is_ok()))
             }
-            // Each record is found directly, without reading its neighbours' bodies.
+            // Warm frames support random access, so the bodies of neighbouring records are not
+            // read.
             Self::Warm(frame) => Box::new(leaves.iter().map_while(|index| stored_in(frame, *index))),
         }
     }
 
-    /// Records from a leaf on, as index, leaf and stored body. Ends with the frame, or at the first
-    /// record that cannot be read or was not read.
+    /// Iterates over the frame's records, starting at leaf `from`. Iteration stops at the end of
+    /// the frame, or at the first record that is corrupt or lies outside the part of the frame that
+    /// was read.
     pub(super) fn records(&self, from: u64) -> Box<dyn Iterator<Item = Stored<'_>> + Send + '_> {
         match self {
             Self::Hot(span, bytes) => {

@@ -1,7 +1,8 @@
-//! Services that a store needs from its node: records and segments of other replicas, and
-//! signatures for its log.
+//! Traits for the services that a store needs from its node: fetching records and segments from
+//! other replicas, and signing checkpoints.
 //!
-//! A store knows neither groups nor the network. It checks every record from another replica.
+//! The store has no direct access to Raft groups or the network. It verifies every record that it
+//! receives from another replica.
 
 use std::io;
 use std::sync::Arc;
@@ -19,53 +20,55 @@ use crate::tail::Record;
 /// A leaf and its stored body, as bytes.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Hashes of a closed segment, from a replica that has it. Its fields are frozen, like those of
-/// every message.
+/// Describes a closed segment that another replica can provide. Like every message between nodes,
+/// its fields must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SegmentOffer {
-    /// Seal of the segment, as in a manifest.
+    /// The segment's seal, encoded as in the manifest.
     pub seal: Vec<u8>,
-    /// Consistency proof from the segment's end to the requested tree.
+    /// Consistency proof from the tree that ends with this segment to the tree of the requested
+    /// size.
     pub proof: Vec<Hash>,
-    /// Bytes of the file.
+    /// Length of the segment file in bytes.
     pub file_bytes: u64,
-    /// Stub of the segment, if it is offloaded. The replica has no file to give then.
+    /// The segment's stub, if the segment is offloaded. In that case the replica cannot provide the
+    /// file.
     pub stub: Option<Vec<u8>>,
 }
 
-/// Asks the other replicas of a log for records.
+/// Fetches records from the other replicas of a log.
 pub trait Replicas: Send + Sync {
-    /// Lists the other nodes that keep a log.
+    /// Lists the other nodes that have a replica of `log`.
     fn nodes(&self, log: LogId) -> Vec<NodeId>;
-    /// Gets up to `count` records from index `from` on. Returns none if the node has none or does
-    /// not answer in time.
+    /// Fetches up to `count` records, starting at index `from`. Returns an empty list if the node
+    /// does not have them or the request times out.
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>>;
-    /// Like [`Replicas::leaves`], but only from the node's own segments. The node does not ask
-    /// others for missing records.
+    /// Works like [`Replicas::leaves`], but the remote node reads only its local segments and does
+    /// not request missing records from other nodes.
     fn records(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>>;
 }
 
-/// Node services for a log's segment writer.
+/// The services that a node provides to a log's segment writer.
 pub trait Host: Replicas {
-    /// The node's clock.
+    /// Returns the node's clock.
     fn clock(&self) -> &dyn Clock;
-    /// Gets the hashes of another replica's closed segment that begins with leaf `first`, and a
-    /// proof for the tree of the first `size` leaves.
+    /// Fetches the hashes of the closed segment that starts at leaf `first` from another replica,
+    /// together with a consistency proof to the tree of the first `size` leaves.
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>>;
-    /// Gets a part of this segment's file from an offset on. `None` if the node has no file with
-    /// this digest, or does not answer.
+    /// Fetches a chunk of a segment file, starting at byte offset `at`. Returns `None` if the node
+    /// has no file with this digest or does not respond.
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>>;
-    /// Waits for the time that copying these bytes may take.
+    /// Sleeps for as long as the rate limit on segment copies requires for `bytes` bytes.
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()>;
-    /// Ends the node, because its disk has failed.
+    /// Shuts down the node after a disk failure.
     fn end(&self, error: &io::Error);
-    /// Receives records after they are written to segments.
+    /// Called with each batch of records after it has been written to a segment.
     fn wrote(&self, log: LogId, records: &[Arc<Record>]);
-    /// Signs a checkpoint of a log. `None` while the node has no current key.
+    /// Signs a checkpoint of a log. Returns `None` while the node has no current signing key.
     fn sign(&self, store: &AuditStore, size: u64, root: Hash) -> Option<String>;
 }
 
-/// Replicas that may be asked for records.
+/// The replicas from which records can be requested.
 #[derive(Clone)]
 pub(super) struct Peers<'a> {
     pub(super) replicas: &'a dyn Replicas,

@@ -1,11 +1,15 @@
-//! Audit log of a group on this node: its stored segments and the Merkle tree over their leaves.
+//! Stores the audit log of one Raft group on this node: the segment files and the Merkle tree over
+//! their leaves.
 //!
-//! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records by
-//! index or through a [`search`]. Segments only grow and are equal on all replicas. A file is
-//! rewritten only to repair damage ([`repair`]) or to move an old segment to the warm tier
-//! ([`warm`]), and removed once the backup has it and it is older still ([`offload`]). A store starts
-//! even if segments are damaged or missing, because the manifest has their part of the tree
-//! ([`open`]).
+//! The [`segment_writer`] writes each committed record once, in leaf order. Readers look up records
+//! by index or with a [`search`]. Segments are append-only, and all replicas write identical
+//! segments. A file is rewritten only to repair corruption ([`repair`]) or to move an old segment
+//! to the warm tier ([`warm`]). Later, once the backup contains the file, it is removed from the
+//! local disk ([`offload`]).
+//!
+//! When a segment is closed, its hashes (its *seal*) are appended to a file called the *manifest*.
+//! The Merkle tree can be rebuilt from the seals, so a store opens even if segments are corrupt or
+//! missing ([`open`]).
 
 use std::io;
 use std::sync::Arc;
@@ -55,47 +59,53 @@ use frames::FrameLocation;
 use search::IndexSummary;
 pub use search::cache::IndexCache;
 
-/// Segments of one log, and the tail of records not yet written to them.
+/// The segments of one audit log, together with the in-memory records that are not yet written to
+/// them.
 pub struct AuditStore {
     disk: Arc<dyn Disk>,
     cluster: String,
     log: LogId,
-    /// Records not yet written to segments.
+    /// The tail of the log: records that are not yet written to a segment.
     pub trail: Arc<AuditTail>,
     inner: Mutex<Inner>,
     sealed: watch::Sender<Sealed>,
-    /// Notified when a caller waits for the segment writer.
+    /// Wakes the segment writer when a caller is waiting for it.
     demand: Notify,
     wanted: Mutex<u64>,
     expected: Mutex<Option<(u64, Hash)>>,
     retired: AtomicBool,
-    /// End of the leaves that a snapshot covers. Missing ones come from other replicas.
+    /// Number of leaves covered by the latest snapshot. Any of these leaves that are missing
+    /// locally are fetched from other replicas.
     fetched: AtomicU64,
-    /// Signers of this log's last checkpoint.
+    /// Signers of this log's most recent checkpoint.
     pub signers: Mutex<Option<Arc<Signers>>>,
-    /// Last published checkpoint. Locked while the next one is made.
+    /// The most recently published checkpoint. The lock is held while the next checkpoint is
+    /// created.
     pub announced: tokio::sync::Mutex<Option<PublishedCheckpoint>>,
-    /// Read-locked while a file is found and opened, write-locked while a file is replaced or
-    /// removed. A file opened before stays readable to its end.
+    /// Read-locked while a file is looked up and opened, and write-locked while a file is replaced
+    /// or removed. A file that is already open remains readable after it has been replaced or
+    /// removed.
     files: tokio::sync::RwLock<()>,
-    /// Locked while the manifest grows.
+    /// Serializes appends to the manifest.
     manifest: tokio::sync::Mutex<()>,
-    /// Locked during each round of the segment writer, including its signed checkpoint.
+    /// Held during each round of the segment writer, including the signing of the round's
+    /// checkpoint.
     round: tokio::sync::Mutex<()>,
-    /// Locked while a closed segment is rewritten, repaired or copied.
+    /// Held while a closed segment is rewritten, repaired or copied.
     rewriting: tokio::sync::Mutex<()>,
-    /// The hourly sums, once their files have been listed.
+    /// The hourly aggregates. `None` until their files are listed on first use.
     sums: tokio::sync::Mutex<Option<sums::Sums>>,
-    /// State of moves to the warm tier.
+    /// Tracks the migration of segments to the warm tier.
     moves: Mutex<warm::Moves>,
-    /// State of reads from the object store.
+    /// Tracks reads of offloaded segments from the object store.
     fetches: offload::Fetches,
-    /// Largest size for which this replica has vouched; it never vouches for less. Earlier vouched
-    /// leaves were durable, so recovery finds at least as many.
+    /// Largest log size that this replica has cosigned. The replica never cosigns a smaller size.
+    /// Only durable leaves are cosigned, so the log recovered after a restart is at least this
+    /// long.
     pub vouched: Mutex<u64>,
 }
 
-/// Progress of writing leaves to segments.
+/// Progress of the segment writer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sealed {
     /// Number of leaves written to a file.
@@ -109,71 +119,76 @@ struct Inner {
     closed: Vec<Arc<Closed>>,
     open: Option<Open>,
     tree: TileTree,
-    /// Length of the manifest, and position of the next seal.
+    /// Length of the manifest in bytes, which is also the offset at which the next seal is written.
     manifest_bytes: u64,
     damages: DamagedSegments,
-    /// First leaves of the segments whose files are still to come from a backup.
+    /// Segments whose files have yet to be restored from a backup, identified by their first leaf
+    /// index.
     awaited: std::collections::BTreeSet<u64>,
 }
 
-/// A closed segment.
+/// A segment that is full and accepts no more records.
 #[derive(Clone)]
 struct Closed {
     meta: SegmentMeta,
     next: u64,
-    /// SHA-256 over the bytes before the footer, computed when the segment was closed.
+    /// SHA-256 digest of the bytes before the footer, computed when the segment was closed.
     digest: Hash,
-    /// Roots of the bodies, one per tile.
+    /// Root hashes over the record bodies, one for each tile of 256 leaves.
     bodies: Arc<[Hash]>,
     /// Seal of the warm file, if the segment was moved to the warm tier.
     warm: Option<WarmSeal>,
-    /// Number of rewrites since the start. Distinguishes cached data of an older file.
+    /// Number of times the file has been rewritten since the store was opened. Cache keys include
+    /// this number so that data cached from an older file is not reused.
     generation: u64,
-    /// Positions in the file. `None` if the file is missing or its footer is unreadable.
+    /// Offsets of the frames and the footer in the file. `None` if the file is missing or its
+    /// footer is unreadable.
     layout: Option<Arc<SegmentLayout>>,
-    /// Summary of the segment, if only the backup has its file. It has no layout then.
+    /// In-memory summary of the segment, set if its file exists only in the backup. In that case
+    /// `layout` is `None`.
     offloaded: Option<Arc<offload::Summary>>,
 }
 
-/// A closed segment and its age.
+/// The leaf range of a closed segment and the timestamp of its newest leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentAge {
     /// Index of the first leaf.
     pub first: u64,
-    /// Index after the last leaf.
+    /// Index one past the last leaf.
     pub next: u64,
-    /// Latest log time of its leaves.
+    /// Log time of the newest leaf, in nanoseconds.
     pub last_ns: u64,
 }
 
-/// Positions in a closed segment's file, read from its footer.
+/// Describes where the parts of a closed segment are located in its file. It is read from the
+/// footer.
 struct SegmentLayout {
     index: SegmentIndex,
-    /// Start of the footer.
+    /// Byte offset of the footer.
     footer_at: u64,
-    /// Length of the file.
+    /// Length of the file in bytes.
     file_bytes: u64,
     search: IndexSummary,
-    /// Further data of a warm segment.
+    /// Additional metadata that only warm segments have.
     warm: Option<Warm>,
 }
 
-/// Further data of a warm segment's file.
+/// Additional metadata of a warm segment file.
 struct Warm {
-    /// Footer without its hashes, which are in the tree and the seal.
+    /// The footer, with its hashes removed because the Merkle tree and the seal already store them.
     footer: WarmFooter,
-    /// Hash of the dictionary that compresses the leaves.
+    /// Hash of the dictionary that was used to compress the leaves.
     dictionary: Hash,
 }
 
 impl SegmentLayout {
-    /// Places of a closed hot segment.
+    /// Builds the layout of a closed hot segment from its footer.
     fn hot(footer: &SegmentFooter, first_index: u64, file_bytes: u64, search: IndexSummary) -> Self {
         let footer_at = footer.index.offset + u64::from(footer.index.length);
         Self { index: SegmentIndex::from_footer(footer, first_index), footer_at, file_bytes, search, warm: None }
     }
 
-    /// Places of a warm segment.
+    /// Builds the layout of a warm segment from its header and footer.
     fn warm(header: &WarmHeader, footer: WarmFooter, file_bytes: u64, search: IndexSummary) -> Self {
         let index = footer.frame_index(header.meta.first_index);
         let footer_at = footer.index.offset + u64::from(footer.index.length);
@@ -183,7 +198,7 @@ impl SegmentLayout {
     }
 }
 
-/// The segment being written.
+/// The segment that new records are appended to.
 struct Open {
     writer: SegmentWriter,
     file: Arc<dyn File>,
@@ -203,7 +218,8 @@ impl Closed {
         }
     }
 
-    /// Closes a full segment whose records were all written. Returns the bytes that follow them.
+    /// Closes a full segment whose records have all been written. Also returns the trailing bytes
+    /// (search index and footer) that the caller must append to the file.
     fn close(writer: SegmentWriter) -> (Self, Vec<u8>) {
         let meta = *writer.meta();
         let next = writer.next_index();
@@ -228,7 +244,8 @@ impl Closed {
         }
     }
 
-    /// Age of the segment, if its index is readable.
+    /// Returns the leaf range and newest timestamp of the segment, or `None` if its search index is
+    /// unreadable.
     fn aged(&self) -> Option<SegmentAge> {
         let last_ns = self.layout.as_ref()?.search.last_ns()?;
         Some(SegmentAge { first: self.first(), next: self.next, last_ns })
@@ -236,35 +253,35 @@ impl Closed {
 }
 
 impl Inner {
-    /// Closed segment that contains a leaf.
+    /// Returns the closed segment that contains leaf `index`.
     fn closed_with(&self, index: u64) -> Option<&Arc<Closed>> {
         let after = self.closed.partition_point(|segment| segment.first() <= index);
         self.closed.get(after.checked_sub(1)?).filter(|segment| index < segment.next)
     }
 
-    /// Closed segment that begins with a leaf.
+    /// Returns the closed segment that starts at leaf `first`.
     fn closed_at(&self, first: u64) -> Option<&Arc<Closed>> {
         self.closed_with(first).filter(|segment| segment.first() == first)
     }
 
-    /// True if the segment's file has not been replaced.
+    /// Returns `true` if the segment's file has not been replaced since `segment` was looked up.
     fn is_current(&self, segment: &Arc<Closed>) -> bool {
         self.closed_at(segment.first()).is_some_and(|held| Arc::ptr_eq(held, segment))
     }
 
-    /// Replaces the closed segment that has the same first leaf.
+    /// Replaces the closed segment that starts at the same leaf as `closed`.
     fn replace(&mut self, closed: Closed) {
         if let Some(segment) = self.closed.iter_mut().find(|segment| segment.first() == closed.first()) {
             *segment = Arc::new(closed);
         }
     }
 
-    /// Writer of the open segment, unless the leaf is before it.
+    /// Returns the writer of the open segment, or `None` if leaf `index` precedes that segment.
     fn writer_of(&self, index: u64) -> Option<&SegmentWriter> {
         self.open.as_ref().map(|open| &open.writer).filter(|writer| writer.meta().first_index <= index)
     }
 
-    /// Seal of a closed segment.
+    /// Reconstructs the seal of a closed segment from the hashes in memory.
     fn seal_of(&self, segment: &Closed) -> SegmentSeal {
         let tile = segment.first() / TILE_LEAVES;
         let tiles = (segment.next - segment.first()) / TILE_LEAVES;
@@ -276,11 +293,14 @@ impl Inner {
 }
 
 impl AuditStore {
-    /// Recovers the segments. Cuts a torn tail, and creates the first segment if there is none.
-    /// Records damaged and missing segments for a later repair.
+    /// Opens the store and recovers its segments from disk.
+    ///
+    /// A partially written record at the end of the log is truncated, and the first segment is
+    /// created if none exists. Corrupt and missing segments are recorded so that they can be
+    /// repaired later.
     ///
     /// # Errors
-    /// Fails if the disk fails. Damage is not an error.
+    /// Fails on a disk I/O error. Corrupt segments do not cause an error.
     pub async fn open(disk: Arc<dyn Disk>, cluster: &str, log: LogId) -> io::Result<Arc<Self>> {
         let inner = open::recover(&*disk, cluster, log, Inner::default()).await?;
         Ok(Self::of(disk, cluster, log, inner))
@@ -315,30 +335,31 @@ impl AuditStore {
         })
     }
 
-    /// Number of leaves in segments, and their root.
+    /// Returns the number of leaves in segments and their Merkle root.
     pub fn stored(&self) -> (u64, Hash) {
         let inner = self.inner.lock();
         (inner.tree.size(), inner.tree.root())
     }
 
-    /// Current progress of the segment writer and all later changes.
+    /// Subscribes to the progress of the segment writer.
     pub fn sealed(&self) -> watch::Receiver<Sealed> {
         self.sealed.subscribe()
     }
 
-    /// Ends the segment writer, because another store replaces this one.
+    /// Stops the segment writer. Call this when another store replaces this one.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
         self.demand.notify_one();
     }
 
-    /// Ends the segment writer and removes all segments, because the log has moved to other nodes.
+    /// Stops the segment writer and deletes all segments. Call this after the log has moved to
+    /// other nodes.
     ///
     /// # Errors
-    /// Fails if the disk fails. Some files may then still be there.
+    /// Fails on a disk I/O error, in which case some files may remain.
     pub async fn delete(&self) -> io::Result<()> {
         self.retire();
-        // Waits for everybody who may still be writing.
+        // Take every lock, to wait for all tasks that may still be writing.
         let _sums = self.sums.lock().await;
         let _round = self.round.lock().await;
         let _rewriting = self.rewriting.lock().await;
@@ -347,31 +368,33 @@ impl AuditStore {
         remove(&*self.disk, self.log).await
     }
 
-    /// Takes the turn to write a closed segment. A deletion waits for its end, and none is given
-    /// afterwards: the file would outlive its log.
+    /// Acquires the lock for rewriting a closed segment. [`AuditStore::delete`] waits for this
+    /// lock. Fails once the store is retired, because a file written after the deletion would be
+    /// left behind.
     async fn begin_rewrite(&self) -> io::Result<tokio::sync::MutexGuard<'_, ()>> {
         let turn = self.rewriting.lock().await;
-        if self.retired.load(Ordering::SeqCst) { Err(io::Error::other("the replica has ended")) } else { Ok(turn) }
+        if self.retired.load(Ordering::SeqCst) { Err(io::Error::other("the replica was stopped")) } else { Ok(turn) }
     }
 
-    /// Id of the log.
+    /// Returns the id of the log.
     pub fn log(&self) -> LogId {
         self.log
     }
 
-    /// Path of a file in the log's directory.
+    /// Returns the path of the file `name` in the log's directory.
     fn path(&self, name: &str) -> String {
         format!("{}/{name}", dir_of(self.log))
     }
 
-    /// Sets the root that the tree must have at this size. Called after a snapshot, whose missing
-    /// leaves are still to be fetched.
+    /// Sets the root that the Merkle tree must have when it reaches `size` leaves. This is called
+    /// after a snapshot is installed, so that the leaves fetched from other replicas can be
+    /// verified.
     pub fn expect(&self, size: u64, root: Hash) {
         *self.expected.lock() = Some((size, root));
         self.demand.notify_one();
     }
 
-    /// Waits until segments durably hold this many leaves.
+    /// Waits until at least `leaves` leaves are durably stored in segments.
     pub async fn barrier(&self, leaves: u64) -> io::Result<()> {
         {
             let mut wanted = self.wanted.lock();
@@ -380,17 +403,17 @@ impl AuditStore {
         self.demand.notify_one();
         let mut sealed = self.sealed.subscribe();
         let reached = sealed.wait_for(|sealed| sealed.durable >= leaves).await;
-        reached.map(|_| ()).map_err(|_| io::Error::other("the segment writer has ended"))
+        reached.map(|_| ()).map_err(|_| io::Error::other("the segment writer has stopped"))
     }
 
-    /// Reads at most `count` leaves with their bodies from an index on, first from segments, then
-    /// from the tail.
+    /// Reads up to `count` leaves with their bodies, starting at index `from`. The read covers the
+    /// segments and continues into the in-memory tail.
     pub async fn read(&self, from: u64, count: u64) -> io::Result<Vec<Pair>> {
         self.read_within(from, count, usize::MAX).await
     }
 
-    /// Reads like [`AuditStore::read`], but at most this number of bytes. Returns at least one
-    /// record if there is any.
+    /// Works like [`AuditStore::read`], but limits the result to `bytes_max` bytes. The first
+    /// record is returned even if it exceeds the limit.
     pub async fn read_within(&self, from: u64, count: u64, bytes_max: usize) -> io::Result<Vec<Pair>> {
         let mut found = Vec::new();
         let mut bytes = 0usize;
@@ -415,8 +438,9 @@ impl AuditStore {
         Ok(found)
     }
 
-    /// Records of one frame from an index on. Empty if the frame is not stored here. An unreadable
-    /// frame is recorded as damaged.
+    /// Reads the records in `index..end` from the frame that contains leaf `index`. Returns an
+    /// empty list if the frame is not stored on this node. An unreadable frame is recorded as
+    /// damage.
     async fn read_frame(&self, index: u64, end: u64) -> io::Result<Vec<Pair>> {
         let Some((name, file, span)) = self.open_at(index).await? else { return Ok(Vec::new()) };
         let frame = match file {
@@ -427,14 +451,14 @@ impl AuditStore {
         let records = frame.records(index).take_while(|(at, ..)| *at < end);
         let found: Vec<_> = records.map(|(_, leaf, body)| (leaf.to_vec(), body.into_owned())).collect();
         if found.is_empty() {
-            self.record_unreadable(index, "a record does not read");
+            self.record_unreadable(index, "a record is unreadable");
             return Err(damaged(&name, index));
         }
         Ok(found)
     }
 
-    /// Opens the file that contains a leaf, and locates the leaf's frame. `None` if the leaf is not
-    /// stored here.
+    /// Opens the file that contains leaf `index` and locates the leaf's frame. Returns `None` if
+    /// the leaf is not stored on this node.
     async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FrameLocation)>> {
         let held = self.files.read().await;
         let offloaded = self.inner.lock().offloaded_with(index);
@@ -464,8 +488,8 @@ impl AuditStore {
         Ok(Some((name, frame_span)))
     }
 
-    /// Opens the file of a closed segment. `None` if the segment is offloaded, or was rewritten
-    /// meanwhile.
+    /// Opens the file of a closed segment. Returns `None` if the segment is offloaded or has been
+    /// rewritten since it was looked up.
     async fn open_closed(&self, segment: &Arc<Closed>) -> io::Result<Option<Arc<dyn File>>> {
         let _held = self.files.read().await;
         if segment.offloaded.is_some() || !self.inner.lock().is_current(segment) {
@@ -479,22 +503,25 @@ fn damaged(name: &str, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("leaf {index} in {name} is damaged"))
 }
 
-/// Directory of a log's segments, which is the same in every era.
+/// Returns the directory that contains a log's segments. The path stays the same when a restore
+/// starts a new era.
 pub fn dir_of(log: LogId) -> String {
     format!("audit/{:05}-{}", log.group.0, log.first_era().era)
 }
 
-/// Removes all segments of a log that has moved to other nodes. Its store must be retired.
+/// Deletes all segments of a log that has moved to other nodes. The log's store must already be
+/// retired.
 ///
 /// # Errors
-/// Fails if the disk fails. Some files may then still be there.
+/// Fails on a disk I/O error, in which case some files may remain.
 pub async fn remove(disk: &dyn Disk, log: LogId) -> io::Result<()> {
     for dir in [sums::files::dir_of(log), dir_of(log)] {
         let names = disk.list(&dir).await?;
         for name in &names {
             disk.remove(&format!("{dir}/{name}")).await?;
         }
-        // A missing directory cannot be synced.
+        // An empty listing may mean that the directory does not exist, and syncing it would then
+        // fail.
         if !names.is_empty() {
             disk.sync_dir(&dir).await?;
         }
@@ -513,7 +540,8 @@ async fn create(disk: &dyn Disk, cluster: &str, log: LogId, first: u64) -> io::R
     Ok(Open { writer, file })
 }
 
-/// Start and content of the footer. `None` if the file does not end in one.
+/// Reads the footer of a hot segment and returns it with its byte offset. Returns `None` if the
+/// file does not end with a valid footer.
 async fn read_footer(disk: &dyn Disk, path: &str) -> io::Result<Option<(u64, SegmentFooter)>> {
     let found = read_end(&*disk.open(path, false).await?, footer_bytes).await?;
     Ok(found.and_then(|(start, footer)| Some((start, SegmentFooter::decode_end(&footer).ok()?))))
@@ -524,7 +552,8 @@ async fn read_warm_footer(file: &dyn File) -> io::Result<Option<WarmFooter>> {
     Ok(read_end(file, warm_footer_bytes).await?.and_then(|(_, footer)| WarmFooter::decode_end(&footer).ok()))
 }
 
-/// Start and bytes of a footer, whose length `length_of` reads from the last bytes of the file.
+/// Returns the offset and raw bytes of a file's footer. `length_of` extracts the footer length from
+/// the last bytes of the file.
 async fn read_end(
     file: &dyn File,
     length_of: fn(&[u8; END_BYTES]) -> Option<usize>,

@@ -1,9 +1,11 @@
-//! The cold and archive tiers: old warm segments whose files are only in the object store, as part
-//! of the backup. A replica keeps a stub of each, and fetches the file on demand.
+//! The cold and archive tiers. These tiers contain old warm segments whose files are stored only in
+//! the object store, as part of the backup. For each such *offloaded* segment, a replica keeps a
+//! small local *stub* with the segment's metadata, and fetches the full file on demand.
 //!
-//! A file leaves the disk only after the backup's copy was read and compared with the seal. The
-//! stub is durable before the file is removed, and a start that finds both keeps the file. The
-//! backup is never believed: each fetched file is compared with the seal again.
+//! A local file is removed only after the backup's copy has been read and verified against the
+//! segment's seal. The stub is made durable before the file is removed. If recovery finds both, it
+//! keeps the file. The backup is not trusted, so every fetched file is verified against the seal
+//! again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{OnceLock, Weak};
@@ -23,55 +25,60 @@ use super::backup::seal_for;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Number of segments whose files have left this node for the object store since the start.
+/// Metric: number of segments offloaded from this node to the object store since the node started.
 pub const OFFLOADED_TOTAL: &str = "nethical_audit_offloaded_total";
-/// Number of offloaded segments that were fetched for readers since the start.
+/// Metric: number of offloaded segments fetched for readers since the node started.
 pub const FETCHED_TOTAL: &str = "nethical_audit_offload_fetched_total";
-/// Number of failed attempts to move segments to the object store since the start.
+/// Metric: number of failed attempts to move segments to the object store since the node started.
 pub const FAILED_TOTAL: &str = "nethical_audit_offload_failed_total";
-/// Kind of the error of a read that needs the backup's store while it is away.
+/// The error kind returned when a read needs the backup's object store and the store is
+/// unavailable.
 pub const AWAY: io::ErrorKind = io::ErrorKind::NotConnected;
 
-/// Number of fetched files that a log keeps for further reads.
+/// Maximum number of fetched files that each log caches for later reads.
 const FETCHED_MAX: usize = 2;
-/// Maximum wait of a reader for a file. The fetch goes on without it.
+/// Maximum time that a reader waits for a file. After the timeout, the fetch continues in the
+/// background.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Gives the files of one log's offloaded segments.
+/// Provides the files of one log's offloaded segments.
 pub trait SegmentSource: Send + Sync {
-    /// The node's clock.
+    /// Returns the node's clock.
     fn clock(&self) -> &dyn Clock;
-    /// The node's tasks.
+    /// Returns the scope in which the node's tasks are spawned.
     fn scope(&self) -> &Scope;
-    /// Gets the file of the segment that begins with a leaf. Fails with [`AWAY`] if a later call
+    /// Fetches the file of the segment that starts at leaf `first`. Fails with [`AWAY`] if a retry
     /// may succeed.
     fn file(&self, first: u64) -> BoxFuture<'_, io::Result<Bytes>>;
 }
 
-/// The part of a stub that stays in memory.
+/// The part of an offloaded segment's stub that is kept in memory.
 pub(super) struct Summary {
     pub(super) head: SearchHead,
     oldest: Vec<OldestRecord>,
-    /// Length of the stub's file.
+    /// Length of the stub file in bytes.
     pub(super) file_bytes: u64,
 }
 
-/// A checked file from the backup. It has no name on the disk, and so ends with its last reader.
+/// A verified segment file from the backup. The file is unlinked, so its disk space is freed when
+/// the last reader drops it.
 #[derive(Clone)]
 pub(super) struct Fetched {
-    /// The segment as this file has it. Replicas may have had it in another form.
+    /// The segment metadata according to this file. The copies that the replicas stored may have
+    /// differed from it.
     pub(super) segment: Arc<Closed>,
     pub(super) layout: Arc<SegmentLayout>,
     pub(super) file: Arc<dyn File>,
 }
 
-/// State of a log's reads from the backup.
+/// Tracks a log's reads from the backup and caches the fetched files.
 #[derive(Default)]
 pub(super) struct Fetches {
     source: OnceLock<(Weak<AuditStore>, Arc<dyn SegmentSource>)>,
-    /// Locked during a fetch.
+    /// Held during a fetch, so that only one fetch runs at a time.
     turn: Arc<tokio::sync::Mutex<()>>,
-    /// The last files, most recently used first. The flag is set by each use.
+    /// The cached files, most recently used first. Each use sets the file's flag, which keeps the
+    /// file cached through the next call to `release_fetched`.
     recent: Mutex<VecDeque<(Fetched, bool)>>,
     count: AtomicU64,
 }
@@ -97,8 +104,8 @@ impl Fetches {
 }
 
 impl Closed {
-    /// An offloaded segment, from the bytes of its stub. `None` if they are damaged, or if they are
-    /// not about the segment with this seal.
+    /// Builds an offloaded segment from the bytes of its stub. Returns `None` if the stub is
+    /// corrupt or does not match the `expected` seal.
     pub(super) fn of_stub(bytes: &[u8], expected: Option<&SegmentSeal>) -> Option<(SegmentSeal, Self)> {
         let SegmentStub { seal, search_head, oldest } = SegmentStub::decode(bytes)?;
         let fits = expected.is_none_or(|expected| *expected == SegmentSeal { warm: expected.warm, ..seal.clone() });
@@ -110,31 +117,32 @@ impl Closed {
 }
 
 impl Summary {
-    /// The oldest records that have reached their retention time.
+    /// Returns the stub's oldest-record entries whose retention period has ended.
     fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &OldestRecord> {
         self.oldest.iter().filter(|oldest| rule.is_past_retention(oldest))
     }
 }
 
 impl Inner {
-    /// Offloaded segment that contains a leaf.
+    /// Returns the offloaded segment that contains leaf `index`.
     pub(super) fn offloaded_with(&self, index: u64) -> Option<Arc<Closed>> {
         self.closed_with(index).filter(|segment| segment.offloaded.is_some()).cloned()
     }
 }
 
 impl AuditStore {
-    /// Lets readers fetch offloaded segments.
+    /// Sets the source from which readers fetch offloaded segments.
     pub fn read_from(self: &Arc<Self>, source: Arc<dyn SegmentSource>) {
         self.fetches.source.get_or_init(|| (Arc::downgrade(self), source));
     }
 
-    /// True if a leaf is in an offloaded segment.
+    /// Returns `true` if leaf `index` is in an offloaded segment.
     pub fn is_offloaded(&self, index: u64) -> bool {
         self.inner.lock().offloaded_with(index).is_some()
     }
 
-    /// True if a leaf is in an offloaded segment of which no record has reached its retention time.
+    /// Returns `true` if leaf `index` is in an offloaded segment whose records are all still within
+    /// their retention period.
     pub fn is_offloaded_and_retained(&self, index: u64, rule: &Rule) -> bool {
         let summary = self.inner.lock().offloaded_with(index).and_then(|segment| segment.offloaded.clone());
         summary.is_some_and(|summary| summary.outlived(rule).next().is_none())
@@ -147,7 +155,7 @@ impl AuditStore {
         warm.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
     }
 
-    /// The offloaded segments, in order.
+    /// Lists the offloaded segments in leaf order.
     pub fn offloaded_segments(&self) -> Vec<SegmentAge> {
         let age_of = |segment: &Arc<Closed>| {
             let last_ns = segment.offloaded.as_ref()?.head.zone.last_ns;
@@ -156,34 +164,38 @@ impl AuditStore {
         self.inner.lock().closed.iter().filter_map(age_of).collect()
     }
 
-    /// Records why a segment could not leave this disk. The status shows it until the segment has
-    /// been moved.
+    /// Records why a segment could not be offloaded. The failure is reported in the status until
+    /// the segment has been moved.
     pub fn record_failed_move(&self, first: u64, why: String) {
         self.moves.lock().failed.insert(first, why);
     }
 
-    /// First leaves of the offloaded segments that may have expired bodies.
+    /// Returns the first leaf index of each offloaded segment that may contain expired bodies.
     pub fn offloaded_with_expired(&self, rule: &Rule) -> Vec<u64> {
         let closed = self.inner.lock().closed.clone();
         let is_due = |summary: &Arc<Summary>| summary.outlived(rule).any(|oldest| oldest.has_body);
         closed.iter().filter(|segment| segment.offloaded.as_ref().is_some_and(is_due)).map(|it| it.first()).collect()
     }
 
-    /// Releases the fetched files that nobody has read since the last call.
+    /// Evicts the fetched files that have not been read since the previous call.
     pub fn release_fetched(&self) {
         self.fetches.recent.lock().retain_mut(|(_, is_used)| std::mem::take(is_used));
     }
 
-    /// Replaces a warm segment by a stub, or renews its stub. `bytes` is its file, as just read
-    /// from the backup. Returns false, and changes nothing, if that file is a hot one or has expired
-    /// bodies: only a replica that has the segment can give the backup a better one.
+    /// Replaces a warm segment with a stub, or refreshes the stub of an offloaded segment. `bytes`
+    /// is the segment file, freshly read from the backup.
+    ///
+    /// Returns `false` and changes nothing if the backup's file is in the hot format or contains
+    /// expired bodies. In that case, a replica that still stores the segment must first upload a
+    /// newer file.
     ///
     /// # Errors
-    /// Fails if the disk fails, if the file is not this segment, or if it lacks a body that `rule`
-    /// does not permit it to lack. `WouldBlock` if the next attempt may succeed.
+    /// Fails on a disk I/O error, if the file does not match this segment, or if a body is missing
+    /// that `rule` does not allow to be dropped. The error kind is `WouldBlock` if a retry may
+    /// succeed.
     pub async fn offload(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<bool> {
         let not_now =
-            || io::Error::new(io::ErrorKind::WouldBlock, "the segment is being moved, or its replica is behind");
+            || io::Error::new(io::ErrorKind::WouldBlock, "the segment is being moved, or this replica is lagging");
         let is_ready = rule.is_current() && !self.moves.lock().unfinished.contains(&first);
         let target = self.target(first).filter(|target| is_ready && target.seal.warm.is_some()).ok_or_else(not_now)?;
         let fetched = self.check_fetched(first, bytes, rule, clock).await?;
@@ -214,7 +226,7 @@ impl AuditStore {
         self.disk.sync_dir(&dir).await.map(|()| true)
     }
 
-    /// Gets the file of an offloaded segment.
+    /// Returns the file of an offloaded segment, fetching it from the backup unless it is cached.
     pub(super) async fn fetch_offloaded(&self, segment: &Closed) -> io::Result<Fetched> {
         let first = segment.first();
         if let Some(fetched) = self.fetches.get(first) {
@@ -231,7 +243,8 @@ impl AuditStore {
             if let Some(fetched) = self.fetches.get(first) {
                 return Ok(fetched);
             }
-            // A task of its own lets a reader with a short time limit succeed when it asks again.
+            // Fetch in a separate task that outlives the reader. A reader that times out then finds
+            // the file in the cache when it retries.
             let task_source = source.clone();
             let task = source.scope().spawn(async move {
                 let _turn = turn;
@@ -244,21 +257,21 @@ impl AuditStore {
             });
             task.await.map_err(io::Error::other)?
         };
-        let late = || Err(io::Error::new(AWAY, "the backup's store has not given them yet"));
+        let late = || Err(io::Error::new(AWAY, "timed out fetching them from the object store"));
         timeout(source.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
     }
 
-    /// Compares a file from the backup with the segment's seal.
+    /// Verifies a file from the backup against the segment's seal.
     async fn check_fetched(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<Fetched> {
-        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the backup's file is not what was sealed");
+        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the backup file does not match the recorded hashes");
         let seal = seal_for(&bytes, self.seal_at(first).ok_or_else(wrong)?);
         let number = self.fetches.count.fetch_add(1, Ordering::SeqCst);
-        // A start removes files with this ending.
+        // Startup recovery removes leftover files with this suffix.
         let path = self.path(&format!("{first:020}-{number}.warm.tmp"));
         let file = {
             let _held = self.files.read().await;
             if self.retired.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the replica has ended"));
+                return Err(io::Error::other("the replica was stopped"));
             }
             self.disk.open(&path, true).await?
         };
@@ -269,19 +282,21 @@ impl AuditStore {
         let checked = checked.await;
         let _held = self.files.read().await;
         self.disk.remove(&path).await?;
-        // No two files may share their entries in the cache of indexes.
+        // Give each fetched file a unique generation, so that no two files share keys in the index
+        // cache.
         let segment = Arc::new(Closed { generation: u64::MAX - number, ..checked?.ok_or_else(wrong)? });
         Ok(Fetched { layout: segment.layout.clone().ok_or_else(wrong)?, segment, file })
     }
 
-    /// Reads the stub of an offloaded segment. `None` if it is damaged.
+    /// Reads the stub of an offloaded segment. Returns `None` if the stub is corrupt.
     pub(super) async fn read_stub(&self, target: &scrub::Target) -> Option<Bytes> {
         let bytes = nethical_env::read_all(&*self.disk, &target.path).await.ok()?;
         Closed::of_stub(&bytes, Some(&target.seal)).map(|_| bytes)
     }
 }
 
-/// The stub for a file. `None` if the file is a hot one, or has expired bodies.
+/// Builds the stub for a fetched file. Returns `None` if the file is in the hot format or contains
+/// expired bodies.
 async fn stub_of(fetched: &Fetched, seal: &SegmentSeal, rule: &Rule) -> io::Result<Option<SegmentStub>> {
     let Fetched { segment, layout, file } = fetched;
     let Some(warm) = &layout.warm else { return Ok(None) };

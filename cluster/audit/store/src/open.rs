@@ -1,9 +1,10 @@
-//! Recovers a log's directory at start: intact segments, damaged or missing ones, and the one being
-//! written.
+//! Recovers a log's directory at startup. Recovery handles intact segments, corrupt or missing
+//! segments, and the open segment.
 //!
-//! The manifest has a seal for each closed segment, so a damaged segment's part of the tree is
-//! still known. Footer and manifest can replace each other. Only if both are lost, the segments
-//! after the gap are set aside and fetched again.
+//! The manifest stores a seal (the hashes) of each closed segment, so the Merkle tree can be
+//! rebuilt even if a segment is corrupt. The same tree hashes are in the segment's footer, and
+//! either source is sufficient. If both are lost, the segments after the gap are renamed to
+//! `*.aside` and fetched again from other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,28 +16,29 @@ use nethical_protocol::sometimes;
 
 use super::*;
 
-/// File with the seals of all closed segments, in order.
+/// Name of the file that lists the seals of all closed segments, in order.
 pub(super) const MANIFEST: &str = "manifest";
 const ENDING: &str = ".seg";
 const WARM_ENDING: &str = ".warm";
-/// Ending of a file that is being copied from another replica. Its name begins with its first leaf.
+/// Suffix of a file that is being copied from another replica. The file name starts with the
+/// segment's first leaf index.
 pub(super) const PART_ENDING: &str = ".part";
 
-/// Logs why `cut` bytes at the end of the open segment are dropped.
+/// Logs why the last `cut` bytes of the open segment are being truncated.
 fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
     match scan.end() {
         Some(ScanEnd::Damaged { offset, leaf_index, damage }) if scan.is_damaged_inside() => {
             let advice = "check this disk, and run `nethical audit fsck`";
-            tracing::error!(name, offset, leaf_index, cut, %damage, advice, "a segment is damaged in its middle and is cut there");
+            tracing::error!(name, offset, leaf_index, cut, %damage, advice, "truncating a corrupt segment");
         }
         Some(ScanEnd::Damaged { damage: damage @ (BanReason::Index | BanReason::Footer), .. }) => {
-            tracing::warn!(name, cut, %damage, "the ending of a segment is cut; its records are intact");
+            tracing::warn!(name, cut, %damage, "truncating a segment's invalid index or footer; records are intact");
         }
-        _ => tracing::warn!(name, cut, "the torn tail of a segment is cut"),
+        _ => tracing::warn!(name, cut, "truncating an incomplete write at the end of a segment"),
     }
 }
 
-/// Reads a log's directory into an empty `inner`.
+/// Loads the segments in a log's directory into `inner`, which must not contain any segments yet.
 pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: Inner) -> io::Result<Inner> {
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
@@ -47,7 +49,7 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     let mut stubs = BTreeSet::new();
     for name in disk.list(&dir).await? {
         if [ENDING, WARM_ENDING, STUB_ENDING].iter().any(|ending| name.ends_with(&format!("{ending}.tmp"))) {
-            // Remainder of an interrupted repair or move.
+            // This file was left behind by an interrupted repair or tier migration.
             disk.remove(&format!("{dir}/{name}")).await?;
         } else if name.ends_with(PART_ENDING) {
             parts.push(name);
@@ -67,7 +69,7 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     }
     start.take_open().await?;
     let mut inner = start.inner;
-    // A copy goes on only where the log ends.
+    // A partial copy can be resumed only if its segment starts at the current end of the log.
     let next = format!("{:020}-", inner.tree.size());
     for name in parts.iter().filter(|name| !name.starts_with(&next)) {
         disk.remove(&format!("{}/{name}", dir_of(log))).await?;
@@ -80,7 +82,8 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     Ok(inner)
 }
 
-/// Used instead of body roots if a segment has no seal and its file is damaged.
+/// Placeholder for the body roots of a segment whose file is corrupt and whose seal is missing from
+/// the manifest.
 pub(super) const BODIES_UNKNOWN: Hash = [0; 32];
 
 type Seals = BTreeMap<u64, SegmentSeal>;
@@ -99,24 +102,25 @@ async fn read_manifest(disk: &dyn Disk, cluster: &str, log: LogId, dir: &str) ->
     Ok((Some(bytes), seals))
 }
 
-/// A recovery in progress.
+/// The state of a recovery in progress.
 struct Start<'a> {
     disk: &'a dyn Disk,
     cluster: &'a str,
     log: LogId,
     dir: String,
-    /// Segment files, by the first leaf in their names.
+    /// Names of the hot segment files, keyed by the first leaf index in the name.
     files: BTreeMap<u64, String>,
-    /// First leaves of the warm files.
+    /// First leaf index of each warm file.
     warm: BTreeSet<u64>,
-    /// First leaves of the stubs that are not in use.
+    /// First leaf index of each stub that recovery has not used.
     stubs: BTreeSet<u64>,
     seals: Seals,
     inner: Inner,
 }
 
 impl Start<'_> {
-    /// Adds closed segments, intact or damaged, as long as their part of the tree is known.
+    /// Adds closed segments in order, whether intact or corrupt, until it reaches one whose tree
+    /// hashes are unknown.
     async fn take_closed(&mut self) -> io::Result<()> {
         let firsts: BTreeSet<u64> = self.files.keys().chain(&self.warm).chain(self.seals.keys()).copied().collect();
         loop {
@@ -135,22 +139,24 @@ impl Start<'_> {
             match (self.seals.remove(&first), read) {
                 (None, None) => return Ok(()),
                 (None, Some((seal, layout))) => self.push(&seal, Some(layout)),
-                // The manifest records a move, but the warm file is missing. The original file
-                // still exists.
+                // The manifest records a move to the warm tier, but the warm file is missing. Use
+                // the original hot file, which still exists.
                 (Some(seal), Some((read, layout))) if read == (SegmentSeal { warm: None, ..seal.clone() }) => {
                     self.push(&read, Some(layout));
                 }
                 (Some(seal), read) => {
                     let warm = seal.warm.filter(|_| !self.files.contains_key(&first));
                     let seal = SegmentSeal { warm, ..seal };
-                    // If file and seal differ, the scrubber finds out which leaves are lost.
+                    // The file is missing or does not match the seal. The scrubber later determines
+                    // which leaves are lost.
                     self.push_damaged(&seal, read.map(|(_, layout)| layout), self.files.contains_key(&first));
                 }
             }
         }
     }
 
-    /// Adds an offloaded segment. Returns false unless it has an intact stub and no file.
+    /// Adds an offloaded segment. Returns `false` if its stub is missing or corrupt, or if the
+    /// segment file still exists.
     async fn take_stub(&mut self, first: u64) -> io::Result<bool> {
         if !self.stubs.contains(&first) || self.files.contains_key(&first) {
             return Ok(false);
@@ -181,17 +187,17 @@ impl Start<'_> {
         self.inner.record_damage(self.log, defect.first, defect.first..=defect.last, false, &why);
     }
 
-    /// Header of this log's segment that begins with a leaf.
+    /// Returns the expected header of the segment that starts at leaf `first`.
     fn meta(&self, first: u64) -> SegmentMeta {
         SegmentMeta::new(self.cluster, self.log, first)
     }
 
-    /// Seal and positions from the segment's file, if header and footer are valid and match the
-    /// position.
+    /// Reads the seal and layout from a hot segment file. Returns `None` unless the header and
+    /// footer are valid and match the segment's position in the log.
     ///
-    /// A segment was synced before its successor or its seal was written, so in both cases its
-    /// footer is reliable. The last segment may not have been synced: its footer may exist although
-    /// frames are missing.
+    /// A segment is synced before its successor is created and before its seal is written to the
+    /// manifest, so its footer can be trusted if either exists. The last segment may not have been
+    /// synced, in which case its footer can be on disk while some frames are not.
     async fn read_closed(
         &self,
         first: u64,
@@ -209,7 +215,8 @@ impl Start<'_> {
         let sealed = self.seals.get(&first).filter(|seal| seal.content_digest == footer.content_digest);
         let bodies = match sealed.filter(|_| is_synced) {
             Some(seal) => seal.body_hashes.clone(),
-            // Without a seal, only the file itself can show its body roots and that it is complete.
+            // Without a seal, scan the whole file to compute its body roots and confirm that it is
+            // complete.
             None => match body_roots(self.disk, &path).await? {
                 Some(bodies) => bodies,
                 None if is_synced => vec![BODIES_UNKNOWN; footer.tile_hashes.len()],
@@ -223,14 +230,15 @@ impl Start<'_> {
         Ok(seal.map(|seal| (seal, layout)))
     }
 
-    /// Adds a warm segment. Returns false if its file is useless and the original one must be used.
+    /// Adds a warm segment. Returns `false` if the warm file is unusable and the original hot file
+    /// must be used instead.
     async fn take_warm(&mut self, first: u64, successor: Option<u64>) -> io::Result<bool> {
         let path = format!("{}/{first:020}{WARM_ENDING}", self.dir);
         let is_beside = self.files.contains_key(&first);
         if let Some((seal, layout)) = self.read_warm(first, &path, successor).await? {
             if is_beside {
                 sometimes!(true, "a start finished a move to the warm tier");
-                tracing::info!(path, partition = %self.log.group, "a move to the warm tier is finished");
+                tracing::info!(path, partition = %self.log.group, "completing an interrupted move to the warm tier");
                 self.remove(&self.path(first)).await?;
                 self.files.remove(&first);
             }
@@ -239,13 +247,13 @@ impl Start<'_> {
             return Ok(true);
         }
         if is_beside {
-            tracing::warn!(path, partition = %self.log.group, "a move to the warm tier that was cut short is undone");
+            tracing::warn!(path, partition = %self.log.group, "rolling back an interrupted move to the warm tier");
             self.remove(&path).await?;
             self.warm.remove(&first);
             return Ok(false);
         }
-        // If the manifest does not record the move, a damaged segment is repaired in its earlier
-        // form.
+        // The warm file is corrupt. If the manifest does not record the move to the warm tier, the
+        // segment is repaired in its earlier form.
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
         let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
@@ -253,8 +261,9 @@ impl Start<'_> {
         Ok(true)
     }
 
-    /// Seal and positions from a warm file, if it matches the seal. If the manifest names the file,
-    /// its footer is trusted. Otherwise the whole file is checked.
+    /// Reads the seal and layout from a warm file. Returns `None` if the file does not match the
+    /// seal in the manifest. If the manifest records this warm file, its footer is trusted.
+    /// Otherwise, the whole file is verified.
     async fn read_warm(
         &self,
         first: u64,
@@ -286,7 +295,8 @@ impl Start<'_> {
         Ok(Some((seal, layout)))
     }
 
-    /// Continues the open segment or starts a new one. Sets later files aside.
+    /// Resumes the open segment or creates a new one. Any later segment files are renamed to
+    /// `*.aside`.
     async fn take_open(&mut self) -> io::Result<()> {
         let first = self.inner.tree.size();
         if let Some(name) = self.files.remove(&first) {
@@ -301,7 +311,7 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// Reads the open segment and cuts it after the last valid record.
+    /// Reads the open segment and truncates it after its last valid record.
     async fn resume(&mut self, first: u64, name: &str) -> io::Result<Option<Open>> {
         let path = self.path(first);
         let file = self.disk.open(&path, false).await?;
@@ -310,14 +320,15 @@ impl Start<'_> {
         let own = self.meta(first);
         let has_header = SegmentMeta::decode(&bytes).is_ok_and(|meta| meta.is_same_segment(&own));
         if let Some(records) = bytes.get(HEADER_BYTES..).filter(|_| !has_header) {
-            // The header is damaged, but the records have their own checksums.
+            // The header is corrupt. Substitute the expected header, because the records have their
+            // own checksums and may be intact.
             bytes = Bytes::from([&own.encode()[..], records].concat());
         }
         let Some(scan) = scanned(&bytes).filter(|scan| has_header || scan.next_index() > first) else {
             if self.files.is_empty() {
-                // The power failed while the file was being created. None of its content was ever
-                // acknowledged as sealed.
-                tracing::warn!(name, "a segment without a header is removed");
+                // Power was lost while the file was being created. None of its content was ever
+                // reported as durable, so the file can be deleted.
+                tracing::warn!(name, "deleting a segment file that has no valid header");
                 self.remove(&path).await?;
             } else {
                 self.quarantine_file(name).await?;
@@ -330,7 +341,7 @@ impl Start<'_> {
             report_cut(name, &scan, bytes.len() as u64 - valid);
         }
         let Some(writer) = scan.into_writer() else {
-            // The segment is complete, but does not fit the files after it.
+            // The segment is complete, but it is inconsistent with the files that follow it.
             self.quarantine_file(name).await?;
             return Ok(None);
         };
@@ -343,10 +354,11 @@ impl Start<'_> {
         Ok(Some(Open { writer, file }))
     }
 
-    /// Sets a file aside. After a segment without footer and seal, the order of later files is
-    /// uncertain; other replicas have their content.
+    /// Renames a file to `*.aside` so that it is no longer used. Once a segment has lost both its
+    /// footer and its seal, later files cannot be placed reliably in the Merkle tree. Their records
+    /// are available from other replicas.
     async fn quarantine_file(&self, name: &str) -> io::Result<()> {
-        tracing::error!(name, partition = %self.log.group, "a segment whose place in the tree is not known is set aside");
+        tracing::error!(name, partition = %self.log.group, "segment's log position is unknown; renaming it to *.aside");
         let path = format!("{}/{name}", self.dir);
         self.disk.rename(&path, &format!("{path}.aside")).await?;
         self.disk.sync_dir(&self.dir).await
@@ -363,13 +375,14 @@ impl Start<'_> {
     }
 }
 
-/// Body roots of a file. `None` unless every byte is valid, footer included.
+/// Computes the body roots of a segment file. Returns `None` unless the entire file is valid,
+/// including the footer.
 async fn body_roots(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<Hash>>> {
     let bytes = nethical_env::read_all(disk, path).await?;
     Ok(scanned(&bytes).filter(|scan| scan.end() == Some(ScanEnd::Closed)).map(|scan| scan.body_roots().to_vec()))
 }
 
-/// Scans a hot segment to the end of its valid part. `None` without a valid header.
+/// Scans a hot segment up to its last valid byte. Returns `None` if the header is invalid.
 pub(super) fn scanned(bytes: &[u8]) -> Option<SegmentScan<'_>> {
     let mut scan = SegmentScan::new(bytes).ok()?;
     scan.finish();

@@ -1,10 +1,10 @@
-//! Rebuilds a damaged segment from its readable records and from other replicas.
+//! Rebuilds a corrupt segment from its readable records and from other replicas.
 //!
-//! No record is trusted. The leaves of each tile must match this replica's own tree. The whole file
-//! must match the digest with which the segment was sealed, which also covers the bodies. Both
-//! values are known before any replica is asked. A repaired file is therefore equal to the
-//! original. It replaces the damaged file atomically. A warm file is rebuilt as a warm one
-//! ([`super::warm`]).
+//! Every record is verified, wherever it comes from. The leaves of each tile must match this
+//! replica's Merkle tree, and the complete file must match the digest in the segment's seal, which
+//! also covers the bodies. Both hashes are known locally before any replica is contacted, so a
+//! repaired file is identical to the original. The new file replaces the corrupt file atomically. A
+//! warm segment is rebuilt in the warm format ([`super::warm`]).
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use super::warm::Rewrite;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Leaf and body, by index.
+/// Records as pairs of leaf and body, keyed by leaf index.
 pub(super) type Records = BTreeMap<u64, Pair>;
 
 impl AuditStore {
-    /// Repairs one damaged segment. Returns the number of records from other replicas. Does nothing
-    /// if the segment is intact or still open.
+    /// Repairs one damaged segment and returns the number of records fetched from other replicas.
+    /// Does nothing if the segment is intact or still open.
     ///
     /// # Errors
-    /// Returns the reason as text and records it with the damage.
+    /// Returns a description of the failure, which is also stored in the segment's damage entry.
     pub async fn try_repair(
         &self,
         replicas: &dyn Replicas,
@@ -39,7 +39,7 @@ impl AuditStore {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
         let others = Peers { replicas, nodes: replicas.nodes(self.log) };
-        // Rebuilds the file as a warm one from all readable records, local or not.
+        // A rewrite builds a warm file from all readable records, both local and remote.
         let how = Rewrite { rule, rate_limit, others: Some(&others) };
         let after_repair = if target.seal.warm.is_some() {
             self.rewrite(&target, how).await.map(|moved| moved.fetched)
@@ -47,8 +47,8 @@ impl AuditStore {
             let own = if is_forged { None } else { self.salvage(&target).await };
             match self.try_peers(&others, &target, own.as_ref(), rate_limit).await {
                 Ok(fetched) => Ok(fetched),
-                // If other replicas have dropped bodies, the original file cannot be restored. A
-                // warm file may still be possible.
+                // If other replicas have dropped bodies, the original hot file cannot be
+                // reproduced. It may still be possible to build a warm file.
                 Err(why) => self.rewrite(&target, how).await.map(|moved| moved.fetched).map_err(|_| why),
             }
         };
@@ -59,9 +59,10 @@ impl AuditStore {
                 metrics::counter!(damage::REPAIRED_LEAVES_TOTAL).increment(*fetched);
                 let group = self.log.group;
                 let segment = &target.path;
-                tracing::warn!(partition = %group, segment, fetched, "a damaged audit segment is whole again");
+                tracing::warn!(partition = %group, segment, fetched, "repaired a damaged audit segment");
                 self.clear_damage(first);
-                // Records of other replicas may have brought back a body that was dropped here.
+                // The fetched records may include a body that this replica had already dropped, so
+                // the segment must be swept again.
                 self.moves.lock().swept.remove(&first);
             }
             Err(why) => self.record_failed_repair(first, why),
@@ -69,8 +70,9 @@ impl AuditStore {
         after_repair
     }
 
-    /// Tries each replica first in turn. A body changed by one replica shows only in the digest of
-    /// the whole file.
+    /// Rebuilds a hot segment, preferring a different replica on each attempt. Several attempts may
+    /// be needed because a body altered by one replica is detected only by the digest of the
+    /// complete file.
     async fn try_peers(
         &self,
         others: &Peers<'_>,
@@ -79,8 +81,8 @@ impl AuditStore {
         rate_limit: &RateLimit<'_>,
     ) -> io::Result<u64> {
         let _alone = self.begin_rewrite().await?;
-        // First uses the local records. If the result does not match the digest, uses only records
-        // of other replicas.
+        // Reuse the local records first. If the result does not match the digest, retry using only
+        // records from other replicas.
         for kept in [own, None] {
             for turn in 0..others.nodes.len().max(1) {
                 let mut rotated = others.clone();
@@ -98,10 +100,10 @@ impl AuditStore {
                 break;
             }
         }
-        Err(io::Error::other("no replica's bodies are those that were sealed"))
+        Err(io::Error::other("no replica has record bodies that match the segment's digest"))
     }
 
-    /// Positions of the records that are still in a damaged hot file.
+    /// Returns a frame index of the records that can be salvaged from a corrupt hot file.
     async fn salvage(&self, target: &Target) -> Option<SegmentIndex> {
         if let Some(layout) = &target.segment.layout {
             return Some(layout.index.clone());
@@ -110,12 +112,13 @@ impl AuditStore {
         let header = target.seal.meta.encode();
         bytes.get_mut(..header.len())?.copy_from_slice(&header);
         let scan = SegmentScan::new(&bytes).ok()?;
-        // A writer that continues after the last valid record knows all positions.
+        // A writer that resumes after the last valid record has the offsets of all frames up to
+        // that point.
         scan.into_writer().map(|writer| writer.index())
     }
 
-    /// Writes the new file beside the old one. Also returns the number of records from other
-    /// replicas.
+    /// Writes the rebuilt segment to a temporary file next to the original. Also returns the number
+    /// of records fetched from other replicas.
     async fn rebuild(
         &self,
         others: &Peers<'_>,
@@ -123,7 +126,7 @@ impl AuditStore {
         own: Option<&SegmentIndex>,
         rate_limit: &RateLimit<'_>,
     ) -> io::Result<(Closed, u64)> {
-        let unfilled = || io::Error::other("the records do not fill the segment that was sealed");
+        let unfilled = || io::Error::other("the rebuilt segment does not have the original record count");
         let (mut writer, header) = SegmentWriter::create(target.seal.meta);
         let file = self.disk.open(&format!("{}.tmp", target.path), true).await?;
         file.set_len(0).await?;
@@ -157,7 +160,7 @@ impl AuditStore {
         {
             let _alone = self.files.write().await;
             if !self.inner.lock().is_current(&target.segment) {
-                return Err(io::Error::other("the segment was moved meanwhile"));
+                return Err(io::Error::other("the segment file was replaced during the repair"));
             }
             self.disk.rename(&format!("{}.tmp", target.path), &target.path).await?;
         }
@@ -169,8 +172,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Records of one tile for a warm file, and the number from other replicas. Leaves and bodies
-    /// must match the tile's roots. Dropped bodies must be permitted by this replica's own state.
+    /// Collects the records of one tile for a warm file, and also returns how many were fetched
+    /// from other replicas. The leaves and bodies must match the tile's roots. A body may be
+    /// missing only if this replica's state permits dropping it.
     pub(super) async fn tile_to_move(
         &self,
         target: &Target,
@@ -196,13 +200,13 @@ impl AuditStore {
             return Ok((here, 0));
         }
         let last = from + TILE_LEAVES - 1;
-        let nowhere = || io::Error::other(format!("leaves {from} to {last} with their bodies are whole nowhere"));
+        let nowhere = || io::Error::other(format!("found no intact copy of records {from} to {last}"));
         let others = others.filter(|_| rule.is_current()).ok_or_else(nowhere)?;
         self.complete(others, &here, from, fits).await.ok_or_else(nowhere)
     }
 
-    /// Records of one tile for a hot file, and the number from other replicas. Uses the local
-    /// records if they match the tile's root.
+    /// Collects the records of one tile for a hot file, and also returns how many were fetched from
+    /// other replicas. The local records are used if they match the tile's root.
     async fn tile_of(
         &self,
         others: &Peers<'_>,
@@ -224,12 +228,13 @@ impl AuditStore {
         };
         let found = self.complete(others, &here, from, fits).await;
         found.ok_or_else(|| {
-            io::Error::other(format!("no replica has leaves {from} to {} whole", from + TILE_LEAVES - 1))
+            io::Error::other(format!("no replica has an intact copy of records {from} to {}", from + TILE_LEAVES - 1))
         })
     }
 
-    /// Asks each replica in turn for a tile's missing records, and then for all of them, until
-    /// `fits` accepts the result. Also returns the number of fetched records.
+    /// Completes a tile from other replicas, trying them in order until `fits` accepts the result.
+    /// Each replica is asked first for the missing records only, and then for the entire tile. Also
+    /// returns the number of fetched records.
     async fn complete(
         &self,
         others: &Peers<'_>,
@@ -250,7 +255,7 @@ impl AuditStore {
         None
     }
 
-    /// Readable records of a tile in the file.
+    /// Returns the readable local records of the tile that starts at leaf `from`.
     async fn own_records(&self, target: &Target, layout: &SegmentLayout, from: u64) -> Records {
         let mut found = Records::new();
         let end = from + TILE_LEAVES;
@@ -263,7 +268,7 @@ impl AuditStore {
         found
     }
 
-    /// Like [`AuditStore::own_records`], for a hot file whose footer may be lost.
+    /// Works like [`AuditStore::own_records`], but for a hot file whose footer may be lost.
     async fn salvaged_records(&self, target: &Target, index: &SegmentIndex, from: u64) -> Records {
         let mut found = Records::new();
         let end = from + TILE_LEAVES;
@@ -276,7 +281,8 @@ impl AuditStore {
         found
     }
 
-    /// Fetches a tile's missing records from one replica, as far as it has them.
+    /// Fetches a tile's missing records from one replica, stopping at the first record that the
+    /// replica cannot provide.
     async fn filled(&self, replicas: &dyn Replicas, peer: NodeId, mut records: Records, from: u64) -> Records {
         let end = from + TILE_LEAVES;
         while let Some(next) = (from..end).find(|index| !records.contains_key(index)) {

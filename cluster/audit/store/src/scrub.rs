@@ -1,5 +1,6 @@
-//! Reads closed segments again to find damage. Compares each file with the tree and digest in
-//! memory, and records the result ([`super::damage`]). Changes no file.
+//! The scrubber, which re-reads closed segments to detect corruption. It verifies each file against
+//! the Merkle tree and digest in memory and records the result ([`super::damage`]). It never
+//! modifies a file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,33 +17,34 @@ use nethical_protocol::sometimes;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Maximum bytes read after the last frame. Longer than any footer, so that surplus bytes are
-/// noticed.
+/// Maximum number of bytes to read after the last frame. This exceeds the size of any footer, so
+/// that trailing garbage is detected.
 const FOOTER_READ_MAX: u64 = 16 * 1024 * 1024;
 
-/// Limits the reading rate, so that decisions are not delayed.
+/// Throttles background disk I/O so that it does not delay decisions.
 pub struct RateLimit<'a> {
-    /// Clock for the pauses.
+    /// The clock used for sleeping.
     pub clock: &'a dyn Clock,
     /// Maximum bytes per second.
     pub bytes_per_s: u64,
 }
 
 impl RateLimit<'_> {
-    /// Waits for the time that these bytes may take.
+    /// Sleeps for the time that `bytes` bytes take at the configured rate.
     pub async fn spend(&self, bytes: usize) {
         self.clock.sleep(cost_of(bytes as u64, self.bytes_per_s)).await;
     }
 }
 
-/// Expected state of a closed segment.
+/// A closed segment together with the seal that its file must match.
 pub(super) struct Target {
     pub(super) seal: SegmentSeal,
     pub(super) path: String,
     pub(super) segment: Arc<Closed>,
 }
 
-/// Compares a whole file with its seal. Returns the bytes read, and the damage if there is any.
+/// Verifies an entire file against its seal. Returns the number of bytes read and any defect that
+/// was found.
 pub(super) async fn check_file(
     file: &dyn File,
     seal: &SegmentSeal,
@@ -71,8 +73,8 @@ pub(super) async fn check_file(
     (header.len() as u64 + bytes, check.finish(&behind).and(unexplained.map_or(Ok(()), Err)))
 }
 
-/// Passes each frame to `each`, with the index of the leaf after it. Returns the number of bytes
-/// read, and the bytes after the last frame. Unreadable bytes are left out.
+/// Calls `each` with every frame and the index one past the frame's last leaf. Returns the number
+/// of bytes read and the bytes that follow the last frame. A failed read is treated as empty.
 async fn read_frames(
     file: &dyn File,
     layout: &SegmentLayout,
@@ -94,33 +96,37 @@ async fn read_frames(
 }
 
 impl AuditStore {
-    /// First leaves of the closed segments, in order.
+    /// Returns the first leaf index of each durable closed segment, in order.
     pub fn closed_segments(&self) -> Vec<u64> {
         let durable = self.sealed.borrow().durable;
         let inner = self.inner.lock();
         inner.closed.iter().filter(|segment| segment.next <= durable).map(|segment| segment.first()).collect()
     }
 
-    /// File of a closed segment, relative to the data directory, and the index after its last leaf.
+    /// Returns the path of a closed segment's file, relative to the data directory, and the index
+    /// one past its last leaf.
     pub fn closed_segment(&self, first: u64) -> Option<(String, u64)> {
         let inner = self.inner.lock();
         let segment = inner.closed_at(first)?;
         Some((self.path(&segment.file_name()), segment.next))
     }
 
-    /// Reads one closed segment and records any damage. Returns the bytes read, and true if the
-    /// segment is intact. `None` if there is no such segment, if it is still to come from a backup, or if
-    /// it was moved or deleted meanwhile. `rule` decides whether missing bodies are permitted.
+    /// Verifies one closed segment and records any damage. `rule` determines which bodies may
+    /// legitimately be missing.
+    ///
+    /// Returns the number of bytes read and whether the segment is intact. Returns `None` if the
+    /// segment does not exist, has yet to be restored from a backup, or was moved or deleted during
+    /// the check.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
         let target = self.target(first).filter(|_| !self.inner.lock().awaited.contains(&first))?;
         if target.segment.offloaded.is_some() {
             return self.scrub_stub(&target).await;
         }
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
-        // Any read error counts as damage, because the data is lost.
+        // Any read error is treated as damage, because the local data is no longer available.
         let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.layout) {
             (Err(error), _) => {
-                (0, Err((target.seal.defect(DefectKind::Header), format!("the file does not open: {error}"))))
+                (0, Err((target.seal.defect(DefectKind::Header), format!("cannot open the file: {error}"))))
             }
             (Ok(_), None) => (0, Err(explained(target.seal.defect(DefectKind::Bytes(BanReason::Footer))))),
             (Ok(file), Some(layout)) => {
@@ -142,8 +148,8 @@ impl AuditStore {
         Some((bytes, found.is_ok()))
     }
 
-    /// Like [`AuditStore::scrub`], for an offloaded segment. One with a damaged stub is repaired
-    /// like a missing file.
+    /// Works like [`AuditStore::scrub`] for an offloaded segment. If the stub is corrupt, the
+    /// segment is repaired as if its file were missing.
     async fn scrub_stub(&self, target: &Target) -> Option<(u64, bool)> {
         let _turn = self.begin_rewrite().await.ok()?;
         if let Some(bytes) = self.read_stub(target).await {
@@ -155,11 +161,12 @@ impl AuditStore {
             return None;
         }
         inner.replace(Closed { offloaded: None, ..Closed::clone(&target.segment) });
-        inner.record_damage(self.log, first, first..=target.segment.next - 1, false, "its stub is damaged");
+        inner.record_damage(self.log, first, first..=target.segment.next - 1, false, "the stub file is corrupt");
         Some((0, false))
     }
 
-    /// Expected state of a segment. `None` until its last bytes are durable.
+    /// Returns the closed segment that starts at leaf `first`, with its seal and path. Returns
+    /// `None` until the entire segment is durable.
     pub(super) fn target(&self, first: u64) -> Option<Target> {
         let durable = self.sealed.borrow().durable;
         let inner = self.inner.lock();
@@ -169,7 +176,8 @@ impl AuditStore {
     }
 }
 
-/// False for a dropped body that should still exist, according to the applied state.
+/// Returns `false` if the body has been dropped although the applied state requires it to be
+/// retained.
 pub(super) fn may_be_stored(rule: &Rule, leaf: &[u8], stored: &[u8]) -> bool {
     let Some(gone) = dropped(stored) else { return true };
     LeafV1::decode(leaf).is_ok_and(|leaf| rule.permits(&leaf, gone.sealed_for(), gone.reason))
@@ -187,7 +195,7 @@ pub struct Fsck {
 }
 
 impl Fsck {
-    /// Requests a new pass.
+    /// Requests a new scrub pass over all segments.
     pub fn begin(&self) {
         let next = self.begun.load(Ordering::SeqCst) + 1;
         self.wanted.fetch_max(next, Ordering::SeqCst);

@@ -1,10 +1,12 @@
-//! Finds audit entries that match a filter: in the unsealed tail, the open segment and closed
-//! segments.
+//! Finds the audit records that match a filter in the in-memory tail, the open segment and the
+//! closed segments.
 //!
-//! Indexes name candidates, and whole segments are skipped if their index head rules them out.
-//! Every result is checked on its decoded leaf. A damaged index is rebuilt from its leaves, which
-//! is slower but gives the same results. Each search is bounded in frames, segments and bytes. It
-//! returns its position, and the next search continues there.
+//! Each segment's search index yields candidate records, and a segment is skipped entirely if its
+//! index header rules out a match. Every candidate is then checked against its decoded leaf. A
+//! corrupt index is rebuilt from the leaves, which is slower but gives the same results.
+//!
+//! A search reads a limited number of frames, segments and bytes. It returns a cursor from which
+//! the next search can continue.
 
 use std::io;
 use std::ops::Range;
@@ -36,7 +38,7 @@ mod tenants;
 
 use candidates::{Files, check_candidates};
 
-/// Number of damaged indexes that were rebuilt.
+/// Metric: number of corrupt search indexes that were rebuilt.
 pub const INDEXES_REBUILT: &str = "nethical_audit_indexes_rebuilt_total";
 
 /// Direction of a search.
@@ -51,73 +53,75 @@ pub enum Order {
 /// Parameters of one search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Search {
-    /// Condition for entries.
+    /// The condition that records must match.
     pub filter: Filter,
     /// Direction of the search.
     pub order: Order,
-    /// Start of the search. Ascending: the first leaf to check. Descending: the index after it.
-    /// `None` starts at the respective end of the log.
+    /// Where the search starts. In ascending order, this is the index of the first leaf to check.
+    /// In descending order, it is one past that index. `None` starts at the oldest or the newest
+    /// leaf, respectively.
     pub from: Option<u64>,
-    /// Maximum number of entries, at least one.
+    /// Maximum number of records to return. It must be at least one.
     pub limit: usize,
-    /// Maximum bytes of leaves and bodies. A single entry may be larger.
+    /// Maximum combined size of the returned leaves and bodies, in bytes. The search stops once the
+    /// limit is reached, so the last record may exceed it.
     pub bytes_max: usize,
 }
 
-/// A matching entry.
+/// A record that matches the filter.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Hit {
-    /// Index in the log.
+    /// Index of the leaf in the log.
     pub leaf_index: u64,
-    /// Log time of the entry.
+    /// Log time of the record, in nanoseconds.
     pub at_ns: u64,
     /// Canonical bytes of the leaf.
     pub leaf: Vec<u8>,
-    /// Stored body.
+    /// The body as it is stored in the segment.
     pub body: Vec<u8>,
 }
 
-/// Result of a search. Nodes send it to each other, so its fields are frozen.
+/// One page of search results. Nodes send this type to each other, so its fields must not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SearchResult {
     /// Matching entries in the requested order.
     pub hits: Vec<Hit>,
-    /// Position to continue from: the next [`Search::from`].
+    /// Cursor for the next page. Pass it as [`Search::from`] to continue the search.
     pub reached: u64,
-    /// Log time at `reached`. In the requested order, all entries not checked yet come at or after
-    /// it.
+    /// Log time at `reached`. The records that have not been checked yet are no older than this in
+    /// an ascending search, and no newer in a descending search.
     pub reached_ns: u64,
-    /// True if the search reached the end of the log.
+    /// `true` if the search reached the end of the log.
     pub is_end: bool,
 }
 
-/// Data about a closed segment's index that is kept in memory.
+/// The in-memory summary of a closed segment's search index.
 pub(super) struct IndexSummary {
     location: IndexLocation,
-    /// Head of the index. Empty if it is unreadable.
+    /// The index header. It is unset if the header is unreadable.
     head: OnceLock<SearchHead>,
-    /// Tenants in the segment. Loaded on first use.
+    /// The tenants that have records in the segment. The list is loaded on first use.
     tenants: OnceLock<Option<Arc<[u64]>>>,
 }
 
 impl IndexSummary {
-    /// Reads the head of an index from its bytes.
+    /// Creates a summary by decoding the index header from `bytes`.
     pub(super) fn of(location: IndexLocation, bytes: &[u8]) -> Self {
         let head = SearchHead::decode(bytes).map(OnceLock::from).unwrap_or_default();
         Self { location, head, tenants: OnceLock::new() }
     }
 
-    /// Latest log time of the segment's leaves, if the head is readable.
+    /// Returns the log time of the segment's newest leaf, if the index header is readable.
     pub(super) fn last_ns(&self) -> Option<u64> {
         self.head.get().map(|head| head.zone.last_ns)
     }
 
-    /// Length of the head, if it is readable.
+    /// Returns the length of the index header in bytes, if the header is readable.
     pub(super) fn head_bytes(&self) -> Option<usize> {
         self.head.get().map(|head| head.span(IndexSection::Zones).offset as usize)
     }
 
-    /// Reads the head of an index from a file.
+    /// Creates a summary by reading the index header from a segment file.
     pub(super) async fn read(disk: &dyn Disk, path: &str, location: IndexLocation) -> io::Result<Self> {
         let bytes = (location.length as usize).min(HEAD_BYTES_MAX);
         let head = disk.open(path, false).await?.read_at(location.offset, bytes).await?;
@@ -125,39 +129,41 @@ impl IndexSummary {
     }
 }
 
-/// Location of the next leaf to check.
+/// Identifies where the next leaf to check is stored.
 enum LeafSource {
-    /// In the tail. Contains the matches there.
+    /// The leaf is in the in-memory tail. The variant contains the matching records from the tail.
     Tail(u64, Vec<Hit>),
-    /// In the open segment. Contains the possible matches, ascending.
+    /// The leaf is in the open segment. The variant contains the candidate leaf indexes, in
+    /// ascending order.
     Open(String, SegmentIndex, Vec<u64>, u64),
-    /// In a closed segment.
+    /// The leaf is in a closed segment.
     Closed(Arc<Closed>),
-    /// Not stored here yet; the leaves are being fetched.
+    /// The leaf is still being fetched from other replicas.
     Missing,
 }
 
-/// Text search that narrows the candidates before any body is read.
+/// A full-text query that narrows down the candidates before any body is read.
 #[derive(Clone, Copy)]
 pub struct TextFilter<'a> {
     /// The node's text indexes.
     pub texts: &'a TextIndexes,
-    /// Tenant of the bodies.
+    /// The tenant whose bodies are searched.
     pub tenant: KeyedId,
     /// Words to search for.
     pub query: &'a TextQuery,
-    /// Clock, and the monotonic time after which no further index is used.
+    /// A clock and a deadline on that clock's monotonic time. No further text index is loaded after
+    /// the deadline.
     pub until: (&'a dyn Clock, Duration),
 }
 
-/// A search in progress.
+/// The state of a search in progress.
 struct Walk<'a> {
     search: &'a Search,
     text_filter: Option<TextFilter<'a>>,
-    /// Bytes of the text indexes used so far.
+    /// Combined size in bytes of the text indexes used so far.
     text_bytes: usize,
-    /// True after enough text indexes were used, or an offloaded segment. The search then ends after
-    /// the current segment.
+    /// Set when the search has used up its size or time budget for text indexes, or has read an
+    /// offloaded segment. The search then stops after the current segment.
     has_asked: bool,
     found: SearchResult,
     size: u64,
@@ -170,17 +176,18 @@ impl AuditStore {
     /// Searches this replica's log.
     ///
     /// # Errors
-    /// Fails if a segment is damaged or unreadable, or if leaves are still being fetched. Another
-    /// replica may have them.
+    /// Fails if a segment is corrupt or unreadable, or if leaves are still being fetched. The same
+    /// search may succeed on another replica.
     pub async fn search(&self, cache: &IndexCache, search: &Search) -> io::Result<SearchResult> {
         self.search_with(cache, search, None).await
     }
 
-    /// Searches like [`AuditStore::search`], but skips entries that lack the words according to a
-    /// text index. The remaining entries have the words or may have them.
+    /// Works like [`AuditStore::search`], but skips the records that a text index rules out. The
+    /// returned records are only candidates, so the caller must still check that their bodies match
+    /// the text query.
     ///
     /// # Errors
-    /// Fails like [`AuditStore::search`].
+    /// Fails in the same cases as [`AuditStore::search`].
     pub async fn search_with(
         &self,
         cache: &IndexCache,
@@ -210,7 +217,8 @@ impl AuditStore {
         Ok(walk.found)
     }
 
-    /// Searches a closed segment. Does nothing if it was moved meanwhile, and must be looked up again.
+    /// Searches a closed segment. If the segment's file was replaced concurrently, this does
+    /// nothing and the caller must look up the segment again.
     async fn search_closed(&self, cache: &IndexCache, walk: &mut Walk<'_>, segment: Arc<Closed>) -> io::Result<()> {
         let name = segment.file_name();
         let filter = walk.search.filter;
@@ -245,7 +253,7 @@ impl AuditStore {
             let limit = walk.search.limit - walk.found.hits.len();
             let (first, records) =
                 self.trail.matching(walk.left(), walk.is_ascending(), limit, |leaf| filter.matches(leaf));
-            // The segment writer may have emptied the tail meanwhile.
+            // The segment writer may have removed this leaf from the tail since the check above.
             if index >= first {
                 let hit = |record: &Arc<crate::tail::Record>| Hit {
                     leaf_index: record.index,
@@ -273,8 +281,8 @@ impl AuditStore {
         inner.closed_with(index).map_or(LeafSource::Missing, |segment| LeafSource::Closed(segment.clone()))
     }
 
-    /// Possible matches in a closed segment that are not checked yet, ascending, and the zones of
-    /// its frames.
+    /// Returns the indexes of the unchecked candidate leaves in a closed segment, in ascending
+    /// order, and the zone maps of the segment's frames.
     async fn candidates(
         &self,
         cache: &IndexCache,
@@ -306,7 +314,8 @@ impl AuditStore {
         Ok((positions.iter().map(|position| segment.first() + u64::from(position)).collect(), zones))
     }
 
-    /// Keeps the places that may have the words. Keeps all of them if no index can tell.
+    /// Filters `positions` down to the records that may match the text query. Returns all positions
+    /// if no text index can answer the query.
     async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, mut positions: Vec<u64>) -> Vec<u64> {
         let Some(text_filter) = walk.text_filter.filter(|_| !positions.is_empty()) else { return positions };
         let key = (self.log, segment.first());
@@ -318,7 +327,7 @@ impl AuditStore {
             return positions;
         }
         let found = match text_filter.texts.load(key).await {
-            // An index that was replaced meanwhile may cover other tenants.
+            // If the index was replaced during the load, it may now cover different tenants.
             Ok(Some(index)) if text_filter.texts.covers(key) == covers => {
                 let (clock, until) = text_filter.until;
                 walk.text_bytes += index.bytes().len();
@@ -334,13 +343,13 @@ impl AuditStore {
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "a text index is passed over");
+                tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "ignoring bad text index");
             }
         }
         positions
     }
 
-    /// Loads parts of a segment's index from the cache or from its file.
+    /// Loads sections of a segment's search index from the cache or from the segment file.
     async fn load(
         &self,
         cache: &IndexCache,
@@ -363,7 +372,8 @@ impl AuditStore {
         Ok(loaded)
     }
 
-    /// Rebuilds a damaged index in memory from the segment's leaves. The scrubber repairs the file.
+    /// Rebuilds a corrupt search index in memory from the segment's leaves. The file itself is
+    /// repaired later by the scrubber.
     async fn rebuild_index(
         &self,
         cache: &IndexCache,
@@ -373,7 +383,7 @@ impl AuditStore {
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let name = &segment.file_name();
-        tracing::error!(name, partition = %self.log.group, "the search index of a segment is damaged and is made again");
+        tracing::error!(name, partition = %self.log.group, "search index is corrupt; rebuilding it in memory");
         metrics::counter!(INDEXES_REBUILT).increment(1);
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let index = if segment.warm.is_some() { rebuild::warm_index(&bytes) } else { rebuild::hot_index(&bytes) };
@@ -394,10 +404,10 @@ impl AuditStore {
 }
 
 fn late() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "leaves are on their way here")
+    io::Error::new(io::ErrorKind::NotFound, "this replica has not yet received the requested audit records")
 }
 
-/// A checked leaf: index, log time, and the entry if it matches.
+/// A checked leaf as a tuple of its index, its log time and, if it matches the filter, the record.
 type CheckedLeaf = (u64, u64, Option<Hit>);
 
 impl<'a> Walk<'a> {
@@ -426,12 +436,13 @@ impl<'a> Walk<'a> {
         self.search.order == Order::Ascending
     }
 
-    /// Leaves not checked yet.
+    /// Returns the range of leaves that have not been checked yet.
     fn left(&self) -> Range<u64> {
         if self.is_ascending() { self.found.reached..self.size } else { 0..self.found.reached }
     }
 
-    /// Next leaf to check. Valid only while the search is not over.
+    /// Returns the index of the next leaf to check. The result is meaningless once the search has
+    /// finished.
     fn next_index(&self) -> u64 {
         if self.is_ascending() { self.found.reached } else { self.found.reached.saturating_sub(1) }
     }
@@ -449,7 +460,8 @@ impl<'a> Walk<'a> {
         self.found.hits.len() >= self.search.limit || self.bytes >= self.search.bytes_max.min(SEARCH_BYTES_MAX)
     }
 
-    /// Adds checked leaves, given in ascending order, and their matches.
+    /// Advances past the checked leaves and collects their matches. `looked_at` must be in
+    /// ascending order.
     fn take(&mut self, mut looked_at: Vec<CheckedLeaf>) {
         if !self.is_ascending() {
             looked_at.reverse();
@@ -463,7 +475,7 @@ impl<'a> Walk<'a> {
         self.note_end();
     }
 
-    /// Moves past a checked leaf.
+    /// Advances the cursor past a checked leaf, and collects the record if it matches.
     fn advance(&mut self, (index, at_ns, hit): CheckedLeaf) {
         self.found.reached = if self.is_ascending() { index + 1 } else { index };
         self.found.reached_ns = at_ns;
@@ -473,7 +485,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Adds matches from the tail in the requested order. The tail begins at `first`.
+    /// Collects matches from the in-memory tail, which starts at leaf `first`. `hits` must be in
+    /// the requested order.
     fn take_tail(&mut self, first: u64, hits: Vec<Hit>) {
         for hit in hits {
             if self.is_full() {
@@ -484,8 +497,8 @@ impl<'a> Walk<'a> {
         self.pass(if self.is_ascending() { self.size } else { first }, None);
     }
 
-    /// Skips to `reached`, unless the search has already ended. Log time never decreases within a
-    /// log.
+    /// Advances the cursor to `reached`, unless the search has already finished. The cursor's
+    /// timestamp can be taken from `zone` because log time never decreases within a log.
     fn pass(&mut self, reached: u64, zone: Option<ZoneMap>) {
         if !self.is_over() {
             self.found.reached = reached;

@@ -1,10 +1,11 @@
-//! The segment writer: a background task per group that writes each applied record once to
-//! segments, in leaf order.
+//! The segment writer: a background task, one per Raft group, that writes each applied record to
+//! the segments exactly once, in leaf order.
 //!
-//! It never delays an acknowledgement. After a snapshot from a leader, it first fetches the leaves
-//! that this replica never applied and checks them against the snapshot's root: whole segments as
-//! files ([`copy`]), and the rest as records. A snapshot may be used for a restart only up to the
-//! leaves that the segment writer has synced.
+//! Acknowledgements never wait for the segment writer. After a snapshot from the leader is
+//! installed, the writer first fetches the leaves that this replica never applied and verifies them
+//! against the snapshot's Merkle root. Closed segments are copied as files ([`copy`]), and the
+//! remaining leaves are fetched as individual records. A replica may restart from a snapshot only
+//! if the segment writer has synced all leaves that the snapshot covers.
 
 use std::io;
 use std::sync::Arc;
@@ -25,17 +26,17 @@ use super::{AuditStore, Closed, create, dir_of};
 
 pub mod copy;
 
-/// Maximum bytes taken from the tail at once.
+/// Maximum number of bytes taken from the in-memory tail in one batch.
 const TAKE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Pause after each round, so that one write contains many records.
+/// Delay after each round, which lets records accumulate so that they are written in batches.
 const LINGER: Duration = Duration::from_millis(40);
 /// Maximum time until new records are synced and covered by a signed checkpoint.
 const SYNC_EVERY_MS: u64 = 5_000;
-/// Number of leaves requested from a replica at once.
+/// Maximum number of leaves fetched from a replica in one request.
 const FETCH_LEAVES: u64 = 1_024;
 
-/// Next write to a file: records and their position. For a segment's last records, also the writer
-/// that can close it.
+/// The next write to a segment file: the encoded records and their offset. If these records fill
+/// the segment, `full` contains the writer that is needed to close it.
 struct Chunk {
     at: u64,
     records: Vec<u8>,
@@ -44,14 +45,14 @@ struct Chunk {
 }
 
 impl AuditStore {
-    /// Writes applied records to segments until the node stops. A disk error ends the node, because
-    /// its log must not grow without its audit trail.
+    /// Writes applied records to segments until the node stops. A disk error shuts down the node,
+    /// because the Raft log must not keep growing while the audit trail cannot be written.
     pub async fn seal(self: Arc<Self>, host: Arc<dyn Host>) {
         let clock = host.clock();
         let mut synced_at = clock.now();
         while !self.retired.load(Ordering::SeqCst) {
             if let Err(error) = self.seal_round(&*host, &mut synced_at).await {
-                tracing::error!(partition = %self.log.group, %error, "audit segments cannot be written");
+                tracing::error!(partition = %self.log.group, %error, "cannot write audit segments; stopping the node");
                 host.end(&error);
                 return;
             }
@@ -87,7 +88,8 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Keeps a deletion waiting. `None` if the store is retired: its files may be gone.
+    /// Acquires the lock for one round, which makes [`AuditStore::delete`] wait. Returns `None` if
+    /// the store is retired, because its files may already be deleted.
     async fn begin_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         Some(self.round.lock().await).filter(|_| !self.retired.load(Ordering::SeqCst))
     }
@@ -106,8 +108,9 @@ impl AuditStore {
         (*self.wanted.lock()).max(self.fetched.load(Ordering::SeqCst)) > self.sealed.borrow().durable
     }
 
-    /// Appends pairs of leaf and body that were not applied here, but came from a peer or a backup.
-    /// Writes none if one of them has a size that no record can have.
+    /// Appends `(leaf, body)` pairs that came from a peer or a backup instead of being applied
+    /// locally. If any leaf or body has an invalid size, nothing is written and an error is
+    /// returned.
     pub(super) async fn write_pairs(&self, pairs: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
         if let Some((leaf, body)) = pairs.iter().find(|(leaf, body)| !record_fits(leaf, body)) {
             let message = format!("invalid audit record: a leaf of {} bytes with a body of {}", leaf.len(), body.len());
@@ -118,7 +121,8 @@ impl AuditStore {
         self.write_records(&records, clock).await
     }
 
-    /// Appends records to the open segment. Closes it when it is full, and starts the next one.
+    /// Appends records to the open segment. When the segment is full, closes it and starts the next
+    /// one.
     async fn write_records(&self, mut records: &[NewRecord<'_>], clock: &dyn Clock) -> io::Result<()> {
         while !records.is_empty() {
             let (chunk, taken) = self.take(records);
@@ -127,7 +131,7 @@ impl AuditStore {
             let ending_at = chunk.at + chunk.records.len() as u64;
             file.write_at(chunk.at, Bytes::from(chunk.records)).await?;
             if let Some(writer) = chunk.full {
-                // This takes a while for a full segment, so it runs without a lock.
+                // Closing a full segment is slow, so it is done without holding the `inner` lock.
                 let (closed, ending) = Closed::close(writer);
                 nethical_env::pass(clock, "seal.ending").await;
                 file.write_at(ending_at, Bytes::from(ending)).await?;
@@ -151,7 +155,8 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Appends to the manifest durably. The next write replaces the remainder of a failed one.
+    /// Appends to the manifest durably. If a write fails partway, the next write overwrites the
+    /// partial data.
     pub(super) async fn append_to_manifest(&self, bytes: Vec<u8>) -> io::Result<()> {
         let _held = self.manifest.lock().await;
         let at = self.inner.lock().manifest_bytes;
@@ -162,8 +167,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Takes as many records as fit into the segment. Returns the bytes to append. A full segment
-    /// without a footer, left by a power failure, takes none and is closed.
+    /// Encodes as many records as fit in the open segment. Returns the bytes to append and the
+    /// number of records consumed. A power failure can leave a full segment without a footer. Such
+    /// a segment accepts no records and is then closed by the caller.
     fn take(&self, records: &[NewRecord<'_>]) -> (Chunk, usize) {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
@@ -196,10 +202,12 @@ impl AuditStore {
         nethical_env::replace(&*self.disk, &dir_of(self.log), "checkpoint", Bytes::from(note)).await
     }
 
-    /// Seals everything applied so far and signs its checkpoint. Used for an orderly stop.
+    /// Makes all applied records durable and signs a checkpoint over them. This is called during a
+    /// graceful shutdown.
     pub async fn finish(&self) -> io::Result<()> {
         self.barrier(self.trail.end()).await?;
-        // Leaves become durable shortly before their checkpoint is signed.
+        // Leaves become durable shortly before their checkpoint is signed, so wait for the current
+        // round to finish.
         drop(self.round.lock().await);
         Ok(())
     }
@@ -231,14 +239,15 @@ impl AuditStore {
         self.check_expected()
     }
 
-    /// Appends fetched records up to the end of the open segment. The next one may come as a file.
+    /// Appends fetched records, stopping when the open segment is full. The next segment may then
+    /// be copied as a whole file, and the remaining records are discarded.
     async fn write_fetched(&self, found: &[Pair], clock: &dyn Clock) -> io::Result<()> {
         let pairs: Vec<(&[u8], &[u8])> = found.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
         let first = || self.inner.lock().open.as_ref().map(|open| open.writer.meta().first_index);
         let segment = first();
         let mut rest = &pairs[..];
         while !rest.is_empty() && first() == segment {
-            // Segments end only with a tile.
+            // A segment can end only at a tile boundary, so write one tile at a time.
             let left = (TILE_LEAVES - self.next_index() % TILE_LEAVES) as usize;
             let (tile, later) = rest.split_at(left.min(rest.len()));
             self.write_pairs(tile, clock).await?;
@@ -262,7 +271,7 @@ impl AuditStore {
         let mut expected = self.expected.lock();
         let (size, root) = self.stored();
         if expected.take_if(|(wanted, _)| *wanted == size).is_some_and(|(_, wanted)| wanted != root) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "fetched leaves do not have the snapshot's root"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "fetched leaves do not match the snapshot's root"));
         }
         Ok(())
     }

@@ -1,10 +1,13 @@
-//! Hourly sums of a log: decisions, approvals and spending by tenant, agent, tool, region, verdict,
-//! rule and classification of findings.
+//! Hourly aggregates of a log. They count decisions, approvals and spending by tenant, agent, tool,
+//! region, verdict, rule and classification of findings.
 //!
-//! They follow from the leaves alone, so they hold keyed ids and no names. Log time never goes back,
-//! so each hour is one range of leaves. A closed hour is a file, and so is a closed day, which makes
-//! long periods cheap. The open hour is in memory. A file that is missing or damaged is made again
-//! from its leaves. A new replica copies the hours of offloaded leaves from another one.
+//! The aggregates are computed from the leaves alone, so they contain keyed ids instead of names.
+//! Log time does not decrease (except after a restore), so each hour corresponds to one contiguous
+//! range of leaves. The current, *open* hour is kept in memory. Each completed, *closed* hour is
+//! stored in a file, and so is each closed day, which makes queries over long periods cheap.
+//!
+//! A missing or corrupt file is rebuilt from its leaves. For hours whose leaves are offloaded, a
+//! new replica copies the files from another replica.
 
 use std::io;
 use std::ops::Range;
@@ -22,43 +25,43 @@ pub mod files;
 pub mod query;
 pub mod table;
 
-/// Nanoseconds of an hour.
+/// Number of nanoseconds in an hour.
 pub const HOUR_NS: u64 = 3_600_000_000_000;
-/// Leaves that are read at once.
+/// Maximum number of leaves read in one batch.
 const READ_AT_ONCE: u64 = 1_024;
-/// Bytes of them, with their bodies.
+/// Maximum size of one batch in bytes, including the bodies.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The sums of one log.
+/// The hourly aggregates of one log.
 pub(crate) struct Sums {
-    /// Closed hours in order. Together they cover the leaves before the open one.
+    /// The closed hours, in order. Together they cover all leaves before the open hour.
     hours: Vec<Block>,
     /// Closed days that have a file.
     days: Vec<Block>,
-    /// Hours before this leaf need no more files of days.
+    /// Hours that start before this leaf index have already been considered for a daily file.
     days_from: u64,
-    /// The open hour, with the leaves that were summed so far.
+    /// The open hour and the range of its leaves that have been aggregated so far.
     open: Block,
     table: Table,
 }
 
-/// The file of a closed hour, on its way to another replica.
+/// The aggregates file of a closed hour, in the form that is sent to another replica.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HourFile {
-    /// Hours since 1970.
+    /// The hour, counted from the Unix epoch.
     pub hour: u64,
-    /// Its first leaf, and the index after its last.
+    /// The half-open range of leaf indexes that the file covers.
     pub leaves: (u64, u64),
     /// Content of the file.
     pub bytes: Vec<u8>,
 }
 
 impl AuditStore {
-    /// Locks the sums, and lists their files if this is the first use.
+    /// Locks the aggregates. On first use, this lists their files on disk.
     async fn lock_sums(&self) -> io::Result<tokio::sync::MappedMutexGuard<'_, Sums>> {
         let mut guard = self.sums.lock().await;
         if self.retired.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the replica has ended"));
+            return Err(io::Error::other("the replica was stopped"));
         }
         if guard.is_none() {
             *guard = Some(self.load_sums().await?);
@@ -66,13 +69,14 @@ impl AuditStore {
         Ok(tokio::sync::MutexGuard::map(guard, |sums| sums.as_mut().expect("they are loaded")))
     }
 
-    /// First leaf of the open hour, if the next leaf to be summed up is offloaded.
+    /// Returns the first leaf index of the open hour if the next leaf to aggregate is offloaded,
+    /// and `None` otherwise.
     pub async fn offloaded_hour(&self) -> Option<u64> {
         let leaves = self.lock_sums().await.ok()?.open.leaves.clone();
         self.is_offloaded(leaves.end).then_some(leaves.start)
     }
 
-    /// The file of the closed hour that begins with a leaf, if this replica has one.
+    /// Returns the file of the closed hour that starts at leaf `first`, if this replica has it.
     pub async fn hour_file(&self, first: u64) -> Option<HourFile> {
         let sums = self.lock_sums().await.ok()?;
         let block = &sums.hours[sums.hours.binary_search_by_key(&first, |hour| hour.leaves.start).ok()?];
@@ -80,10 +84,11 @@ impl AuditStore {
         Some(HourFile { hour: block.hours.start, leaves: (first, block.leaves.end), bytes })
     }
 
-    /// Closes the open hour with another replica's file. Returns false if that is another hour.
+    /// Closes the open hour using a file from another replica. Returns `false` if the file's leaf
+    /// range does not start at the open hour or is not within the local log.
     ///
     /// # Errors
-    /// The disk fails, or this replica has ended.
+    /// Fails on a disk I/O error or if this replica has been stopped.
     pub async fn adopt_hour(&self, HourFile { hour, leaves: (first, next), bytes }: HourFile) -> io::Result<bool> {
         let mut sums = self.lock_sums().await?;
         if first != sums.open.leaves.start || next <= first || next > self.trail.end() {
@@ -97,16 +102,18 @@ impl AuditStore {
         Ok(true)
     }
 
-    /// Sums up some more leaves. Returns true if none is left.
+    /// Aggregates the next batch of leaves. Returns `true` if the aggregates have caught up with
+    /// the log.
     ///
     /// # Errors
-    /// The disk fails, this replica lacks the next leaf, or it has ended.
+    /// Fails on a disk I/O error, if this replica does not have the next leaf, or if it has been
+    /// stopped.
     pub async fn advance_sums(&self, pool: &dyn BlockingPool) -> io::Result<bool> {
         let sums = &mut *self.lock_sums().await?;
         let end = self.trail.end();
         for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
             let hour = leaf.now_ns / HOUR_NS;
-            // A restore may have set log time back, so an hour can have several blocks.
+            // A restore can set log time back, so the same hour can occur in several blocks.
             if hour != sums.open.hours.start && !sums.open.leaves.is_empty() {
                 files::write(self, pool, &sums.open, sums.table.rows()).await?;
                 sums.hours.push(sums.open.clone());
@@ -120,14 +127,14 @@ impl AuditStore {
         Ok(sums.open.leaves.end >= end)
     }
 
-    /// Answers a query from the leaves that are summed up so far.
+    /// Runs a query over the leaves that have been aggregated so far.
     ///
     /// # Errors
-    /// The disk fails, or a damaged file cannot be made again.
+    /// Fails on a disk I/O error or if a corrupt file cannot be rebuilt.
     pub async fn query_sums(&self, pool: &dyn BlockingPool, query: SumsQuery) -> io::Result<Grouped> {
         let (blocks, open) = {
             let guard = self.sums.lock().await;
-            let sums = guard.as_ref().ok_or_else(|| io::Error::other("nothing is summed up yet"))?;
+            let sums = guard.as_ref().ok_or_else(|| io::Error::other("the hourly aggregates are not loaded yet"))?;
             let is_within = |block: &&Block| query.hours.0 <= block.hours.start && block.hours.end <= query.hours.1;
             let days: Vec<&Block> = sums.days.iter().filter(|day| is_within(day) && query.step_hours != 1).collect();
             let is_alone = |hour: &&Block| days.iter().all(|day| !day.leaves.contains(&hour.leaves.start));
@@ -165,7 +172,7 @@ impl AuditStore {
         Ok(Sums { hours, days, days_from: 0, open: Block { hours: 0..1, leaves: next..next }, table: Table::default() })
     }
 
-    /// Writes a file for each closed day of more than one hour.
+    /// Writes a daily file for each closed day that has records in more than one hour.
     async fn close_days(&self, pool: &dyn BlockingPool, sums: &mut Sums) -> io::Result<()> {
         let today = sums.open.hours.start / 24 * 24;
         let waiting = &sums.hours[sums.hours.partition_point(|hour| hour.leaves.start < sums.days_from)..];
@@ -183,7 +190,8 @@ impl AuditStore {
                     let bytes = self.rows_of(pool, hour).await?;
                     table = compute(pool, move || table.merge(&bytes).map(|()| table)).await?;
                 }
-                // Its hours answer for a day that has too many rows.
+                // A day with too many rows gets no daily file. Queries use its hourly files
+                // instead.
                 if !table.has_overflowed() {
                     files::write(self, pool, &day, table.rows()).await?;
                     sums.days.push(day);
@@ -194,12 +202,13 @@ impl AuditStore {
         Ok(())
     }
 
-    /// The encoded rows of a closed block, from its file or else from its leaves.
+    /// Returns the encoded rows of a closed hour or day. If its file is unreadable, the file is
+    /// rebuilt from the leaves.
     async fn rows_of(&self, pool: &dyn BlockingPool, block: &Block) -> io::Result<Vec<u8>> {
         if let Ok(bytes) = files::read(self, pool, block).await {
             return Ok(bytes);
         }
-        tracing::warn!(partition = self.log.group.0, leaves = ?block.leaves, "a file of sums does not read, and is made again");
+        tracing::warn!(partition = self.log.group.0, leaves = ?block.leaves, "rebuilding unreadable aggregates file");
         let mut table = Table::default();
         let mut next = block.leaves.start;
         while next < block.leaves.end {
@@ -213,7 +222,8 @@ impl AuditStore {
         Ok(files::encode(&table.rows()))
     }
 
-    /// Adds a leaf to a table. One that is about a decision is counted under that decision's key.
+    /// Adds a leaf to a table. A leaf that refers to an earlier decision, such as a settlement, is
+    /// counted under that decision's key.
     async fn add_to_sums(&self, table: &mut Table, leaf: &LeafV1) -> io::Result<()> {
         let decision = match &leaf.event {
             LeafEvent::Decision(_) => leaf.leaf_index,
@@ -230,7 +240,8 @@ impl AuditStore {
         Ok(())
     }
 
-    /// The first leaves of a range; at least one unless it is empty.
+    /// Reads one batch of leaves from the start of `range`. Returns at least one leaf unless the
+    /// range is empty.
     async fn leaves_in(&self, range: Range<u64>) -> io::Result<Vec<LeafV1>> {
         let count = range.end.saturating_sub(range.start).min(READ_AT_ONCE);
         let records = self.read_within(range.start, count, READ_BYTES_MAX).await?;
@@ -245,7 +256,7 @@ async fn compute<T: Send + 'static>(
     pool: &dyn BlockingPool,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    run_blocking(pool, work).await.unwrap_or_else(|| Err(io::Error::other("the computation has ended early")))
+    run_blocking(pool, work).await.unwrap_or_else(|| Err(io::Error::other("the aggregation task did not complete")))
 }
 
 #[cfg(test)]

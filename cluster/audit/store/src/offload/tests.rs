@@ -1,4 +1,5 @@
-//! Tests offloaded segments: reading them, starting with them, and backups that are away or wrong.
+//! Tests for offloaded segments: reads, startup recovery, and backups that are unavailable or
+//! corrupt.
 
 use futures::FutureExt;
 
@@ -17,7 +18,8 @@ use crate::warm::tests::{furnished, furnished_with, gone, maintain, names, open,
 const WARM: &str = "00000000000000000000.warm";
 const STUB: &str = "00000000000000000000.stub";
 
-/// A backup with the file of the first segment. It is away without one.
+/// A fake backup that stores the file of the first segment. It reports itself as unavailable while
+/// `file` is `None`.
 pub(crate) struct Backup {
     clock: RealClock,
     scope: Scope,
@@ -44,7 +46,7 @@ async fn file_of(store: &AuditStore, name: &str) -> Bytes {
     nethical_env::read_all(&*store.disk, &store.path(name)).await.expect("a file")
 }
 
-/// Creates a log whose first segment is warm. Also returns that file.
+/// Creates a log whose first segment is warm, and also returns the contents of the warm file.
 async fn warm() -> (Arc<MemoryDisk>, Arc<AuditStore>, Bytes) {
     let disk = furnished().await;
     let store = open(&disk).await;
@@ -69,7 +71,7 @@ async fn scrub(store: &AuditStore) -> Option<bool> {
     store.scrub(0, &gone(), &rate_limit).await.map(|(_, is_intact)| is_intact)
 }
 
-/// The leaves of an agent, from as many searches as it takes.
+/// Returns the indexes of all leaves of an agent, paging through the search results.
 async fn leaves_of(store: &AuditStore, agent: u8) -> io::Result<Vec<u64>> {
     let filter = Filter { agent: Some(KeyedId([agent; 16])), ..Filter::default() };
     let mut search = Search { filter, order: Order::Ascending, from: None, limit: 1_000, bytes_max: usize::MAX };
@@ -85,7 +87,7 @@ async fn leaves_of(store: &AuditStore, agent: u8) -> io::Result<Vec<u64>> {
 }
 
 #[tokio::test]
-async fn an_offloaded_segment_reads_as_before_from_one_fetch_also_after_a_start() {
+async fn an_offloaded_segment_is_readable_after_a_restart_with_a_single_fetch() {
     let (_, before, _) = warm().await;
     let (disk, _, backup) = offloaded().await;
     let store = open(&disk).await;
@@ -99,7 +101,7 @@ async fn an_offloaded_segment_reads_as_before_from_one_fetch_also_after_a_start(
 }
 
 #[tokio::test]
-async fn a_backup_that_is_away_or_wrong_fails_only_the_reads_that_need_it_and_is_no_damage() {
+async fn an_unavailable_or_corrupt_backup_fails_only_reads_that_need_it_and_records_no_damage() {
     let (_, store, backup) = offloaded().await;
     let file = backup.file.lock().take().expect("a file");
     let errors = [store.read(0, 700).await.err(), store.prove_at(7, 700).await.err(), leaves_of(&store, 2).await.err()];
@@ -113,13 +115,13 @@ async fn a_backup_that_is_away_or_wrong_fails_only_the_reads_that_need_it_and_is
     let mut changed = file.to_vec();
     changed[file.len() / 2] ^= 1;
     *backup.file.lock() = Some(changed.into());
-    assert!(store.read(0, 1).await.expect_err("it is refused").to_string().contains("not what was sealed"));
+    assert!(store.read(0, 1).await.expect_err("it is refused").to_string().contains("does not match the recorded"));
     *backup.file.lock() = Some(file);
     assert_eq!((store.read(0, 1).await.expect("it reads").len(), store.damages()), (1, Vec::new()));
 }
 
 #[tokio::test]
-async fn a_segment_stays_unless_the_backup_has_all_of_it() {
+async fn a_segment_is_not_offloaded_unless_the_backup_has_a_complete_copy() {
     let (disk, store, file) = warm().await;
     let clock = RealClock::new();
     let mut changed = file.to_vec();
@@ -136,7 +138,7 @@ async fn a_segment_stays_unless_the_backup_has_all_of_it() {
 }
 
 #[tokio::test]
-async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
+async fn a_replica_that_never_had_the_dropped_bodies_accepts_the_backup_file() {
     let (_, writer, file) = warm().await;
     let clock = RealClock::new();
     let copied = writer.read(0, 512).await.expect("it reads");
@@ -202,7 +204,7 @@ async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore()
 }
 
 #[tokio::test]
-async fn a_start_that_finds_the_file_beside_its_stub_keeps_the_file() {
+async fn recovery_keeps_the_file_if_both_the_file_and_its_stub_exist() {
     let (disk, store, backup) = offloaded().await;
     let file = backup.file.lock().take().expect("a file");
     nethical_env::replace(&*disk, &dir_of(store.log), WARM, file).await.expect("written");

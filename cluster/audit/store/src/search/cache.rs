@@ -1,7 +1,7 @@
-//! Cache of recently used parts of search indexes. One limit in bytes applies to all groups of a
-//! node.
+//! An LRU cache of search index sections. All Raft groups on a node share one cache and one size
+//! limit in bytes.
 //!
-//! The least recently used parts are removed first. Everything here is also on disk.
+//! Every cached section is also stored on disk, so eviction loses no data.
 
 use std::sync::Arc;
 
@@ -11,30 +11,30 @@ use parking_lot::Mutex;
 use nethical_audit::segment::search::{IndexSection, Postings, ZoneMap};
 use nethical_protocol::ids::LogId;
 
-/// Key of an index part: the log, the segment's first leaf, the number of rewrites of its file, and
-/// the part.
+/// Cache key of an index section. It consists of the log id, the segment's first leaf index, the
+/// generation (rewrite count) of the segment file, and the section.
 pub(super) type PartKey = (LogId, u64, u64, IndexSection);
 
-/// A decoded and checked part.
+/// An index section that has been decoded and validated.
 #[derive(Debug, Clone)]
 pub(super) enum Loaded {
     /// Zone maps, one per frame.
     Zones(Arc<Vec<ZoneMap>>),
-    /// Postings of one dimension.
+    /// The posting lists of one dimension, such as tenant or agent.
     Postings(Arc<Postings>),
 }
 
-/// Approximate memory per entry, without the part itself.
+/// Approximate memory overhead of a cache entry in bytes, excluding the section itself.
 const ENTRY_BYTES: usize = 160;
 
-/// Cached parts of search indexes.
+/// An LRU cache of search index sections.
 pub struct IndexCache {
     bytes_max: usize,
     inner: Mutex<Entries>,
 }
 
 struct Entries {
-    /// Bounded by `bytes`, not by the number of parts.
+    /// The cached sections. Their combined size is limited, but their number is not.
     parts: LruCache<PartKey, Loaded>,
     bytes: usize,
 }
@@ -50,12 +50,12 @@ impl Loaded {
 }
 
 impl IndexCache {
-    /// Creates an empty cache with this limit.
+    /// Creates an empty cache that stores at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, inner: Mutex::new(Entries { parts: LruCache::unbounded(), bytes: 0 }) }
     }
 
-    /// Approximate bytes in use.
+    /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.inner.lock().bytes
     }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_longest_ago_makes_space_and_the_bound_holds() {
+    fn the_least_recently_used_section_is_evicted_to_stay_within_the_limit() {
         let one = zones(10).bytes();
         let cache = IndexCache::new(3 * one);
         (0..3).for_each(|first| cache.put(key(first), zones(10)));

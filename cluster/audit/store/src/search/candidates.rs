@@ -1,4 +1,5 @@
-//! Reads a search's candidates from one segment and checks each on its decoded leaf.
+//! Reads the candidate records of a search from one segment and checks each decoded leaf against
+//! the filter.
 
 use std::io;
 
@@ -14,15 +15,16 @@ use super::{CheckedLeaf, Hit, Walk};
 use crate::frames::{Frame, FrameLocation};
 use crate::{SegmentLayout, damaged};
 
-/// Number of frames read at once. A hot frame has 64 KiB, a warm one about half.
+/// Maximum number of frames read concurrently. A hot frame is 64 KiB, and a warm frame is about
+/// half that size.
 const FRAMES_AT_ONCE: usize = 16;
 
-/// An opened segment file with the positions in it.
+/// An open segment file and its frame index.
 pub(super) struct Files<'a> {
     pub(super) name: &'a str,
     pub(super) file: &'a dyn File,
     pub(super) index: &'a SegmentIndex,
-    /// Positions in a closed segment.
+    /// The layout of the segment, if the segment is closed.
     pub(super) at: Option<&'a SegmentLayout>,
 }
 
@@ -32,8 +34,8 @@ impl Files<'_> {
     }
 }
 
-/// Reads the candidates frame by frame in the requested order, and keeps the matches. Skips frames
-/// whose zone rules out a match.
+/// Reads the candidates frame by frame in the requested order and collects the matches. A frame is
+/// skipped if its zone map rules out a match.
 pub(super) async fn check_candidates(
     walk: &mut Walk<'_>,
     files: &Files<'_>,
@@ -43,8 +45,8 @@ pub(super) async fn check_candidates(
     let filter = &walk.search.filter;
     let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: positions };
     while !walk.is_over() {
-        // Every frame has a candidate, so few frames are read in vain. A cold disk reads many
-        // frames as fast as one.
+        // Every frame in a batch contains a candidate, so few reads are wasted. When the data is
+        // not cached, reading several frames concurrently takes about as long as reading one.
         let at_once = FRAMES_AT_ONCE.min(walk.search.limit - walk.found.hits.len());
         let unplaced = || damaged(files.name, positions.first().copied().unwrap_or_default());
         let batch = frames.take(at_once).ok_or_else(unplaced)?;
@@ -73,7 +75,8 @@ pub(super) async fn check_candidates(
     Ok(())
 }
 
-/// Frames with candidates in the requested order, without those whose zone rules out a match.
+/// Yields the frames that contain candidates, in the requested order. It skips frames whose zone
+/// map rules out a match.
 struct Frames<'a> {
     index: &'a SegmentIndex,
     zones: &'a [ZoneMap],
@@ -83,8 +86,8 @@ struct Frames<'a> {
 }
 
 impl<'a> Frames<'a> {
-    /// Takes the next frames with their candidates, at most `count`. `None` if a candidate is in no
-    /// frame.
+    /// Returns up to `count` further frames, each with its candidates. Returns `None` if a
+    /// candidate does not belong to any frame.
     fn take(&mut self, count: usize) -> Option<Vec<(FrameSpan, &'a [u64])>> {
         let mut taken = Vec::with_capacity(count);
         while taken.len() < count {
@@ -104,7 +107,8 @@ impl<'a> Frames<'a> {
     }
 }
 
-/// Checks leaves of one frame. `None` if one of them is unreadable.
+/// Checks the `wanted` leaves of one frame against the filter. Returns `None` if any of them is
+/// unreadable.
 fn judge(filter: &Filter, frame: &Frame, wanted: &[u64]) -> Option<Vec<CheckedLeaf>> {
     let mut judged = Vec::with_capacity(wanted.len());
     for (leaf_index, bytes, body) in frame.picked(wanted) {

@@ -1,10 +1,11 @@
-//! Lists the tenants that have records in a closed segment. Reads only the segment's index.
+//! Lists the tenants that have records in a closed segment, using only the segment's search index.
 
 use super::*;
 
 impl AuditStore {
-    /// Tenants with leaves in a closed segment, as [`search::key_of`], ascending. `None` if
-    /// there is no such segment, or if it has too many tenants to list.
+    /// Returns the tenants that have leaves in a closed segment, as [`search::key_of`] keys in
+    /// ascending order. Returns `None` if the segment does not exist or has too many tenants to
+    /// list.
     ///
     /// # Errors
     /// Fails if the segment cannot be read.

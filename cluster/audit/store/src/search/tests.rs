@@ -1,5 +1,5 @@
-//! Tests that a search finds the same entries as a full scan: in both directions, page by page, and
-//! with a damaged index.
+//! Tests that a search finds the same records as a full scan. The tests cover both directions,
+//! pagination and corrupt indexes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ const SECONDS: u64 = 1_000_000_000;
 
 fn id(kind: u8, number: u64) -> KeyedId {
     let mut bytes = [kind; 16];
-    // Spreads the number over the first bytes, like real keyed ids.
+    // Hash the number into the first bytes, so that the ids are distributed like real keyed ids.
     bytes[..8].copy_from_slice(&(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     KeyedId(bytes)
 }
@@ -103,7 +103,7 @@ impl Rig {
             if found.is_end {
                 return all;
             }
-            assert_ne!(from, Some(found.reached), "every page comes further");
+            assert_ne!(from, Some(found.reached), "every page advances the cursor");
             from = Some(found.reached);
         }
     }
@@ -155,7 +155,7 @@ fn one_of(strategy: impl Strategy<Value = Filter>, count: usize) -> Vec<Filter> 
 }
 
 #[tokio::test]
-async fn a_search_finds_what_a_reader_of_every_leaf_finds() {
+async fn a_search_returns_the_same_records_as_a_full_scan() {
     let rig = rig().await;
     for (number, filter) in one_of(filters(), 300).into_iter().chain([Filter::default()]).enumerate() {
         for order in [Order::Ascending, Order::Descending] {
@@ -167,7 +167,7 @@ async fn a_search_finds_what_a_reader_of_every_leaf_finds() {
 }
 
 #[tokio::test]
-async fn a_damaged_index_is_made_again_and_finds_the_same() {
+async fn a_corrupt_index_is_rebuilt_and_gives_the_same_results() {
     let name = format!("{}/{:020}.seg", dir_of(LOG), 256);
     let whole = nethical_env::read_all(&*rig().await.disk, &name).await.expect("it is there");
     let location = SegmentFooter::decode_end(&whole).expect("closed").index;
@@ -187,7 +187,7 @@ async fn a_damaged_index_is_made_again_and_finds_the_same() {
 }
 
 #[tokio::test]
-async fn a_log_that_grows_between_pages_neither_repeats_nor_skips() {
+async fn pagination_neither_repeats_nor_skips_records_while_the_log_grows() {
     let rig = rig().await;
     let filter = Filter { tenant: Some(id(1, 1)), ..Filter::default() };
     let wanted = rig.naive(&filter, Order::Descending);
@@ -213,7 +213,7 @@ async fn a_log_that_grows_between_pages_neither_repeats_nor_skips() {
 }
 
 #[tokio::test]
-async fn a_rotten_record_is_an_error_and_not_an_absence() {
+async fn a_corrupt_record_fails_the_search_instead_of_being_skipped() {
     let rig = rig().await;
     let name = format!("{}/{:020}.seg", dir_of(LOG), 0);
     let file = rig.disk.open(&name, false).await.expect("it opens");
@@ -224,7 +224,7 @@ async fn a_rotten_record_is_an_error_and_not_an_absence() {
 }
 
 #[tokio::test]
-async fn an_index_says_whose_leaves_its_segment_has() {
+async fn an_index_lists_the_tenants_of_its_segment() {
     let rig = rig().await;
     let mut both = [search::key_of(id(1, 0)), search::key_of(id(1, 1))];
     both.sort_unstable();

@@ -1,15 +1,16 @@
-//! Copies closed segments of other replicas as whole files. A new replica gets its audit trail in
-//! this way; only what is not in a closed segment comes record by record.
+//! Copies closed segments from other replicas as whole files. This is how a new replica obtains its
+//! audit trail. Only the records after the last closed segment are fetched individually.
 //!
-//! The source is not believed. Its segment must continue this replica's tree, and a consistency
-//! proof must lead from there to the root of the snapshot. Only then the file is fetched, part by
-//! part, and compared with these hashes. Bodies that the source has dropped stay dropped: the
-//! scrubber judges later if they may be missing.
+//! The source replica is not trusted. Its segment must start where this replica's Merkle tree ends,
+//! and a consistency proof must connect the extended tree to the snapshot's root. Only then is the
+//! file fetched, in chunks called *parts*, and verified against the proven hashes. Bodies that the
+//! source has dropped are missing from the copy as well. The scrubber later checks whether they
+//! were allowed to be dropped.
 //!
-//! Of an offloaded segment, only the stub is copied.
+//! For an offloaded segment, only the stub is copied.
 //!
-//! An interrupted copy continues where it stopped, also from another replica if that one has the
-//! same file.
+//! An interrupted copy resumes where it stopped. It can resume from a different replica if that
+//! replica has an identical file.
 
 use std::io;
 use std::sync::Arc;
@@ -33,26 +34,28 @@ use crate::scrub::{RateLimit, check_file};
 use crate::search::IndexSummary;
 use crate::{AuditStore, Closed, Sealed, SegmentLayout, create, dir_of, read_footer, read_warm_footer};
 
-/// Bytes of a part, except the last one of a file.
+/// Size in bytes of each part of a file transfer. The last part may be smaller.
 const PART_BYTES: u64 = 1024 * 1024;
-/// Number of parts that are on their way at once. Hides the latency between regions.
+/// Number of parts requested concurrently, to hide the latency between regions.
 const PARTS_AT_ONCE: usize = 4;
-/// Maximum bytes of a file. Writers end segments much earlier, unless nearly all bodies are as long
-/// as possible.
+/// Maximum size of a copied file, in bytes. Segments are closed long before they reach this size,
+/// unless nearly all of their bodies have the maximum length.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 fn part_bytes() -> u64 {
     probe::knob("copy.part-bytes", PART_BYTES)
 }
 
-/// Digest of a segment's present file.
+/// Returns the digest of a segment's current file, which is the warm file if the segment has been
+/// moved to the warm tier.
 pub(crate) fn digest_of(seal: &SegmentSeal) -> Hash {
     seal.warm.map_or(seal.content_digest, |warm| warm.digest)
 }
 
 impl AuditStore {
-    /// Hashes of the closed segment that begins with leaf `first`, for a replica that trusts the
-    /// tree of the first `size` leaves. `None` if there is none, or if it is damaged.
+    /// Builds an offer of the closed segment that starts at leaf `first`, for a replica that trusts
+    /// the tree of the first `size` leaves. Returns `None` if the segment does not exist or is
+    /// damaged.
     ///
     /// # Errors
     /// Fails if a segment cannot be read.
@@ -71,8 +74,8 @@ impl AuditStore {
         Ok(proof.map(|proof| SegmentOffer { seal: target.seal.encode(), proof, file_bytes, stub }))
     }
 
-    /// Part of a closed segment's file from an offset on. `None` if there is no file with this
-    /// digest any more.
+    /// Reads one part of a closed segment's file, starting at byte offset `at`. Returns `None` if
+    /// no file with this digest exists any more.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
@@ -84,8 +87,8 @@ impl AuditStore {
         file.read_at(at, part_bytes() as usize).await.map(Some)
     }
 
-    /// Copies the next segment from another replica. Returns false if that is not possible now, or
-    /// if this replica stands within a segment.
+    /// Copies the next segment from another replica. Returns `false` if no replica can provide it
+    /// now, or if the local log ends in the middle of a segment.
     pub(super) async fn copy_segment(&self, host: &dyn Host) -> io::Result<bool> {
         let first = {
             let inner = self.inner.lock();
@@ -98,7 +101,7 @@ impl AuditStore {
         for node in host.nodes(self.log) {
             let Some(offer) = host.segment(node, self.log, first, trusted.0).await else { continue };
             let Some(seal) = self.judge(&offer, first, trusted) else {
-                tracing::warn!(partition = %self.log.group, %node, first, "a segment of another log is refused");
+                tracing::warn!(partition = %self.log.group, %node, first, "rejecting a segment from another log");
                 continue;
             };
             let copied = match offer.stub {
@@ -115,8 +118,8 @@ impl AuditStore {
         Ok(false)
     }
 
-    /// Reads an offer. `None` unless its leaves continue this replica's tree and are part of the
-    /// trusted one.
+    /// Validates an offer and returns its seal. Returns `None` unless the offered leaves start
+    /// where this replica's tree ends and are proven to be part of the trusted tree.
     fn judge(&self, offer: &SegmentOffer, first: u64, (size, root): (u64, Hash)) -> Option<SegmentSeal> {
         let seal = SegmentSeal::decode_all(&offer.seal).pop()?;
         let is_next = seal.meta.is_same_segment(&SegmentMeta::new(&self.cluster, self.log, first));
@@ -128,15 +131,16 @@ impl AuditStore {
         verify_consistency(tree.size(), size, &offer.proof, &tree.root(), &root).then_some(seal)
     }
 
-    /// Writes the stub of a segment beside the other files. `None` if it is not that of this seal.
+    /// Writes a segment's stub to a temporary file in the log's directory. Returns `None` if the
+    /// stub does not match `seal`.
     async fn copy_stub(&self, seal: &SegmentSeal, stub: Vec<u8>) -> io::Result<Option<(String, Closed)>> {
         let Some((_, closed)) = Closed::of_stub(&stub, Some(seal)) else { return Ok(None) };
         nethical_env::write_temporary(&*self.disk, &dir_of(self.log), &closed.file_name(), stub.into()).await?;
         Ok(Some((format!("{}.tmp", self.path(&closed.file_name())), closed)))
     }
 
-    /// Fetches the file of a segment beside the others, and checks it. `None` if the source stops
-    /// answering or the file is not what was offered.
+    /// Downloads a segment file into the log's directory and verifies it. Returns `None` if the
+    /// source stops responding or the file does not match the offer.
     async fn fetch(
         &self,
         host: &dyn Host,
@@ -169,14 +173,14 @@ impl AuditStore {
         let closed = self.check_copy(&*file, &path, seal, &Rule::default(), host.clock()).await?;
         if closed.is_none() {
             sometimes!(true, "a copied audit segment was refused");
-            tracing::warn!(partition = %self.log.group, %node, first, "the copy of a segment is not what was offered");
+            tracing::warn!(partition = %self.log.group, %node, first, "copied segment does not match the offer");
             self.disk.remove(&path).await?;
         }
         Ok(closed.map(|closed| (path, closed)))
     }
 
-    /// Compares a copied file with the hashes in its seal. `None` if they differ, or if a current
-    /// `rule` does not permit a body to be missing.
+    /// Verifies a copied file against the hashes in its seal. Returns `None` if they differ, or if
+    /// `rule` is up to date and the file is missing a body that must be retained.
     pub(crate) async fn check_copy(
         &self,
         file: &dyn File,
@@ -192,12 +196,12 @@ impl AuditStore {
         let rate_limit = RateLimit { clock, bytes_per_s: u64::MAX };
         let (_, checked) = check_file(file, seal, &layout, rule, &rate_limit).await;
         if let Err(defect) = &checked {
-            tracing::warn!(partition = %self.log.group, path, ?defect, "the copy of a segment is refused");
+            tracing::warn!(partition = %self.log.group, path, ?defect, "copied segment failed verification");
         }
         Ok(checked.is_ok().then(|| Closed::new(seal, Some(layout))))
     }
 
-    /// Positions in a copied file, from its footer.
+    /// Reads the layout of a copied file from its footer.
     async fn layout_of(&self, file: &dyn File, path: &str, seal: &SegmentSeal) -> io::Result<Option<SegmentLayout>> {
         let file_bytes = file.len().await?;
         if seal.warm.is_none() {
@@ -217,8 +221,8 @@ impl AuditStore {
         Ok(Some(SegmentLayout::warm(&header, footer, file_bytes, search)))
     }
 
-    /// Puts a checked file in the place of the open segment, which is empty, and opens the next
-    /// one. A start after a crash finds either of them whole.
+    /// Replaces the empty open segment with a verified file, and opens the next segment. After a
+    /// crash, recovery finds either the empty segment or the complete copy.
     async fn install(&self, path: &str, seal: &SegmentSeal, closed: Closed, clock: &dyn Clock) -> io::Result<()> {
         let dir = dir_of(self.log);
         let next = closed.next;
@@ -244,7 +248,7 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Removes all unfinished copies except one.
+    /// Removes all partial copies, except the file named by `except`.
     pub(super) async fn drop_parts(&self, except: Option<&str>) -> io::Result<()> {
         for name in self.disk.list(&dir_of(self.log)).await? {
             if name.ends_with(PART_ENDING) && Some(name.as_str()) != except {
@@ -255,8 +259,8 @@ impl AuditStore {
     }
 }
 
-/// True if the positions in a foreign footer are in order and within the segment. A check may then
-/// follow them.
+/// Returns `true` if the frame offsets in an untrusted footer are in order and within the segment,
+/// so that verification can safely follow them.
 fn is_valid_layout(layout: &SegmentLayout, seal: &SegmentSeal) -> bool {
     let frames = layout.index.frames();
     let end = layout.index.frames_end();

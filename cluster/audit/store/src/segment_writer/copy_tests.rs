@@ -1,4 +1,5 @@
-//! Tests how a new replica copies segments: whole, interrupted, and from sources that are wrong.
+//! Tests how a new replica copies segments, including interrupted copies and sources that send bad
+//! data.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -22,15 +23,16 @@ use crate::warm::tests::{furnished, gone, maintain, names, open, reads_as_writte
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const SOURCE: NodeId = NodeId(1);
 
-/// A node with one source of segments.
+/// A fake host with a single source replica.
 struct Peer {
     clock: RealClock,
     source: Arc<AuditStore>,
-    /// Number of parts that the source still gives.
+    /// Number of parts that the source sends before it stops responding.
     parts_left: AtomicUsize,
-    /// True if the source changes a byte of each part.
+    /// If `true`, the source corrupts one byte of each part.
     is_faulty: AtomicBool,
-    /// Offsets of all parts that were asked for, and the first record.
+    /// The offsets of all requested parts, and the index of the first record that was requested
+    /// individually.
     asked: Mutex<(Vec<u64>, Option<u64>)>,
 }
 
@@ -95,7 +97,8 @@ impl Host for Peer {
     }
 }
 
-/// A replica that has got a snapshot, and lacks all leaves before it.
+/// Creates a replica that has installed a snapshot but has none of the leaves that the snapshot
+/// covers.
 async fn newcomer(disk: &Arc<MemoryDisk>, (size, root): (u64, Hash)) -> Arc<AuditStore> {
     let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
     store.trail.reset(size);
@@ -113,7 +116,7 @@ async fn files(disk: &Arc<MemoryDisk>) -> BTreeMap<String, Bytes> {
 }
 
 #[tokio::test]
-async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_records() {
+async fn hot_and_warm_segments_are_copied_as_files_and_the_open_segment_as_records() {
     let there = furnished().await;
     let here = Arc::new(MemoryDisk::new());
     let source = open(&there).await;
@@ -134,7 +137,7 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
 }
 
 #[tokio::test]
-async fn an_offloaded_segment_comes_as_its_stub_without_the_backup() {
+async fn an_offloaded_segment_is_copied_as_a_stub_without_reading_the_backup() {
     let (_, source, backup) = offloaded().await;
     let here = Arc::new(MemoryDisk::new());
     let store = newcomer(&here, source.stored()).await;
@@ -146,7 +149,7 @@ async fn an_offloaded_segment_comes_as_its_stub_without_the_backup() {
     assert_eq!(again.read(0, 700).await.expect("it reads"), source.read(0, 700).await.expect("it reads"));
 }
 
-/// A log with one closed segment of several parts, and some leaves behind it.
+/// Creates a log with one closed segment that spans several parts, followed by one more leaf.
 async fn long_log() -> Arc<AuditStore> {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");
@@ -168,7 +171,7 @@ async fn long_log() -> Arc<AuditStore> {
 }
 
 #[tokio::test]
-async fn an_interrupted_copy_goes_on_where_it_stopped() {
+async fn an_interrupted_copy_resumes_where_it_stopped() {
     let source = long_log().await;
     let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());
@@ -188,7 +191,7 @@ async fn an_interrupted_copy_goes_on_where_it_stopped() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_what_was_offered_is_thrown_away() {
+async fn a_file_that_does_not_match_the_offer_is_discarded() {
     let source = long_log().await;
     let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());

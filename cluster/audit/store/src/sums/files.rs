@@ -1,5 +1,6 @@
-//! The files of closed hours and days. The name says which hours and leaves a file covers. Its content
-//! is the rows in rkyv's encoding, as one zstd frame with a checksum.
+//! Stores the aggregates of closed hours and days in files. A file's name specifies the hours and
+//! leaves that it covers. The file contains the rkyv-encoded rows, compressed as a single zstd
+//! frame with a checksum.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -12,20 +13,20 @@ use nethical_protocol::ids::LogId;
 use super::table::Rows;
 use crate::AuditStore;
 
-/// Most bytes of the rows of one file.
+/// Maximum decompressed size of one file's rows, in bytes.
 const ROWS_BYTES_MAX: u64 = 1 << 30;
 
-/// An hour or a day of a log.
+/// The part of a log that belongs to one hour or one day.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
-    /// Its hours since 1970.
+    /// The hours that the block covers, counted from the Unix epoch.
     pub hours: Range<u64>,
-    /// Its leaves.
+    /// The leaf indexes that the block covers.
     pub leaves: Range<u64>,
 }
 
 impl Block {
-    /// True for a day.
+    /// Returns `true` if the block covers a day instead of a single hour.
     pub fn is_day(&self) -> bool {
         self.hours.end - self.hours.start > 1
     }
@@ -42,17 +43,18 @@ impl Block {
     }
 }
 
-/// The directory of a log's sums. It may be deleted at any time.
+/// Returns the directory that contains a log's aggregates. It can be deleted at any time, because
+/// the files are rebuilt from the leaves.
 pub fn dir_of(log: LogId) -> String {
     format!("sums/{:05}-{}", log.group.0, log.era)
 }
 
-/// Encodes rows.
+/// Encodes rows with rkyv.
 pub fn encode(rows: &Rows) -> Vec<u8> {
     rkyv::api::high::to_bytes_in::<_, Error>(rows, Vec::new()).expect("encoding into memory cannot fail")
 }
 
-/// The blocks that have files, in order of their leaves.
+/// Lists the blocks that have a file, sorted by first leaf index.
 pub(super) async fn list(store: &AuditStore) -> io::Result<Vec<Block>> {
     let mut blocks: Vec<_> =
         store.disk.list(&dir_of(store.log)).await?.iter().filter_map(|name| Block::of_file(name)).collect();
@@ -92,5 +94,5 @@ pub(super) async fn read(store: &AuditStore, pool: &dyn BlockingPool, block: &Bl
 }
 
 fn ended() -> io::Error {
-    io::Error::other("the computation has ended early")
+    io::Error::other("the compression or decompression task did not complete")
 }
