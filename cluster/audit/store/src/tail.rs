@@ -1,8 +1,9 @@
-//! Tail of a group's audit log: leaves that are applied but not yet written to a segment.
+//! The in-memory tail of a group's audit log: the records that have been applied but not yet
+//! written to a segment.
 //!
-//! Apply adds records, the segment writer removes them after writing them to a segment, and readers
-//! find them by index. If the tail grows too large, the node refuses new requests
-//! ([`AuditTail::is_lagging`]). No record is ever lost.
+//! The state machine appends records, the segment writer removes them once they are written, and
+//! readers look them up by index. If the tail grows too large, the node applies backpressure by
+//! refusing new requests ([`AuditTail::is_lagging`]). Records are never discarded to make room.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,9 +23,10 @@ use nethical_protocol::{probe, sometimes};
 /// One leaf with its encrypted body.
 #[derive(Debug)]
 pub struct Record {
-    /// Index in the log.
+    /// Index of the leaf in the log.
     pub index: u64,
-    /// Decoded leaf of a partition's log. `None` for the cluster log, whose leaves are notes.
+    /// The decoded leaf, for a partition's log. It is `None` for the cluster log, whose leaves are
+    /// signed notes.
     pub leaf: Option<Arc<LeafV1>>,
     /// Canonical bytes of the leaf.
     pub bytes: Bytes,
@@ -40,17 +42,19 @@ impl Record {
         Self { index, hash: leaf_hash(&bytes), leaf, bytes, body }
     }
 
-    /// The record for a segment, which then need not hash and decode the leaf again.
+    /// Borrows the record in the form that the segment writer takes. The result includes the hash
+    /// and the decoded leaf, so that they are not computed again.
     pub(crate) fn as_new(&self) -> NewRecord<'_> {
         NewRecord { leaf: &self.bytes, body: &self.body, hash: self.hash, decoded: self.leaf.as_deref() }
     }
 }
 
-/// The tail. Apply, the segment writer and readers share it.
+/// Queue of records that are waiting to be written to a segment. It is shared by the state machine,
+/// the segment writer and readers.
 pub struct AuditTail {
     inner: Mutex<Inner>,
     bytes: AtomicU64,
-    /// Index after the last record.
+    /// Index one past the last record.
     end: watch::Sender<u64>,
     /// Notified when a record is added.
     pub grown: Notify,
@@ -64,7 +68,7 @@ struct Inner {
 }
 
 impl AuditTail {
-    /// An empty tail whose next record has index `first`.
+    /// Creates an empty tail whose next record has index `first`.
     pub fn new(first: u64) -> Self {
         Self {
             inner: Mutex::new(Inner { first, records: VecDeque::new() }),
@@ -74,7 +78,7 @@ impl AuditTail {
         }
     }
 
-    /// Restarts after a snapshot: the next record has index `first`.
+    /// Empties the tail after a snapshot is installed. The next record has index `first`.
     pub fn reset(&self, first: u64) {
         let mut inner = self.inner.lock();
         *inner = Inner { first, records: VecDeque::new() };
@@ -82,7 +86,7 @@ impl AuditTail {
         self.end.send_replace(first);
     }
 
-    /// Adds the next record. Ignores records that are already in segments.
+    /// Appends the next record. A record that is already in the tail or in a segment is ignored.
     pub fn push(&self, record: Arc<Record>) {
         let mut inner = self.inner.lock();
         let next = inner.first + inner.records.len() as u64;
@@ -97,7 +101,8 @@ impl AuditTail {
         self.grown.notify_one();
     }
 
-    /// Records from an index on, up to `bytes_max`. Returns at least one if there is any.
+    /// Returns the records starting at `index`, up to a total of `bytes_max` bytes. The first
+    /// record is returned even if it exceeds the limit.
     pub fn from(&self, index: u64, bytes_max: u64) -> Vec<Arc<Record>> {
         let inner = self.inner.lock();
         let skip = index.saturating_sub(inner.first) as usize;
@@ -113,16 +118,16 @@ impl AuditTail {
         taken
     }
 
-    /// Record at an index, if it is still in the tail.
+    /// Returns the record at `index`, if it is still in the tail.
     pub fn get(&self, index: u64) -> Option<Arc<Record>> {
         let inner = self.inner.lock();
         let at = index.checked_sub(inner.first)?;
         inner.records.get(at as usize).cloned()
     }
 
-    /// Matching records within a range, at most `limit`, in the requested order. Also returns the
-    /// index of the tail's first record. Runs under the lock, which is short because the segment
-    /// writer keeps the tail small.
+    /// Returns the index of the tail's first record, and up to `limit` matching records within
+    /// `stretch` in the requested order. The scan holds the lock, but only briefly, because the
+    /// segment writer keeps the tail small.
     pub fn matching(
         &self,
         stretch: Range<u64>,
@@ -161,23 +166,24 @@ impl AuditTail {
         }
     }
 
-    /// Index after the last record.
+    /// Returns the index one past the last record.
     pub fn end(&self) -> u64 {
         *self.end.borrow()
     }
 
-    /// Waits until the log has this many leaves.
+    /// Waits until the log has at least `leaves` leaves.
     pub async fn reach(&self, leaves: u64) {
-        // The sender lives as long as the tail.
+        // This cannot fail, because the sender lives as long as the tail.
         let _ = self.end.subscribe().wait_for(|end| *end >= leaves).await;
     }
 
-    /// Index of the first record in the tail.
+    /// Returns the index of the first record in the tail.
     pub fn first(&self) -> u64 {
         self.inner.lock().first
     }
 
-    /// True if the segment writer is so far behind that the node must refuse new requests.
+    /// Returns `true` if the segment writer is so far behind that the node must refuse new
+    /// requests.
     pub fn is_lagging(&self) -> bool {
         let is_lagging = self.bytes.load(Ordering::Relaxed) > probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX);
         sometimes!(is_lagging, "the segment writer lagged so far that the listener shed");

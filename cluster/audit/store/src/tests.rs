@@ -1,4 +1,4 @@
-//! Tests of the recovery of audit segments at start.
+//! Tests the recovery of audit segments at startup.
 
 use nethical_audit::segment::SegmentRules;
 use nethical_fakes::MemoryDisk;
@@ -36,18 +36,18 @@ async fn opened(bytes: &[u8], name: &str) -> Arc<AuditStore> {
 }
 
 #[tokio::test]
-async fn a_footer_that_outlived_its_frames_is_not_believed() {
+async fn a_footer_is_not_trusted_if_its_frames_were_lost() {
     let (name, mut bytes) = closed();
     let whole = opened(&bytes, &name).await;
     assert_eq!(whole.stored().0, 256);
     assert_eq!(whole.read(0, 256).await.expect("all are there").len(), 256);
-    // The power failed before the sync: the end of the file is on disk, but a sector in its middle
-    // is not.
+    // Simulate a power failure before the sync: the end of the file reached the disk, but a sector
+    // in the middle did not.
     let middle = bytes.len() / 2;
     bytes[middle..middle + 512].fill(0);
     let torn = opened(&bytes, &name).await;
     let (stored, _) = torn.stored();
-    assert!((1..256).contains(&stored), "{stored} leaves are taken for whole");
+    assert!((1..256).contains(&stored), "{stored} leaves were accepted as intact");
     assert_eq!(torn.read(0, stored).await.expect("what is stored reads").len() as u64, stored);
 }
 
@@ -67,7 +67,7 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
 }
 
 #[tokio::test]
-async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
+async fn leaves_covered_by_a_snapshot_are_reported_as_a_gap_until_they_are_synced() {
     let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", LOG).await.expect("it opens");
     let mut growth = crate::append::LogAppender::new(store.clone());
     let clock = nethical_env::clock::RealClock::new();
@@ -85,7 +85,8 @@ async fn a_backup_with_an_empty_leaf_is_refused() {
     assert_eq!(restored.err().map(|error| error.kind()), Some(std::io::ErrorKind::InvalidData));
 }
 
-/// Creates a disk with three closed segments and an open one. Also returns their size and root.
+/// Creates a disk with three closed segments and an open segment. Also returns the size and Merkle
+/// root of the log.
 async fn furnished() -> (Arc<MemoryDisk>, (u64, Hash)) {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");
@@ -114,7 +115,7 @@ async fn again(disk: &Arc<MemoryDisk>) -> Arc<AuditStore> {
 }
 
 #[tokio::test]
-async fn a_start_keeps_a_damaged_or_missing_segment_as_a_hole_and_has_the_whole_tree() {
+async fn recovery_rebuilds_the_full_tree_despite_a_corrupt_or_missing_segment() {
     type Harm = fn(Vec<u8>) -> Option<Vec<u8>>;
     let harms: [(&str, Harm); 5] = [
         ("missing", |_| None),
@@ -156,7 +157,7 @@ async fn a_start_keeps_a_damaged_or_missing_segment_as_a_hole_and_has_the_whole_
 }
 
 #[tokio::test]
-async fn without_a_manifest_footers_are_enough_and_without_both_what_is_behind_is_set_aside() {
+async fn footers_replace_a_lost_manifest_and_later_segments_are_set_aside_if_both_are_lost() {
     let (disk, stored) = furnished().await;
     let manifest = format!("{}/manifest", dir_of(LOG));
     let whole = nethical_env::read_all(&*disk, &manifest).await.expect("a manifest");
@@ -179,7 +180,7 @@ async fn without_a_manifest_footers_are_enough_and_without_both_what_is_behind_i
 }
 
 #[tokio::test]
-async fn rot_is_noted_by_reads_and_by_the_scrubber_and_a_false_alarm_is_taken_back() {
+async fn reads_and_the_scrubber_record_corruption_and_a_clean_scrub_clears_it() {
     let (disk, _) = furnished().await;
     let (name, bytes) = closed_at(256);
     let path = format!("{}/{name}", dir_of(LOG));
@@ -191,7 +192,7 @@ async fn rot_is_noted_by_reads_and_by_the_scrubber_and_a_false_alarm_is_taken_ba
     assert!(disk.flip(&path, 2_000, 0x20));
     assert!(store.read(256, 256).await.is_err());
     let noted = store.damages();
-    assert!((256..512).contains(&noted[0].first) && noted[0].why.contains("does not read"), "{noted:?}");
+    assert!((256..512).contains(&noted[0].first) && noted[0].why.contains("is unreadable"), "{noted:?}");
     assert_eq!(store.scrub(256, &Rule::default(), &rate_limit).await.map(|(_, whole)| whole), Some(false));
     let noted = store.damages();
     assert!(noted.len() == 1 && noted[0].why.contains("checksum"), "{noted:?}");

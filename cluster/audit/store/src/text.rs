@@ -1,6 +1,6 @@
-//! Text search in bodies, for tenants that enabled it: splitting text into words, indexing a
-//! segment's words, and storing the indexes. Result pages are made in
-//! `nethical_cluster::audit::reader::query`.
+//! Full-text search in record bodies, for tenants that have enabled it. The submodules tokenize
+//! text, build an inverted index for each segment, and store the indexes on disk.
+//! `nethical_cluster::audit::reader::query` assembles the result pages.
 
 pub mod file;
 pub mod index;

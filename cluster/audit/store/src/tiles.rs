@@ -1,5 +1,5 @@
-//! Publishes a replica's log: tiles, entry bundles, proofs, and the root of its durable leaves.
-//! Only reads.
+//! Read-only access to a replica's log for publication: tiles, entry bundles, proofs, and the
+//! Merkle root of the durable leaves.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,11 +14,11 @@ use nethical_env::File;
 use super::{AuditStore, Closed, SegmentLayout, damaged};
 
 impl AuditStore {
-    /// Bytes of a tile or bundle. `None` if the log is not that long, and for checkpoints, which
-    /// are made elsewhere.
+    /// Returns the bytes of a tile or entry bundle. Returns `None` if the log is too short to
+    /// contain it, or if `resource` is a checkpoint, which this module does not produce.
     ///
     /// # Errors
-    /// Fails if a segment cannot be read or is damaged.
+    /// Fails if a segment is unreadable or corrupt.
     pub async fn resource(&self, resource: Resource) -> io::Result<Option<Vec<u8>>> {
         let Some((first, end)) = resource.leaves() else { return Ok(None) };
         if end > self.sealed.borrow().written {
@@ -42,44 +42,45 @@ impl AuditStore {
         }
     }
 
-    /// Number of durable leaves, and their root.
+    /// Returns the number of durable leaves and their Merkle root.
     ///
     /// # Errors
-    /// Fails if a segment cannot be read or is damaged.
+    /// Fails if a segment is unreadable or corrupt.
     pub async fn durable(&self) -> io::Result<(u64, Hash)> {
         let size = self.sealed.borrow().durable;
         let root = self.root_at(size).await?;
-        root.map(|root| (size, root)).ok_or_else(|| io::Error::other("the stored tree is shorter than what is durable"))
+        root.map(|root| (size, root)).ok_or_else(|| io::Error::other("the Merkle tree is missing durable leaves"))
     }
 
-    /// Root of the first `size` leaves. `None` if the log is not that long.
+    /// Returns the Merkle root of the first `size` leaves, or `None` if the log has fewer leaves.
     ///
     /// # Errors
-    /// Fails if a segment cannot be read or is damaged.
+    /// Fails if a segment is unreadable or corrupt.
     pub async fn root_at(&self, size: u64) -> io::Result<Option<Hash>> {
         self.with_tiles(|tree, tiles| tree.root_at(size, tiles)).await
     }
 
-    /// Inclusion proof of a leaf in the tree of the first `size` leaves, from the leaf up. `None`
-    /// if there is none.
+    /// Returns the inclusion proof of leaf `index` in the tree of the first `size` leaves, ordered
+    /// from the leaf to the root. Returns `None` if `index` or `size` is out of range.
     ///
     /// # Errors
-    /// Fails if a segment cannot be read or is damaged.
+    /// Fails if a segment is unreadable or corrupt.
     pub async fn prove_at(&self, index: u64, size: u64) -> io::Result<Option<Vec<Hash>>> {
         self.with_tiles(|tree, tiles| tree.inclusion_proof(index, size, tiles)).await
     }
 
-    /// Consistency proof between the trees of the first `old` and the first `new` leaves (RFC 6962,
-    /// 2.1.2). `None` if the log is not that long or if `old` is greater than `new`.
+    /// Returns the consistency proof between the trees of the first `old` and the first `new`
+    /// leaves (RFC 6962, section 2.1.2). Returns `None` if the log has fewer than `new` leaves or
+    /// `old` is greater than `new`.
     ///
     /// # Errors
-    /// Fails if a segment cannot be read or is damaged.
+    /// Fails if a segment is unreadable or corrupt.
     pub async fn prove_extension(&self, old: u64, new: u64) -> io::Result<Option<Vec<Hash>>> {
         self.with_tiles(|tree, tiles| tree.consistency_proof(old, new, tiles)).await
     }
 
-    /// Computes a root or a proof, and reads only the tiles that it needs besides the tree in
-    /// memory: at most two. `None` if an index or size is outside the tree.
+    /// Computes a root or a proof from the in-memory tree, loading leaf tiles from disk on demand.
+    /// At most two tiles are needed. Returns `None` if an index or size is out of range.
     async fn with_tiles<T>(
         &self,
         compute: impl Fn(&TileTree, TileSource<'_>) -> Result<T, TreeError>,
@@ -97,9 +98,11 @@ impl AuditStore {
         }
     }
 
-    /// First `width` leaf hashes of a tile. `None` if it has fewer. A tile never spans two
-    /// segments. Of a closed segment, only this tile is read (of a warm one, its leaves) and
-    /// checked against its root in the tree.
+    /// Returns the first `width` leaf hashes of a tile, or `None` if the tile has fewer.
+    ///
+    /// A tile never spans two segments. For a closed segment, only this tile's hashes are read, and
+    /// they are verified against the tile's root in the tree. A warm segment does not store leaf
+    /// hashes, so they are computed from its leaves.
     async fn leaf_hashes(&self, tile: u64, width: usize) -> io::Result<Option<Vec<Hash>>> {
         let Some(first) = tile.checked_mul(TILE_LEAVES) else { return Ok(None) };
         let held = self.files.read().await;
@@ -128,7 +131,7 @@ impl AuditStore {
             Some(_) => computed_hashes(&*file, &layout, first..first + TILE_LEAVES).await.unwrap_or_default(),
         };
         if hashes.len() as u64 != TILE_LEAVES || root_of(&hashes) != root {
-            self.record_unreadable(first, "the footer does not read");
+            self.record_unreadable(first, "the footer is unreadable");
             return Err(damaged(&name, first));
         }
         hashes.truncate(width);
@@ -136,7 +139,7 @@ impl AuditStore {
     }
 }
 
-/// Leaf hashes of a tile, read from a hot segment's footer.
+/// Reads the leaf hashes of a tile from a hot segment's footer.
 async fn stored_hashes(file: &dyn File, segment: &Closed, layout: &SegmentLayout, first: u64) -> io::Result<Vec<Hash>> {
     let inside = (first - segment.first()) / TILE_LEAVES;
     let at = tile_offset(layout.footer_at, layout.index.frames().len(), inside);
@@ -144,7 +147,7 @@ async fn stored_hashes(file: &dyn File, segment: &Closed, layout: &SegmentLayout
     Ok(bytes.chunks_exact(size_of::<Hash>()).filter_map(|hash| hash.try_into().ok()).collect())
 }
 
-/// Leaf hashes of a warm segment, computed from its leaves.
+/// Computes the hashes of a range of leaves in a warm segment.
 async fn computed_hashes(file: &dyn File, layout: &SegmentLayout, leaves: Range<u64>) -> io::Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(TILE_LEAVES as usize);
     for span in layout.frames_over(leaves.clone()) {

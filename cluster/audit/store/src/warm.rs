@@ -1,12 +1,15 @@
-//! Moves closed segments to the warm tier. Also rewrites warm segments without bodies that may be
-//! dropped. Works on one segment at a time, at a bounded rate. After a crash, either the old or the
-//! new file is intact.
+//! Moves closed segments to the warm tier, and rewrites warm segments to remove erased or expired
+//! bodies. Segments are processed one at a time, at a limited rate. After a crash, either the old
+//! file or the new file is intact.
 //!
-//! The new file is written under a temporary name, synced, read again and checked against the seal.
-//! Then it is renamed and recorded in the manifest, and only then the old file is removed. A start
-//! that finds both files completes the move if the new file is intact, and undoes it otherwise.
-//! [`crate::drop_rule::Rule`] decides which bodies may be dropped. A full or failing disk loses
-//! nothing. Readers never wait: they read an opened old file to its end.
+//! The new file is written under a temporary name, synced, read back and verified against the
+//! segment's seal. It is then renamed and recorded in the manifest, and only after that is the old
+//! file removed. If startup recovery finds both files, it completes the move if the new file is
+//! intact and rolls the move back otherwise.
+//!
+//! [`crate::drop_rule::Rule`] decides which bodies may be dropped. A move that hits a full or
+//! failing disk loses no data. Readers do not wait for a move, because a reader that has opened the
+//! old file can keep reading it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,69 +31,73 @@ use super::scrub::{RateLimit, Target};
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Number of segments moved to the warm tier, or rewritten there, since the start.
+/// Metric: number of segments moved to the warm tier or rewritten in it since the node started.
 pub const MOVES_TOTAL: &str = "nethical_audit_warm_moves_total";
-/// Number of failed moves since the start.
+/// Metric: number of failed moves to the warm tier since the node started.
 pub const MOVES_FAILED_TOTAL: &str = "nethical_audit_warm_moves_failed_total";
-/// Number of bodies dropped from this node's segments since the start.
+/// Metric: number of bodies dropped from this node's segments since the node started.
 pub const DROPPED_TOTAL: &str = "nethical_audit_bodies_dropped_total";
 
-/// Maximum wait for the newest leaves to become durable. After it, the move is postponed.
+/// Maximum time to wait for the newest leaves to become durable. If the wait times out, the move is
+/// postponed.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// State of moves. Bounded by the number of segments.
+/// Tracks the moves of segments between tiers. Its size is bounded by the number of segments.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
-    /// First leaf of the segment being moved.
+    /// First leaf index of the segment that is being moved.
     under_way: Option<u64>,
     /// Segments whose last move failed, with the reason.
     pub(super) failed: BTreeMap<u64, String>,
-    /// Segments whose new file is in use, but whose move is not yet in the manifest or whose old
-    /// file still exists.
+    /// Segments whose new file is already in use, but whose move still has to be recorded in the
+    /// manifest or whose old file still has to be removed.
     pub(super) unfinished: BTreeSet<u64>,
-    /// Stamp of the drop rule with which each warm segment was last checked.
+    /// For each warm segment, the [`Rule::stamp`] with which it was last checked for droppable
+    /// bodies.
     pub(super) swept: BTreeMap<u64, u64>,
 }
 
 /// Options for rewriting a segment's file.
 #[derive(Clone, Copy)]
 pub(super) struct Rewrite<'a> {
-    /// Decides which bodies are dropped for good.
+    /// Decides which bodies are permanently dropped.
     pub(super) rule: &'a Rule,
-    /// Limits the rate.
+    /// Throttles the disk I/O of the rewrite.
     pub(super) rate_limit: &'a RateLimit<'a>,
-    /// Replicas that can replace unreadable records.
+    /// Replicas from which unreadable records can be fetched.
     pub(super) others: Option<&'a Peers<'a>>,
 }
 
-/// Result of a move.
+/// Result of moving or rewriting a segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Moved {
-    /// Number of records from other replicas.
+    /// Number of records fetched from other replicas.
     pub fetched: u64,
     /// Number of dropped bodies.
     pub dropped: u64,
 }
 
-/// State of the tiers of some logs. The caller fills in what only the node knows.
+/// Storage statistics per tier for a set of logs. The caller adds any information that is available
+/// only at the node level.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tiers {
-    /// Segments in their original form.
+    /// Segments that are still in the format in which they were written.
     pub hot: TierView,
     /// Segments in the warm tier.
     pub warm: TierView,
     /// Segments in the object store that have not reached the archive age.
     pub cold: TierView,
-    /// Older segments in the object store.
+    /// Segments in the object store that have reached the archive age.
     pub archive: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
-    /// Segments whose last move failed: group, first leaf and reason.
+    /// The Raft group, first leaf index and failure reason of each segment whose last move failed.
     pub failed: Vec<(GroupId, u64, String)>,
 }
 
 impl Tiers {
-    /// Adds up the current state of these logs. All segments in the object store count as cold.
+    /// Aggregates the current statistics of `stores`. All segments in the object store are counted
+    /// as cold.
     pub fn of(stores: &[Arc<AuditStore>]) -> Self {
         let mut tiers = Self::default();
         stores.iter().for_each(|store| store.add_to(&mut tiers, 0));
@@ -99,16 +106,16 @@ impl Tiers {
 }
 
 impl AuditStore {
-    /// Hot segments whose newest leaf is older than `before_ns`. Excludes damaged ones, which the
-    /// scrubber repairs first.
+    /// Lists the hot segments whose newest leaf is older than `before_ns`. Damaged segments are
+    /// excluded until the scrubber has repaired them.
     pub fn hot_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let hot = self.undamaged(&inner).filter(|segment| segment.warm.is_none());
         hot.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
     }
 
-    /// First leaves of warm segments not yet checked with this rule, and of segments with an
-    /// unfinished move.
+    /// Returns the first leaf index of each warm segment that has not been checked with `rule`, and
+    /// of each segment with an unfinished move.
     pub fn unswept(&self, rule: &Rule) -> Vec<u64> {
         let inner = self.inner.lock();
         let moves = self.moves.lock();
@@ -126,10 +133,11 @@ impl AuditStore {
         inner.closed.iter().filter(is_whole)
     }
 
-    /// Moves or rewrites a segment if that is due. Returns the result; `None` if nothing was due.
+    /// Moves a hot segment to the warm tier, or rewrites a warm segment if it contains droppable
+    /// bodies. Returns `None` if the segment was not rewritten.
     ///
     /// # Errors
-    /// Returns the reason as text. The segment is then unchanged.
+    /// Returns a description of the failure. The segment is then unchanged.
     pub async fn maintain(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Result<Option<Moved>, String> {
         let to_message = |error: io::Error| error.to_string();
         if self.moves.lock().unfinished.contains(&first) {
@@ -144,9 +152,10 @@ impl AuditStore {
             self.compute_body_roots(&target).await.map_err(to_message)?;
             return Ok(None);
         }
-        // The entries that permit dropping bodies must be durable first.
+        // The log entries that allow bodies to be dropped must be durable before any body is
+        // removed.
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
-        durable.ok_or("the newest leaves are not in segments yet")?.map_err(to_message)?;
+        durable.ok_or("timed out waiting for the newest records to be synced")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
         let moved = self.rewrite(&target, Rewrite { rule, rate_limit, others: None }).await.map_err(to_message);
         let mut moves = self.moves.lock();
@@ -163,8 +172,8 @@ impl AuditStore {
         moved.map(Some)
     }
 
-    /// True if a warm segment has a body that may be dropped. Reads only its leaves and the heads
-    /// of their bodies.
+    /// Returns `true` if a warm segment contains a body that may be dropped. Only the leaves and
+    /// body headers are read.
     async fn has_droppable(&self, target: &Target, rule: &Rule, rate_limit: &RateLimit<'_>) -> io::Result<bool> {
         let (Some(layout), Some(file)) = (&target.segment.layout, self.open_closed(&target.segment).await?) else {
             return Ok(false);
@@ -180,24 +189,26 @@ impl AuditStore {
         Ok(false)
     }
 
-    /// Rewrites a segment as a warm one without bodies that may be dropped. Uses its own records,
-    /// and other replicas' for unreadable ones.
+    /// Rewrites a segment in the warm format, omitting the bodies that may be dropped. Unreadable
+    /// local records are fetched from the replicas in `how.others`, if it is set.
     ///
     /// # Errors
-    /// Fails if the disk fails or records are missing. The old file then stays in use, unchanged.
+    /// Fails on a disk I/O error or if records are missing. The old file is then unchanged and
+    /// remains in use.
     pub(super) async fn rewrite(&self, target: &Target, how: Rewrite<'_>) -> io::Result<Moved> {
-        // Repairs and moves use the same temporary name.
+        // Repairs and moves use the same temporary file name, so they must not run concurrently.
         let _alone = self.begin_rewrite().await?;
         let (closed, moved) = match self.write_temp(target, how).await {
             Ok(written) => written,
             Err(why) => {
-                // Best effort: the next attempt or the next start removes it.
+                // This cleanup is best effort. If it fails, the next attempt or the next startup
+                // removes the file.
                 let _ = self.disk.remove(&format!("{}.tmp", self.warm_path(target))).await;
                 return Err(why);
             }
         };
         if target.seal.warm.is_none() && how.others.is_some() && !has_dropped(&closed) {
-            return Err(io::Error::other("no replica has what was sealed"));
+            return Err(io::Error::other("no replica has a copy that matches the segment's digest"));
         }
         self.switch(target, closed, how.rate_limit).await?;
         metrics::counter!(MOVES_TOTAL).increment(1);
@@ -208,8 +219,8 @@ impl AuditStore {
         Ok(moved)
     }
 
-    /// Writes the new file durably beside the old one, reads it again and checks it against the
-    /// seal.
+    /// Writes the warm segment durably to a temporary file, reads it back and verifies it against
+    /// the seal.
     async fn write_temp(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
         let rate_limit = how.rate_limit;
         let path = format!("{}.tmp", self.warm_path(target));
@@ -251,7 +262,8 @@ impl AuditStore {
         ))
     }
 
-    /// Reads the new file from disk and compares the roots of its leaves and bodies with the seal.
+    /// Reads the new file back from disk and verifies the roots of its leaves and bodies against
+    /// the seal.
     async fn verify_temp(
         &self,
         target: &Target,
@@ -271,21 +283,21 @@ impl AuditStore {
         let rest = file.len().await?.saturating_sub(index.frames_end());
         let behind = file.read_at(index.frames_end(), rest as usize).await?;
         let wrong =
-            |fault: SegmentDefect| io::Error::other(format!("the new file is not what was sealed: {}", fault.flaw));
+            |fault: SegmentDefect| io::Error::other(format!("the new file failed verification: {}", fault.flaw));
         check.finish(&behind).map(drop).map_err(wrong)
     }
 
-    /// Replaces the old file by the new one.
+    /// Replaces the old segment file with the new file.
     async fn switch(&self, target: &Target, closed: Closed, rate_limit: &RateLimit<'_>) -> io::Result<()> {
         let clock = rate_limit.clock;
         let first = closed.first();
         let path = self.warm_path(target);
         {
-            // The lock keeps readers from opening a file in between and using the other file's
-            // positions.
+            // Without this lock, a reader could open the new file and then use the offsets of the
+            // old file.
             let _alone = self.files.write().await;
             if !self.inner.lock().is_current(&target.segment) || self.retired.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the segment was rebuilt meanwhile"));
+                return Err(io::Error::other("the segment file was replaced during the move"));
             }
             self.disk.rename(&format!("{path}.tmp"), &path).await?;
             let mut inner = self.inner.lock();
@@ -298,11 +310,11 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Makes a replacement durable, records it in the manifest and removes the old file. Repeated
-    /// after a failure.
+    /// Completes a move by making the rename durable, recording it in the manifest and removing the
+    /// old file. This is retried if it fails.
     pub(super) async fn finish_move(&self, first: u64, clock: &dyn Clock) -> io::Result<()> {
         if self.retired.load(Ordering::SeqCst) {
-            return Err(io::Error::other("another store has taken this one's place"));
+            return Err(io::Error::other("this audit store was replaced by another instance"));
         }
         let dir = dir_of(self.log);
         self.disk.sync_dir(&dir).await?;
@@ -311,7 +323,8 @@ impl AuditStore {
         let Some((warm, hot)) = warm else { return Ok(()) };
         self.append_to_manifest(warm.encode(first)).await?;
         nethical_env::pass(clock, "warm.noted").await;
-        // Every reader that looked up the old file has opened it by now.
+        // Briefly taking the write lock ensures that every reader that looked up the old file has
+        // opened it.
         drop(self.files.write().await);
         if self.disk.list(&dir).await?.contains(&hot) {
             self.disk.remove(&format!("{dir}/{hot}")).await?;
@@ -321,7 +334,8 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Computes the body roots of a hot segment whose seal was lost except for the footer.
+    /// Recomputes the body roots of a hot segment whose seal was lost from the manifest and
+    /// recovered from the footer, which does not store them.
     async fn compute_body_roots(&self, target: &Target) -> io::Result<()> {
         let Some(file) = self.open_closed(&target.segment).await? else { return Ok(()) };
         let bytes = file.read_at(0, file.len().await? as usize).await?;
@@ -329,7 +343,7 @@ impl AuditStore {
         let is_sealed = footer.is_some_and(|footer| footer.content_digest == target.seal.content_digest);
         let scan = scanned(&bytes).filter(|_| is_sealed);
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "its bodies are not known before it is repaired"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "body hashes are unknown; the segment needs repair"));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };
         self.append_to_manifest(seal.encode()).await?;
@@ -344,8 +358,8 @@ impl AuditStore {
         self.path(&target.seal.meta.warm_file_name())
     }
 
-    /// Adds the current state of this log. A segment in the object store belongs to the archive
-    /// tier if its newest leaf is older than `archive_before_ns`, and otherwise to the cold tier.
+    /// Adds this log's statistics to `tiers`. A segment in the object store belongs to the archive
+    /// tier if its newest leaf is older than `archive_before_ns`, and to the cold tier otherwise.
     pub fn add_to(&self, tiers: &mut Tiers, archive_before_ns: u64) {
         let inner = self.inner.lock();
         let moves = self.moves.lock();
@@ -379,19 +393,21 @@ impl AuditStore {
 }
 
 impl Rewrite<'_> {
-    /// Bytes stored instead of a dropped body. `None` if the body stays.
+    /// Returns the placeholder to store instead of a dropped body, or `None` if the body is
+    /// retained.
     fn goes(&self, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         let (head, rest) = split(stored);
         drop_body(stored, may_drop(self.rule, leaf, head, !rest.is_empty())?)
     }
 }
 
-/// True if a warm segment lacks some bodies.
+/// Returns `true` if the segment is warm and at least one of its bodies has been dropped.
 fn has_dropped(closed: &Closed) -> bool {
     closed.warm.is_some_and(|warm| warm.dropped() > 0)
 }
 
-/// Reason for dropping a body, from its leaf and head. `None` if it must stay or does not exist.
+/// Returns the reason why a body may be dropped, given its leaf and body header. Returns `None` if
+/// the body must be retained or does not exist.
 fn may_drop(rule: &Rule, leaf: &[u8], head: &[u8], has_rest: bool) -> Option<Reason> {
     if !has_rest {
         return None;

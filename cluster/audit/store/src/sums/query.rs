@@ -1,4 +1,4 @@
-//! Filters and groups the rows of sums.
+//! Filters and groups the rows of the hourly aggregates.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,38 +11,43 @@ use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::table::{ArchivedCounts, ArchivedKey, Id, Rows, VerdictCause, add_spend};
 
-/// Decisions of different agents that a group keeps, in case some bodies cannot be read.
+/// Maximum number of example decisions stored per group. Each example is from a different agent, in
+/// case some of the bodies cannot be read.
 const EXAMPLES_MAX: usize = 3;
 
-/// A question to the sums of a log.
+/// A query over the hourly aggregates of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SumsQuery {
-    /// First hour since 1970, and the first one that is left out.
+    /// The half-open range of hours to query, counted from the Unix epoch.
     pub hours: (u64, u64),
-    /// Only these tenants, sorted.
+    /// The tenants to include. The list must be sorted.
     pub tenants: Vec<Id>,
-    /// Only this agent.
+    /// If set, only this agent is included.
     pub agent: Option<Id>,
-    /// Only this action name.
+    /// If set, only actions with this name are included.
     pub tool: Option<Id>,
-    /// Only this verdict.
+    /// If set, only decisions with this verdict are included.
     pub verdict: Option<u8>,
-    /// Properties by which rows are grouped. `Model` leaves out other actions.
+    /// The properties to group rows by. Grouping by `Model` excludes all actions other than model
+    /// calls.
     pub by: Vec<StatsBy>,
-    /// Hours in each step of time: 1 or 24, or 0 for the whole period.
+    /// Width of each time bucket in hours: 1, 24, or 0 for a single bucket that spans the whole
+    /// period.
     pub step_hours: u64,
-    /// The order of the groups.
+    /// The sort order of the groups.
     pub sort: StatsSort,
-    /// The units that count for the order by spending, sorted.
+    /// The monetary units that are added up when sorting by spending. The list must be sorted.
     pub money: Vec<Id>,
 }
 
-/// The values that the rows of a group share. Properties that are not asked for are zero.
+/// The values that all rows of a group have in common. Properties that the query does not group by
+/// are zero or `None`.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct GroupKey {
-    /// Always set, because the other ids are the tenant's own.
+    /// The tenant is always set, because the other keyed ids are meaningful only within their
+    /// tenant.
     pub tenant: Id,
     pub agent: Id,
     pub tool: Id,
@@ -51,20 +56,20 @@ pub struct GroupKey {
     pub ground: Option<VerdictCause>,
     pub category: Option<Category>,
     pub owasp: Option<OwaspId>,
-    /// First hour of its step.
+    /// First hour of the group's time bucket.
     pub hour: u64,
 }
 
-/// The sums of a group.
+/// The aggregated values of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Totals {
-    /// Decisions by their verdicts' positions.
+    /// Number of decisions per verdict, indexed by position in `Verdict::ALL`.
     pub verdicts: [u64; 5],
-    /// Approvals that were opened, approved, denied, and that expired.
+    /// Number of approvals that were opened, approved, denied and expired, in that order.
     pub approvals: [u64; 4],
     /// Amounts charged, by unit.
     pub spend: Vec<(Id, i64)>,
-    /// Some of the decisions as (agent, leaf index).
+    /// Example decisions from the group, as `(agent, leaf index)` pairs.
     pub examples: Vec<(Id, u64)>,
 }
 
@@ -89,14 +94,14 @@ impl Totals {
         }
     }
 
-    /// Adds the counts of another group, without its examples.
+    /// Adds the counts of another group. Its examples are not copied.
     pub fn add(&mut self, other: &Self) {
         self.verdicts.iter_mut().zip(other.verdicts).for_each(|(sum, count)| *sum = sum.saturating_add(count));
         self.approvals.iter_mut().zip(other.approvals).for_each(|(sum, count)| *sum += count);
         other.spend.iter().for_each(|(unit, amount)| add_spend(&mut self.spend, *unit, *amount));
     }
 
-    /// The number by which a query orders groups, the largest first.
+    /// Returns the value by which `query` sorts groups, in descending order.
     pub fn rank(&self, query: &SumsQuery) -> i128 {
         let sum = |counts: &[u64]| counts.iter().map(|count| i128::from(*count)).sum();
         match query.sort {
@@ -111,16 +116,17 @@ impl Totals {
     }
 }
 
-/// The answer to a query, while it grows.
+/// Accumulates the result of a query.
 pub struct Grouped {
-    /// The question.
+    /// The query that is being run.
     pub query: SumsQuery,
-    /// The groups. By rule, a decision counts for each of its grounds.
+    /// The totals of each group. When grouping by rule, a decision is counted once for each cause
+    /// of its verdict.
     pub groups: BTreeMap<GroupKey, Totals>,
-    /// All matching rows by tenant, each counted once.
+    /// The totals of all matching rows per tenant. Each row is counted exactly once.
     pub totals: BTreeMap<Id, Totals>,
-    /// True if a table was full, so that some decisions of the queried tenants were counted without
-    /// their agent, tool and rules.
+    /// `true` if a table reached its row limit, so that some decisions of the queried tenants were
+    /// counted without their agent, tool and rules.
     pub has_overflowed: bool,
 }
 
@@ -129,7 +135,7 @@ impl Grouped {
         Self { query, groups: BTreeMap::new(), totals: BTreeMap::new(), has_overflowed: false }
     }
 
-    /// Adds the encoded rows of a block that begins at this hour.
+    /// Adds the encoded rows of the block that starts at `hour`.
     pub(super) fn add(&mut self, hour: u64, bytes: &[u8]) -> io::Result<()> {
         let Self { query, groups, totals, has_overflowed } = self;
         let rows = rkyv::access::<rkyv::Archived<Rows>, Error>(bytes).map_err(io::Error::other)?;
@@ -185,8 +191,9 @@ impl Grouped {
     }
 }
 
-/// Fills `split` with the groups that a row counts for: one for each of its categories and OWASP ids
-/// if the query groups by them, and otherwise only `group`. The caller reuses the buffer for all rows.
+/// Fills `split` with the groups in which a row is counted. If the query groups by category or
+/// OWASP id, there is one group for each of the row's categories and OWASP ids. Otherwise, the only
+/// group is `group`. The caller reuses the buffer for all rows.
 fn split_by_taxonomy(group: GroupKey, key: &ArchivedKey, by: &[StatsBy], split: &mut Vec<GroupKey>) {
     split.clear();
     for archived in key.classifications.iter() {

@@ -1,4 +1,5 @@
-//! The rows of one hour or day: what each leaf adds, and under which key.
+//! The table of aggregates for one hour or day. This module defines the key under which each leaf
+//! is counted and what the leaf adds to that row.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,29 +11,30 @@ use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::taxonomy::Classification;
 
-/// Most rows of one tenant, and of all. Beyond them, leaves are counted under their tenant and
-/// verdict alone.
+/// Maximum number of rows per tenant and in total. Once a limit is reached, leaves that would need
+/// a new row are counted only by tenant, action kind and verdict.
 const ROWS_MAX: (usize, usize) = (131_072, 524_288);
-/// Keys of the newest decisions that later leaves may be about.
+/// Maximum number of recent decisions whose keys are cached for later leaves that refer to them,
+/// such as settlements.
 const REMEMBERED_MAX: usize = 16_384;
 
-/// A keyed id.
+/// The raw bytes of a keyed id.
 pub type Id = [u8; 16];
 
-/// What has led to a verdict.
+/// The cause of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum VerdictCause {
-    /// The rule with this hash.
+    /// A policy rule, identified by its hash.
     Rule([u8; 8]),
-    /// The limit with this number.
+    /// A limit, identified by its number.
     Limit(u32),
-    /// A hold, or the agent's state.
+    /// A hold or the agent's status.
     Hold,
-    /// The agent's risk, or another bound.
+    /// Any other cause, such as reaching the maximum number of reservations or approvals.
     Other,
 }
 
-/// The properties by which decisions are counted.
+/// The key of a row: the properties by which decisions are grouped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Key {
     pub tenant: Id,
@@ -49,7 +51,9 @@ pub struct Key {
 }
 
 impl Key {
-    /// The key of a decision. Rules are its grounds only if they have had their way.
+    /// Returns the key of a decision leaf, or `None` for any other leaf. The decision's rules are
+    /// listed as causes only if they determined the outcome. For example, a rule that allowed an
+    /// action is not a cause if a limit then blocked the action.
     pub fn of(leaf: &LeafV1) -> Option<Self> {
         let LeafEvent::Decision(decided) = &leaf.event else { return None };
         let is_by_policy = decided.is_allowed() || decided.policy_verdict >= 2;
@@ -91,20 +95,21 @@ impl Key {
     }
 }
 
-/// What is counted under one key.
+/// The values that are aggregated under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Counts {
-    /// Decisions, with the denials that were repeated from memory.
+    /// Number of decisions, including repeated denials that were served from the cache.
     pub decisions: u64,
-    /// Approvals that were opened, approved, denied, and that expired.
+    /// Number of approvals that were opened, approved, denied and expired, in that order.
     pub approvals: [u64; 4],
     /// Amounts charged, by unit.
     pub spend: Vec<(Id, i64)>,
-    /// Leaf index of the newest of the decisions. Its body has the names.
+    /// Leaf index of the newest decision in this row. Its body contains the names that correspond
+    /// to the keyed ids.
     pub example: u64,
 }
 
-/// Adds an amount of a unit to a list.
+/// Adds `amount` to the total for `unit` in `spend`.
 pub fn add_spend(spend: &mut Vec<(Id, i64)>, unit: Id, amount: i64) {
     match spend.iter_mut().find(|(known, _)| *known == unit) {
         Some((_, sum)) => *sum = sum.saturating_add(amount),
@@ -113,10 +118,10 @@ pub fn add_spend(spend: &mut Vec<(Id, i64)>, unit: Id, amount: i64) {
     }
 }
 
-/// Rows in the order of their keys.
+/// The rows of a table, sorted by key.
 pub type Rows = Vec<(Key, Counts)>;
 
-/// Rows that grow.
+/// A mutable table in which rows are accumulated.
 #[derive(Default)]
 pub struct Table {
     rows: BTreeMap<Key, Counts>,
@@ -126,27 +131,29 @@ pub struct Table {
 }
 
 impl Table {
-    /// A copy of the rows.
+    /// Returns a copy of the rows.
     pub fn rows(&self) -> Rows {
         self.rows.iter().map(|(key, counts)| (key.clone(), counts.clone())).collect()
     }
 
-    /// True if some leaves were counted without their agent, tool and rules.
+    /// Returns `true` if a row limit was reached, so that some leaves were counted without their
+    /// agent, tool and rules.
     pub fn has_overflowed(&self) -> bool {
         self.has_overflowed
     }
 
-    /// Begins the next hour.
+    /// Clears the rows for the next hour. The cached decision keys are retained.
     pub fn clear_rows(&mut self) {
         *self = Self { remembered: std::mem::take(&mut self.remembered), ..Self::default() };
     }
 
-    /// The key of a recent decision that later leaves may be about.
+    /// Returns the cached key of the recent decision at leaf index `decision`.
     pub fn key_of(&self, decision: u64) -> Option<Key> {
         self.remembered.get(&decision).cloned()
     }
 
-    /// Counts a leaf that is, or is about, the decision with this key and index.
+    /// Counts an event under `key`. The event is either the decision at leaf index `decision` or a
+    /// later event that refers to that decision.
     pub fn add(&mut self, key: Key, decision: u64, event: &LeafEvent) {
         if matches!(event, LeafEvent::Decision(decided) if decided.reserved != 0 || !decided.is_allowed()) {
             self.remembered.insert(decision, key.clone());
@@ -174,10 +181,10 @@ impl Table {
         }
     }
 
-    /// Adds encoded rows.
+    /// Merges encoded rows into the table.
     ///
     /// # Errors
-    /// They do not decode.
+    /// Fails if the rows cannot be decoded.
     pub fn merge(&mut self, bytes: &[u8]) -> io::Result<()> {
         for (key, more) in rkyv::from_bytes::<Rows, Error>(bytes).map_err(io::Error::other)? {
             let counts = self.row(key);

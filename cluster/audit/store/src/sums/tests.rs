@@ -1,4 +1,4 @@
-//! Compares the sums with a naive count of four days of traffic.
+//! Compares the hourly aggregates with a naive count over four days of generated traffic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,18 +21,19 @@ use crate::AuditStore;
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const TENANT: KeyedId = KeyedId([1; 16]);
 const MONEY: KeyedId = KeyedId([2; 16]);
-/// Five in the morning.
+/// The first hour of the traffic, counted from the Unix epoch. It starts at 05:00 UTC.
 const FIRST_HOUR: u64 = 480_005;
 
-/// Decisions by verdict, approvals by state, and money.
+/// Number of decisions per verdict, number of approvals per state, and the amount spent.
 type Count = ([u64; 5], [u64; 4], i64);
 
-/// Leaves, each with its agent and with what it must add.
+/// Generated leaves, each with its agent and the counts that it is expected to add.
 #[derive(Default)]
 struct Traffic(Vec<(LeafV1, KeyedId, Count)>);
 
 impl Traffic {
-    /// A decision every ten minutes. Each ends 90 minutes later, and late settlements take five hours.
+    /// Generates a decision every ten minutes. Its follow-up event comes 90 minutes later, and a
+    /// late settlement comes five hours after the decision.
     fn generate() -> Self {
         let mut traffic = Self::default();
         let mut decisions = Vec::new();
@@ -57,7 +58,7 @@ impl Traffic {
         self.0.push((leaf, agent_of(of), count));
     }
 
-    /// Appends the leaves that a store lacks, up to this number.
+    /// Appends leaves to `store` until it contains `size` leaves.
     async fn write(&self, store: &AuditStore, size: usize) {
         let new = &self.0[store.stored().0 as usize..size];
         let leaves: Vec<_> = new.iter().map(|(leaf, ..)| leaf.encode()).collect();
@@ -66,7 +67,8 @@ impl Traffic {
         store.trail.release(size as u64);
     }
 
-    /// Asks for periods that cut days in several ways, as a whole, by hour and by day.
+    /// Asserts that the aggregates match the naive count. The queried periods have different
+    /// alignments to day boundaries, and each is queried as a whole, by hour and by day.
     async fn assert_counted(&self, store: &AuditStore, when: &str) {
         while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
         let periods = [(0, u64::MAX), (FIRST_HOUR + 7, FIRST_HOUR + 70), (FIRST_HOUR + 19, FIRST_HOUR + 43)];
@@ -104,7 +106,8 @@ fn agent_of(step: u64) -> KeyedId {
     KeyedId([10 + (step % 5) as u8; 16])
 }
 
-/// In turn: a reservation, a charge, an escalation and a denial.
+/// Generates the decision for a step, cycling through a reservation, a charge, an escalation and a
+/// denial.
 fn decision(step: u64) -> (LeafEvent, Count) {
     let allowed =
         DecisionLeaf { tenant: TENANT, agent: agent_of(step), costs: vec![(MONEY, 100)], ..DecisionLeaf::default() };
@@ -118,7 +121,8 @@ fn decision(step: u64) -> (LeafEvent, Count) {
     (LeafEvent::Decision(Box::new(decided)), count)
 }
 
-/// What follows the decision of a step: a settlement, an expiry, an answer, or repeats.
+/// Generates the follow-up event for a step's decision: a settlement, an expiry, an approver's
+/// answer or repeated denials.
 fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
     let slot = 0;
     let tenant = TENANT;
@@ -153,7 +157,7 @@ async fn open(disk: &Arc<MemoryDisk>) -> Arc<AuditStore> {
 }
 
 #[tokio::test]
-async fn sums_equal_a_count_of_the_leaves_also_after_reopening() {
+async fn aggregates_match_a_naive_count_before_and_after_reopening() {
     let traffic = Traffic::generate();
     let disk = Arc::new(MemoryDisk::new());
     for size in [500, 503, traffic.0.len()] {
@@ -165,7 +169,7 @@ async fn sums_equal_a_count_of_the_leaves_also_after_reopening() {
 }
 
 #[tokio::test]
-async fn damaged_and_deleted_files_are_made_again() {
+async fn corrupt_and_deleted_files_are_rebuilt() {
     let traffic = Traffic::generate();
     let disk = Arc::new(MemoryDisk::new());
     let mut store = open(&disk).await;
@@ -190,7 +194,7 @@ async fn damaged_and_deleted_files_are_made_again() {
 }
 
 #[tokio::test]
-async fn sums_are_right_although_log_time_was_set_back() {
+async fn aggregates_are_correct_after_log_time_is_set_back() {
     let mut traffic = Traffic::generate();
     let disk = Arc::new(MemoryDisk::new());
     traffic.0[100..300].iter_mut().for_each(|(leaf, ..)| leaf.now_ns += 40 * HOUR_NS);
@@ -204,7 +208,7 @@ async fn sums_are_right_although_log_time_was_set_back() {
 }
 
 #[tokio::test]
-async fn hours_from_another_replica_count_like_its_own() {
+async fn hourly_files_copied_from_another_replica_give_the_same_results() {
     let traffic = Traffic::generate();
     let disks = [(); 2].map(|()| Arc::new(MemoryDisk::new()));
     let source = open(&disks[0]).await;

@@ -1,16 +1,17 @@
-//! Text indexes on disk: one encrypted file per segment, each with its own key. The key is
-//! destroyed before its file is removed.
+//! Stores text indexes on disk, as one encrypted file per segment. Each file has its own encryption
+//! key, which is destroyed before the file is removed.
 //!
-//! The files can be deleted at any time and are rebuilt from bodies. Their words must not outlive
-//! an erasure. Each file therefore begins with its key, encrypted under the node's key from the
-//! keyring, and this key is overwritten before the file is replaced or removed. Old copies of
-//! overwritten blocks, as kept by some file systems and drives, are out of reach.
+//! The files can be deleted at any time, because they are rebuilt from the record bodies. The words
+//! in an index must not remain recoverable after their bodies are erased. Each file therefore
+//! starts with a header that contains the file's key, encrypted under a node key derived from the
+//! keyring. The header is overwritten before the file is replaced or removed. Some file systems and
+//! drives keep old copies of overwritten blocks, and this module cannot erase those copies.
 //!
 //! ```text
-//! 0   length of the head   4
-//! 4   head    a slot (`nethical_audit::keys::key_slot`):
-//!             key 32, next leaf 8, count of tenants 4, tenants 16 each
-//! ..  index   a slot under that key: [`super::index::TextIndex::bytes`]
+//! 0   length of the header   4
+//! 4   header  an encrypted slot (`nethical_audit::keys::key_slot`):
+//!             file key 32, next leaf index 8, number of tenants 4, tenants 16 each
+//! ..  index   a slot encrypted under the file key: [`super::index::TextIndex::bytes`]
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,32 +33,33 @@ use nethical_protocol::sometimes;
 use super::index::TextIndex;
 use crate::drop_rule::Stamps;
 
-/// Number of damaged text indexes that were removed since the start.
+/// Metric: number of corrupt text indexes removed since the node started.
 pub const DAMAGED_TOTAL: &str = "nethical_audit_text_damaged_total";
 
 /// Directory of the text indexes.
 const DIR: &str = "text";
-/// Purpose string for deriving the key that encrypts the heads.
+/// Context string for deriving the key that encrypts the file headers.
 const AT_REST: &[u8] = b"nethical text at rest 1";
-/// The version covers the index layout and also the definition of a word: an index with other words
-/// would hide entries. At start, files of other versions are removed and rebuilt.
+/// Magic number and format version of the header. The version covers both the index layout and the
+/// definition of a word, because an index built with a different tokenizer would miss matching
+/// records. Files with another version are removed at startup and rebuilt.
 const HEAD: Kind = Kind { magic: *b"NTHLTXTH", version: 2 };
 const INDEX: Kind = Kind { magic: *b"NTHLTXTI", version: 2 };
-/// Maximum length of a head.
+/// Maximum length of a file header in bytes.
 const HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum bytes of decrypted indexes in memory.
+/// Maximum combined size of the decrypted indexes cached in memory, in bytes.
 const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Coverage of an index file.
+/// Describes which records an index file covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexCoverage {
-    /// Index after the segment's last leaf.
+    /// Index one past the segment's last leaf.
     pub next: u64,
     /// Tenants whose readable bodies are all indexed.
     pub tenants: BTreeSet<KeyedId>,
 }
 
-/// Key of a file: the log and the segment's first leaf.
+/// Identifies an index file by its log and the first leaf index of its segment.
 pub type FileKey = (LogId, u64);
 
 /// All text indexes of a node.
@@ -68,27 +70,27 @@ pub struct TextIndexes {
     at_rest: [u8; 32],
     /// Coverage and size of every file on disk.
     known: Mutex<BTreeMap<FileKey, (IndexCoverage, u64)>>,
-    /// Recently decrypted indexes. Bounded by their bytes, not by their number.
+    /// LRU cache of decrypted indexes. Their combined size is limited, but their number is not.
     opened: Mutex<LruCache<FileKey, Arc<TextIndex>>>,
-    /// Notes on each log's files.
+    /// The indexing state of each log.
     states: Mutex<BTreeMap<LogId, Arc<TextState>>>,
     /// Read-locked while a file is read, write-locked while one is replaced or removed.
     files: tokio::sync::RwLock<()>,
 }
 
-/// Key of a file, and its coverage.
+/// The decrypted header of an index file, which contains the file's encryption key and coverage.
 struct Head {
     key: [u8; 32],
     covers: IndexCoverage,
-    /// Length of the head, including its length field.
+    /// Length of the header in bytes, including its length field.
     length: usize,
 }
 
 impl TextIndexes {
-    /// Opens the existing files. Removes damaged ones, which are rebuilt later.
+    /// Opens the existing index files. Corrupt files are removed, and are rebuilt later.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the keyring has no key for encrypting files.
+    /// Fails on a disk I/O error or if the keyring has no key-encryption key.
     pub async fn open(
         (disk, heavy): (Arc<dyn Disk>, Arc<dyn BlockingPool>),
         scope: Scope,
@@ -102,15 +104,15 @@ impl TextIndexes {
         let texts = Self { disk, scope, heavy, at_rest, known, opened, states, files };
         for name in texts.disk.list(DIR).await? {
             if let Err(error) = texts.adopt(&name).await {
-                tracing::warn!(name, %error, "a text index cannot be read; it is made again where it can be removed");
+                tracing::warn!(name, %error, "cannot read text index; it will be rebuilt once it can be removed");
                 texts.note_lost(key_of(name.strip_suffix(".tmp").unwrap_or(&name)));
             }
         }
         Ok(texts)
     }
 
-    /// Records a file that exists but covers nothing. Searches skip it, and erasures try again to
-    /// remove it.
+    /// Registers an unusable file with empty coverage. Searches then skip the file, and the next
+    /// erasure tries again to remove it.
     fn note_lost(&self, key: Option<FileKey>) {
         let nothing = IndexCoverage { next: 0, tenants: BTreeSet::new() };
         self.known.lock().extend(key.map(|key| (key, (nothing, 0))));
@@ -121,7 +123,8 @@ impl TextIndexes {
         let Some(key) = key_of(name.strip_suffix(".tmp").unwrap_or(name)) else { return self.disk.remove(&path).await };
         let is_temporary = name.ends_with(".tmp");
         if is_temporary {
-            // It was never renamed to its final name, but it may hold a key.
+            // The temporary file was never put into use, but it may contain a key that must be
+            // overwritten.
             return self.destroy(&path).await;
         }
         let Some(head) = self.head(&path).await? else { return self.destroy(&path).await };
@@ -130,42 +133,43 @@ impl TextIndexes {
         Ok(())
     }
 
-    /// Notes on a log's files.
+    /// Returns the indexing state of a log.
     pub fn state(&self, log: LogId) -> Arc<TextState> {
         self.states.lock().entry(log).or_default().clone()
     }
 
-    /// Coverage of a segment's file, if there is one.
+    /// Returns the coverage of a segment's index file, or `None` if the segment has no index file.
     pub fn covers(&self, key: FileKey) -> Option<IndexCoverage> {
         self.known.lock().get(&key).map(|(covers, _)| covers.clone())
     }
 
-    /// First leaves of a log's segments that have a file.
+    /// Returns the first leaf index of each segment of `log` that has an index file.
     pub fn of_log(&self, log: LogId) -> Vec<u64> {
         let known = self.known.lock();
         known.range((log, 0)..=(log, u64::MAX)).map(|((_, first), _)| *first).collect()
     }
 
-    /// True if the group has any file.
+    /// Returns `true` if any index file belongs to `group`.
     pub fn has_any(&self, group: GroupId) -> bool {
         self.known.lock().keys().any(|(log, _)| log.group == group)
     }
 
-    /// Logs with files.
+    /// Returns the logs that have at least one index file.
     pub fn logs(&self) -> BTreeSet<LogId> {
         self.known.lock().keys().map(|(log, _)| *log).collect()
     }
 
-    /// Number and total bytes of all files.
+    /// Returns the number of index files and their combined size in bytes.
     pub fn sums(&self) -> (u64, u64) {
         let known = self.known.lock();
         (known.len() as u64, known.values().map(|(_, bytes)| bytes).sum())
     }
 
-    /// Loads the index of a segment. `None` if there is no file. Removes a damaged one.
+    /// Loads the text index of a segment. Returns `None` if the file is missing or corrupt. A
+    /// corrupt file is also removed.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn load(&self, key: FileKey) -> io::Result<Option<Arc<TextIndex>>> {
         if let Some(found) = self.opened.lock().get(&key) {
             return Ok(Some(found.clone()));
@@ -186,7 +190,7 @@ impl TextIndexes {
         let opened = run_blocking(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
         let Some(index) = opened.map(Arc::new) else {
             drop(held);
-            tracing::warn!(path, "a text index does not read; it is removed, and made again");
+            tracing::warn!(path, "removing corrupt text index; it will be rebuilt");
             metrics::counter!(DAMAGED_TOTAL).increment(1);
             self.remove(key).await?;
             return Ok(None);
@@ -199,12 +203,14 @@ impl TextIndexes {
         Ok(Some(index))
     }
 
-    /// Stores an index and replaces any earlier one. First the new file is made durable, then the
-    /// old file's key is overwritten, then the new file is renamed. A crash in between leaves no
-    /// index; it is rebuilt.
+    /// Stores a segment's index, replacing any earlier index.
+    ///
+    /// The new file is first made durable under a temporary name. Then the old file's key is
+    /// overwritten, and finally the new file is renamed. A crash between the last two steps leaves
+    /// the segment without an index, which is rebuilt later.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the index cannot be encoded.
+    /// Fails on a disk I/O error or if the index cannot be encoded.
     pub async fn put(
         &self,
         clock: &dyn Clock,
@@ -214,7 +220,8 @@ impl TextIndexes {
     ) -> io::Result<()> {
         let came = self.write(clock, key, covers, index).await;
         if came.is_err() {
-            // Best effort: the next erasure and the next start try again.
+            // This cleanup is best effort. If it fails, it is retried at the next erasure and the
+            // next startup.
             let _ = self.discard_unknown(key.0).await;
         }
         came
@@ -235,7 +242,7 @@ impl TextIndexes {
         nonces.iter_mut().for_each(|nonce| self.scope.fill(nonce));
         let head = Head { key: file_key, covers: covers.clone(), length: 0 };
         let sealed = run_blocking(&*self.heavy, move || seal_all(&head, nonces, &at_rest, key.1, &index)).await;
-        let bytes = Bytes::from(sealed.ok_or_else(|| io::Error::other("packing a text index did not end"))?);
+        let bytes = Bytes::from(sealed.ok_or_else(|| io::Error::other("text index encryption did not complete"))?);
         let length = bytes.len() as u64;
         nethical_env::write_temporary(&*self.disk, DIR, &name, bytes).await?;
         nethical_env::pass(clock, "text.written").await;
@@ -252,10 +259,10 @@ impl TextIndexes {
         Ok(())
     }
 
-    /// Removes the file of a segment.
+    /// Removes the index file of a segment.
     ///
     /// # Errors
-    /// Fails if the disk fails. The file is then not used until the node restarts.
+    /// Fails on a disk I/O error. The file is then not used until the node restarts.
     pub async fn remove(&self, key: FileKey) -> io::Result<()> {
         let _alone = self.files.write().await;
         let is_there = self.covers(key).is_some();
@@ -272,10 +279,10 @@ impl TextIndexes {
         }
     }
 
-    /// Removes all files of a log that has moved to other nodes.
+    /// Removes all index files of a log that has moved to other nodes.
     ///
     /// # Errors
-    /// Fails if the disk fails. Some files may then still be there.
+    /// Fails on a disk I/O error, in which case some files may remain.
     pub async fn remove_log(&self, log: LogId) -> io::Result<()> {
         for first in self.of_log(log) {
             self.remove((log, first)).await?;
@@ -283,11 +290,11 @@ impl TextIndexes {
         self.discard_unknown(log).await
     }
 
-    /// Removes a log's leftover files: unfinished ones and those that could not be removed before.
-    /// The caller must prevent other writes to that log's files.
+    /// Removes a log's leftover index files, which are either incomplete or could not be removed
+    /// earlier. The caller must prevent concurrent writes to the log's index files.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn discard_unknown(&self, log: LogId) -> io::Result<()> {
         let _alone = self.files.write().await;
         for name in self.disk.list(DIR).await? {
@@ -311,8 +318,8 @@ impl TextIndexes {
         self.disk.sync_dir(DIR).await
     }
 
-    /// Overwrites a file's key. Overwrites the maximum length of a head, because a damaged head
-    /// does not show its length.
+    /// Destroys a file's key by overwriting the header with zeros. The maximum header length is
+    /// overwritten, because the length field of a corrupt header cannot be trusted.
     async fn overwrite(&self, path: &str) -> io::Result<()> {
         let file = self.disk.open(path, false).await?;
         let over = (HEAD_BYTES_MAX + 4).min(file.len().await? as usize);
@@ -329,11 +336,11 @@ impl TextIndexes {
         Ok(open_head(&bytes, &self.at_rest))
     }
 
-    /// Identifies, by log, the keys needed by bodies in any readable index file on a disk. Used to
-    /// check that erased data is gone.
+    /// Lists the data subject keys that are referenced by any readable index file on `disk`, each
+    /// with its log. This is used to verify that erased data has been removed.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the keyring has no key for these files.
+    /// Fails on a disk I/O error or if the keyring has no key-encryption key.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(LogId, Vec<u8>)>> {
         let at_rest = at_rest(keyring, node)?;
         let mut found = Vec::new();
@@ -394,15 +401,15 @@ fn open_all(bytes: &[u8], at_rest: &[u8; 32]) -> Option<TextIndex> {
     TextIndex::decode(contents).ok()
 }
 
-/// A node's notes on a log's text indexes. All replicas of the log on the node share them. They are
-/// lost at a restart.
+/// The in-memory indexing state of one log. It is shared by all replicas of the log on this node,
+/// and is lost when the node restarts.
 #[derive(Default)]
 pub struct TextState {
-    /// Locked while an index is made or changed.
+    /// Held while an index is built or modified.
     pub alone: tokio::sync::Mutex<()>,
-    /// Control revision up to which no file has words of erased subjects. `None` before the first
-    /// check.
+    /// The control revision up to which all erasures have been applied to the index files. It is
+    /// `None` before the first check.
     pub clean: Mutex<Option<ControlRevision>>,
-    /// Indexes without words that must go.
+    /// Records which indexes have already been cleared of words from erased or expired bodies.
     pub swept: Stamps,
 }

@@ -1,20 +1,23 @@
-//! Word index of one segment: maps each word, tenant and required key to the bodies that have it.
+//! The inverted index of one segment. It maps each word, tenant and data subject key to the
+//! positions of the bodies that it occurs in or applies to. A position is a leaf's offset from the
+//! start of the segment.
 //!
-//! All three kinds of terms are in one sorted list, each with the places of its bodies. Bodies can
-//! be removed from the index without reading any other body. This module works on bytes in memory;
-//! [`super::file`] stores them. The index only gives candidates; [`super::words`] checks each body.
+//! All three kinds of terms are stored in one sorted, prefix-compressed list. Bodies can be removed
+//! from the index without reading any other body. This module works on bytes in memory, and
+//! [`super::file`] stores them on disk. The index only yields candidates, so [`super::words`]
+//! checks each candidate's body.
 //!
 //! ```text
-//! 0   length of the places   4
-//! 4   places of all bodies   a roaring bitmap
-//! ..  count of terms         4
-//! ..  terms, ascending, each:
-//!       bytes shared with the previous term   1   0 in every 16th term, for binary search
-//!       count of its own bytes                1
-//!       length of its places                  2   highest bit set: a roaring bitmap
-//!       its own bytes
-//!       its places   a roaring bitmap, or the gaps between them if that is smaller:
-//!                    seven bits per byte, lowest first, highest bit set if more follow
+//! 0   length of the bitmap      4
+//! 4   positions of all bodies   a roaring bitmap
+//! ..  number of terms           4
+//! ..  terms in ascending order, each:
+//!       length of the prefix shared with the previous term   1   0 in every 16th term, for binary search
+//!       length of the suffix                                 1
+//!       length of the positions                              2   highest bit set for a roaring bitmap
+//!       suffix
+//!       positions   a roaring bitmap, or delta-encoded varints if those are smaller:
+//!                   seven bits per byte, lowest first, highest bit set if more follow
 //! ```
 
 use std::collections::BTreeSet;
@@ -26,61 +29,65 @@ use nethical_protocol::ids::KeyedId;
 
 use super::words::TextQuery;
 
-/// Maximum number of words for a prefix. With more, the index is not used.
+/// Maximum number of indexed words that a prefix may expand to. If more words match, the index is
+/// not used for that prefix.
 const PREFIX_WORDS_MAX: usize = 4_096;
-/// Every 16th term is written in full.
+/// Interval between restart points, which are terms stored without prefix compression.
 const RESTART_INTERVAL: u32 = 16;
-/// Flag in the length of places: they are a roaring bitmap.
+/// Flag in a term's length field that marks its positions as a roaring bitmap.
 const IS_ROARING: u16 = 1 << 15;
-/// First byte of a term, by kind.
+/// The first byte of a term identifies its kind. This value marks a data subject key.
 const SUBJECT: u8 = b's';
 const TENANT: u8 = b't';
 const WORD: u8 = b'w';
 
 /// A body to be indexed.
 pub struct Doc {
-    /// Place of the entry, counted from the segment's first leaf.
+    /// Position of the record, relative to the segment's first leaf.
     pub place: u32,
-    /// Tenant of the body.
+    /// The tenant that owns the body.
     pub tenant: KeyedId,
-    /// Keys that the body needs, in the caller's encoding.
+    /// Identifiers of the data subject keys that the body is encrypted with. The caller chooses
+    /// their encoding.
     pub subjects: Vec<Vec<u8>>,
     /// Words in the body.
     pub words: BTreeSet<String>,
 }
 
-/// Reason for a missing or invalid index.
+/// The reason why a text index could not be built or decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("text index: {0}")]
 pub struct IndexError(&'static str);
 
-const DAMAGED: IndexError = IndexError("its bytes contradict each other");
+const DAMAGED: IndexError = IndexError("the encoded data is corrupt");
 
-/// An index in memory: its bytes and the start positions for lookups.
+/// An encoded text index in memory, with the restart points that lookups use for binary search.
 pub struct TextIndex {
     bytes: Vec<u8>,
     places: RoaringBitmap,
-    /// Start of each term that is written in full.
+    /// Byte offset of each restart point (a term stored without prefix compression).
     whole: Vec<u32>,
 }
 
-/// Builds an index from every term of every body.
+/// Collects the terms of bodies and builds an index from them.
 #[derive(Default)]
 pub struct Builder {
     places: RoaringBitmap,
     bytes: Vec<u8>,
-    /// Start and length of a term, and the place of its body.
+    /// One entry per term occurrence: the term's offset and length in `bytes`, and the position of
+    /// its body.
     terms: Vec<(u32, u8, u16)>,
 }
 
 impl Builder {
-    /// Adds bodies in ascending order of place.
+    /// Adds bodies, which must be in ascending order of position.
     ///
     /// # Errors
-    /// Fails if a body is not valid for a segment.
+    /// Fails if the positions are out of order or too large for a segment, or if the terms exceed
+    /// the size limits of the index.
     pub fn add(&mut self, docs: Vec<Doc>) -> Result<(), IndexError> {
         for doc in docs {
-            let position = u16::try_from(doc.place).map_err(|_| IndexError("no segment has so many entries"))?;
+            let position = u16::try_from(doc.place).map_err(|_| IndexError("record position is out of range"))?;
             self.places.try_push(doc.place).map_err(|_| IndexError("bodies are out of order"))?;
             self.term(TENANT, &doc.tenant.0, position)?;
             doc.subjects.iter().try_for_each(|subject| self.term(SUBJECT, subject, position))?;
@@ -90,7 +97,7 @@ impl Builder {
     }
 
     fn term(&mut self, kind: u8, term: &[u8], position: u16) -> Result<(), IndexError> {
-        let start = u32::try_from(self.bytes.len()).map_err(|_| IndexError("its words are too many"))?;
+        let start = u32::try_from(self.bytes.len()).map_err(|_| IndexError("the terms exceed 4 GiB in total"))?;
         let length = u8::try_from(term.len() + 1).map_err(|_| IndexError("a term is too long"))?;
         self.bytes.push(kind);
         self.bytes.extend_from_slice(term);
@@ -105,7 +112,7 @@ impl Builder {
     pub fn finish(self) -> Result<TextIndex, IndexError> {
         let Self { places, bytes, mut terms } = self;
         let term = |(start, length, _): &(u32, u8, u16)| &bytes[*start as usize..][..usize::from(*length)];
-        // A stable sort keeps the places of each term in order.
+        // A stable sort keeps the positions of each term in ascending order.
         terms.sort_by(|left, right| term(left).cmp(term(right)));
         let mut writer = Writer::of(&places);
         for same in terms.chunk_by(|left, right| term(left) == term(right)) {
@@ -140,8 +147,8 @@ impl Writer {
         positions.optimize();
         let gaps = gaps(&positions);
         let roaring = positions.serialized_size();
-        // A bitmap of a segment's places takes little more than 8 KiB, so 15 bits are enough for
-        // the smaller encoding.
+        // A bitmap of a segment's positions takes at most slightly more than 8 KiB, so the length
+        // of the smaller encoding always fits in 15 bits.
         let length = if roaring < gaps.len() { roaring as u16 | IS_ROARING } else { gaps.len() as u16 };
         self.bytes.extend([shared as u8, (term.len() - shared) as u8]);
         self.bytes.extend(length.to_le_bytes());
@@ -160,8 +167,8 @@ impl Writer {
     }
 }
 
-/// Iterates over terms and their places, beginning with one that is written in full. Stops at the
-/// end or at invalid bytes.
+/// Iterates over terms and their positions, starting at a restart point. Iteration stops at the end
+/// of the index or at the first invalid byte.
 struct Terms<'a> {
     rest: Reader<'a>,
     last: Vec<u8>,
@@ -181,7 +188,7 @@ impl<'a> Iterator for Terms<'a> {
     }
 }
 
-/// Encoded places of a term.
+/// The encoded posting list of a term: the positions of the bodies that contain it.
 struct EncodedPositions<'a> {
     bytes: &'a [u8],
     is_roaring: bool,
@@ -197,7 +204,7 @@ impl EncodedPositions<'_> {
     }
 }
 
-/// Encodes places as gaps, with seven bits per byte.
+/// Encodes positions as the differences between consecutive values, using LEB128 varints.
 fn gaps(positions: &RoaringBitmap) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(2 * positions.len() as usize);
     let mut last = 0;
@@ -213,7 +220,7 @@ fn gaps(positions: &RoaringBitmap) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the places written by [`gaps`]. `None` if the bytes are invalid.
+/// Decodes the positions written by [`gaps`]. Returns `None` if the bytes are invalid.
 fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
     let mut positions = Vec::new();
     let mut last = 0u32;
@@ -234,7 +241,7 @@ fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
 }
 
 impl TextIndex {
-    /// Builds an index from bodies in ascending order of place.
+    /// Builds an index from bodies, which must be in ascending order of position.
     ///
     /// # Errors
     /// Fails if a body cannot be indexed.
@@ -244,39 +251,40 @@ impl TextIndex {
         builder.finish()
     }
 
-    /// Encoded index.
+    /// Returns the encoded index.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Decodes the bytes from [`TextIndex::bytes`].
+    /// Decodes an index from the output of [`TextIndex::bytes`].
     ///
     /// # Errors
-    /// Fails if the bytes are cut short or inconsistent.
+    /// Fails if the bytes are truncated or inconsistent.
     pub fn decode(bytes: Vec<u8>) -> Result<Self, IndexError> {
         let (places, whole) = check(&bytes).ok_or(DAMAGED)?;
         Ok(Self { places, whole, bytes })
     }
 
-    /// Number of indexed bodies.
+    /// Returns the number of indexed bodies.
     pub fn len(&self) -> usize {
         self.places.len() as usize
     }
 
-    /// True if no body is indexed.
+    /// Returns `true` if the index contains no bodies.
     pub fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
 
-    /// Places of the indexed bodies.
+    /// Returns the positions of all indexed bodies.
     pub fn places(&self) -> &RoaringBitmap {
         &self.places
     }
 
-    /// Places of bodies that may match the query. `None` if the index cannot tell.
+    /// Returns the positions of the bodies that may match the query, or `None` if the index cannot
+    /// narrow down the candidates.
     ///
     /// # Errors
-    /// Fails if the index is damaged.
+    /// Fails if the index is corrupt.
     pub fn find(&self, query: &TextQuery) -> Result<Option<RoaringBitmap>, IndexError> {
         let mut found: Option<RoaringBitmap> = None;
         let mut narrow = |positions: RoaringBitmap| match &mut found {
@@ -292,7 +300,8 @@ impl TextIndex {
         Ok(found)
     }
 
-    /// Places of bodies with a word that has this prefix. `None` if too many words have it.
+    /// Returns the positions of the bodies that contain a word starting with `prefix`. Returns
+    /// `None` if too many words start with it.
     fn with_prefix(&self, prefix: &str) -> Result<Option<RoaringBitmap>, IndexError> {
         let mut found = RoaringBitmap::new();
         for (count, (_, positions)) in self.beginning(&term_of(WORD, prefix.as_bytes())).enumerate() {
@@ -304,15 +313,16 @@ impl TextIndex {
         Ok(Some(found))
     }
 
-    /// Keys needed by the indexed bodies, without duplicates.
+    /// Returns the distinct data subject keys that the indexed bodies are encrypted with.
     pub fn subjects(&self) -> Vec<Vec<u8>> {
         self.beginning(&[SUBJECT]).map(|(term, _)| term[1..].to_vec()).collect()
     }
 
-    /// Places of bodies that need one of these keys.
+    /// Returns the positions of the bodies that are encrypted with any of the given data subject
+    /// keys.
     ///
     /// # Errors
-    /// Fails if the index is damaged.
+    /// Fails if the index is corrupt.
     pub fn of_subjects<'s>(
         &self,
         subjects: impl IntoIterator<Item = &'s Vec<u8>>,
@@ -320,10 +330,10 @@ impl TextIndex {
         subjects.into_iter().try_fold(RoaringBitmap::new(), |all, subject| Ok(all | self.with(SUBJECT, subject)?))
     }
 
-    /// Places of a tenant's bodies.
+    /// Returns the positions of a tenant's bodies.
     ///
     /// # Errors
-    /// Fails if the index is damaged.
+    /// Fails if the index is corrupt.
     pub fn of_tenant(&self, tenant: KeyedId) -> Result<RoaringBitmap, IndexError> {
         self.with(TENANT, &tenant.0)
     }
@@ -336,7 +346,7 @@ impl TextIndex {
         }
     }
 
-    /// Terms with this prefix.
+    /// Iterates over the terms that start with `prefix`.
     fn beginning<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, EncodedPositions<'a>)> {
         let first = |at: u32| self.from(at).next().is_some_and(|(term, _)| term.as_slice() <= prefix);
         let before = self.whole.partition_point(|at| first(*at)).saturating_sub(1);
@@ -350,10 +360,11 @@ impl TextIndex {
         Terms { rest: Reader::new(&self.bytes[at as usize..]), last: Vec::new() }
     }
 
-    /// Copies the index without the bodies at some places and without words that only they had.
+    /// Returns a copy of the index without the bodies at the positions in `dead`. Terms that
+    /// occurred only in those bodies are removed as well.
     ///
     /// # Errors
-    /// Fails if the index is damaged.
+    /// Fails if the index is corrupt.
     pub fn without(&self, dead: &RoaringBitmap) -> Result<Self, IndexError> {
         let mut writer = Writer::of(&(&self.places - dead));
         for (term, positions) in self.beginning(&[]) {
@@ -370,8 +381,8 @@ fn term_of(kind: u8, term: &[u8]) -> Vec<u8> {
     [&[kind], term].concat()
 }
 
-/// Checks all terms once, so that later lookups meet no invalid length. Returns the places of all
-/// bodies and the start of each term written in full.
+/// Validates all terms once, so that later lookups cannot encounter an invalid length. Returns the
+/// positions of all bodies and the byte offset of each restart point.
 fn check(bytes: &[u8]) -> Option<(RoaringBitmap, Vec<u32>)> {
     let mut rest = Reader::new(bytes);
     let length = rest.u32()? as usize;
@@ -420,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn it_names_the_entries_that_have_all_words_and_reads_back() {
+    fn the_index_finds_records_with_all_words_before_and_after_decoding() {
         let index = sample();
         let again = TextIndex::decode(index.bytes().to_vec()).expect("it reads");
         for index in [&index, &again] {
@@ -435,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_leaves_no_word_behind() {
+    fn removing_bodies_also_removes_the_words_unique_to_them() {
         let index = sample();
         let is_in =
             |index: &TextIndex, term: &str| index.bytes().windows(term.len()).any(|there| there == term.as_bytes());
@@ -455,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_cut_are_refused() {
+    fn a_truncated_index_is_rejected() {
         let index = sample();
         for length in 0..index.bytes().len() {
             assert!(TextIndex::decode(index.bytes()[..length].to_vec()).is_err(), "cut at {length}");
@@ -463,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn mangled_bytes_are_refused_or_answer_something() {
+    fn a_corrupt_index_never_causes_a_panic() {
         let index = sample();
         let query = TextQuery::parse("refund* order").expect("it reads");
         for (at, bit) in (0..index.bytes().len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
@@ -476,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_found_among_many_by_halving_in_either_form_of_places() {
+    fn binary_search_finds_words_with_either_position_encoding() {
         let words = |position: u32| (0..60).filter(move |n| position.is_multiple_of(n + 1)).map(|n| format!("w{n}"));
         let docs = (0..2_000)
             .map(|position| doc(position, 1, "ann", &words(position).collect::<Vec<_>>().join(" ")))

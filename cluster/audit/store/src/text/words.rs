@@ -1,9 +1,10 @@
-//! Splits text into words, and checks if a body matches a text query.
+//! Splits text into words and checks whether a body matches a text query.
 //!
-//! This module alone decides what matches: an index only gives candidates, and each one's decrypted
-//! body is checked here. Words are runs of letters and digits in lower case and without accents, up
-//! to [`WORD_BYTES_MAX`] bytes. After a change to this definition, raise the version of index files
-//! ([`super::file`]), because an old index would hide entries.
+//! This module alone decides what matches. An index only yields candidates, and the decrypted body
+//! of each candidate is checked here. A word is a run of letters and digits of up to
+//! [`WORD_BYTES_MAX`] bytes, converted to lower case and stripped of accents. If you change this
+//! definition, increase the version of the index files ([`super::file`]), because an old index
+//! would miss matching records.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,10 @@ use nethical_protocol::limits::{TEXT_QUERY_BYTES_MAX, TEXT_QUERY_WORDS_MAX};
 
 use crate::body::{ApprovalBodyV1, BodyV1};
 
-/// Maximum length of a word. Longer runs, such as keys and blobs, are ignored.
+/// Maximum length of a word in bytes. Longer runs of letters and digits, such as keys and encoded
+/// blobs, are ignored.
 pub const WORD_BYTES_MAX: usize = 64;
-/// Letters of living alphabets that Unicode does not decompose.
+/// ASCII replacements for letters of modern alphabets that have no Unicode decomposition.
 const PLAIN: [(char, &str); 20] = [
     ('ß', "ss"),
     ('æ', "ae"),
@@ -42,14 +44,14 @@ const PLAIN: [(char, &str); 20] = [
     ('ǝ', "e"),
 ];
 
-/// A text query. All its conditions must hold.
+/// A full-text query. A body matches only if it satisfies all of the conditions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TextQuery {
     /// Words that must occur.
     pub words: BTreeSet<String>,
-    /// Prefixes. For each, some word must begin with it.
+    /// Prefixes that must each match the start of at least one word.
     pub prefixes: BTreeSet<String>,
-    /// Phrases. Their words must follow one another within one value.
+    /// Phrases that must occur. The words of a phrase must be consecutive within a single value.
     pub phrases: Vec<Vec<String>>,
 }
 
@@ -60,13 +62,13 @@ impl TextQuery {
     /// Returns a message if the query is empty, too long or malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > TEXT_QUERY_BYTES_MAX {
-            return Err(format!("text has more than {TEXT_QUERY_BYTES_MAX} bytes"));
+            return Err(format!("search text is longer than {TEXT_QUERY_BYTES_MAX} bytes"));
         }
         if text.matches('"').count() % 2 == 1 {
-            return Err("text has a quotation mark without its fellow".to_owned());
+            return Err("search text has an unmatched quotation mark".to_owned());
         }
         if text.split(|letter: char| !letter.is_alphanumeric()).any(|run| run.len() > WORD_BYTES_MAX) {
-            return Err(format!("a run of more than {WORD_BYTES_MAX} bytes is not a word"));
+            return Err(format!("search text contains a word longer than {WORD_BYTES_MAX} bytes"));
         }
         let mut query = Self::default();
         for (number, part) in text.split('"').enumerate() {
@@ -77,13 +79,14 @@ impl TextQuery {
         }
         let count = query.words.len() + query.prefixes.len();
         match count {
-            0 => Err("text has no word to look for: letters or digits".to_owned()),
-            _ if count > TEXT_QUERY_WORDS_MAX => Err(format!("text has more than {TEXT_QUERY_WORDS_MAX} words")),
+            0 => Err("search text must contain at least one letter or digit".to_owned()),
+            _ if count > TEXT_QUERY_WORDS_MAX => Err(format!("search text has more than {TEXT_QUERY_WORDS_MAX} words")),
             _ => Ok(query),
         }
     }
 
-    /// Adds adjacent words as a phrase. The last word may be a prefix.
+    /// Adds the words of `piece` to the query. Multiple words must match as a phrase. If
+    /// `is_prefix` is set, the last word is added as a prefix instead.
     fn take(&mut self, piece: &str, is_prefix: bool) {
         let mut words = words_of(piece);
         if is_prefix {
@@ -95,7 +98,7 @@ impl TextQuery {
         self.words.extend(words);
     }
 
-    /// True if a body meets all conditions.
+    /// Returns `true` if the body satisfies all conditions of the query.
     pub fn matches(&self, body: &BodyV1) -> bool {
         let values: Vec<Vec<String>> = values_of(body).iter().map(|value| words_of(value)).collect();
         let has = |word: &String| values.iter().flatten().any(|there| there == word);
@@ -105,12 +108,12 @@ impl TextQuery {
     }
 }
 
-/// Distinct words of a body.
+/// Returns the distinct words in a body.
 pub fn words_in(body: &BodyV1) -> BTreeSet<String> {
     values_of(body).iter().flat_map(|value| words_of(value)).collect()
 }
 
-/// Words of a text, in order.
+/// Splits a string into normalized words, in order.
 fn words_of(text: &str) -> Vec<String> {
     let runs = text.split(|letter: char| !letter.is_alphanumeric());
     let words = runs.filter(|run| !run.is_empty() && run.len() <= WORD_BYTES_MAX);
@@ -121,7 +124,8 @@ fn words_of(text: &str) -> Vec<String> {
     words.map(folded).collect()
 }
 
-/// Removes accents and strokes from a letter if plain Latin letters or digits remain.
+/// Removes accents and strokes from a letter, so that `ü` becomes `u` and `ł` becomes `l`. The
+/// letter is returned unchanged if the result would not be ASCII.
 fn plain(letter: char) -> String {
     let mut plain = String::new();
     for part in letter.nfkd().filter(|part| !is_combining_mark(*part)) {
@@ -133,9 +137,9 @@ fn plain(letter: char) -> String {
     if plain.is_empty() || !plain.is_ascii() { letter.into() } else { plain }
 }
 
-/// Searchable texts of a body: the action's name and resource, all values in its arguments and
-/// context, and reasons and names given by people. Leaves out field names, and also agent, session
-/// and request, which have their own filters.
+/// Returns the searchable strings of a body: the action's name and resource, all values in its
+/// arguments and context, and the names and reasons that people entered. Field names are excluded.
+/// The agent, session and request ids are also excluded, because they have dedicated filters.
 fn values_of(body: &BodyV1) -> Vec<String> {
     match body {
         BodyV1::Hold(HoldSpec { reason, approver, .. }) => vec![reason.clone(), approver.clone()],
@@ -154,7 +158,8 @@ fn values_of(body: &BodyV1) -> Vec<String> {
     }
 }
 
-/// Collects the scalar values of a JSON value. The parser bounds its depth.
+/// Collects the strings and numbers in a JSON value. The JSON parser's depth limit bounds the
+/// recursion.
 fn collect(value: &Value, values: &mut Vec<String>) {
     match value {
         Value::String(text) => values.push(text.clone()),
@@ -183,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn all_words_must_be_there_whatever_their_order_case_and_accents() {
+    fn all_words_must_match_regardless_of_order_case_and_accents() {
         let text = "Refund of 120.50 EUR to Jürgen Müller, order A-77, Große Straße, Łódź";
         for query in [
             "refund",
@@ -205,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_is_refused_with_its_reason() {
+    fn empty_malformed_and_oversized_queries_are_rejected() {
         let many = (0..=TEXT_QUERY_WORDS_MAX).map(|n| format!("w{n} ")).collect::<String>();
         let long = "x".repeat(TEXT_QUERY_BYTES_MAX + 1);
         let run = "x".repeat(WORD_BYTES_MAX + 1);
@@ -215,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_is_too_long_is_no_word_and_values_are_not_run_together() {
+    fn overlong_words_are_ignored_and_json_values_are_kept_separate() {
         let blob = "a".repeat(WORD_BYTES_MAX + 1);
         assert!(words_in(&word(&blob)).iter().all(|word| word == "maria"));
         assert!(words_in(&word(&"a".repeat(WORD_BYTES_MAX))).len() == 2);

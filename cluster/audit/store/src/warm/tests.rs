@@ -1,5 +1,5 @@
-//! Tests reading a log before, during and after its segments are moved, and recovery after every
-//! step.
+//! Tests reading a log before, during and after its segments are moved to the warm tier, and crash
+//! recovery after every step of a move.
 
 use futures::future::BoxFuture;
 
@@ -37,7 +37,8 @@ pub(crate) fn stored(index: u64) -> Vec<u8> {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 40) as u8
     };
-    // Bodies of the first segment are long, so its warm frames are not read at once.
+    // The first segment has long bodies, so that its warm frames are too large to be fetched in a
+    // single read.
     let bytes = if index < 256 { 1_500 } else { 300 };
     let text: Vec<u8> = (0..bytes).map(|_| byte()).collect();
     body::seal(&BodyKeys::new(&[1; 32], None), sealed_for, &command_id(1, 2, index), &text).0
@@ -48,7 +49,7 @@ pub(crate) async fn furnished() -> Arc<MemoryDisk> {
     furnished_with(stored).await
 }
 
-/// Like [`furnished`], with other bodies in the closed segments.
+/// Works like [`furnished`], but uses `body` to generate the bodies of the closed segments.
 pub(crate) async fn furnished_with(body: impl Fn(u64) -> Vec<u8>) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");
@@ -95,7 +96,8 @@ pub(crate) async fn maintain(store: &AuditStore, first: u64, rule: &Rule) -> Res
     store.maintain(first, rule, &RateLimit { clock: &clock, bytes_per_s: u64::MAX }).await
 }
 
-/// Checks that all leaves and bodies read as written. Bodies of `GONE` may be dropped.
+/// Asserts that all leaves and bodies are read back unchanged, except that the bodies of agent
+/// `GONE` before leaf `dropped_before` must have been dropped.
 pub(crate) async fn reads_as_written(store: &AuditStore, dropped_before: u64) {
     let all = store.read(0, LEAVES).await.expect("all of it reads");
     assert_eq!(all.len() as u64, LEAVES);
@@ -139,7 +141,7 @@ pub(crate) fn gone() -> Rule {
 }
 
 #[tokio::test]
-async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
+async fn moving_a_segment_to_the_warm_tier_does_not_change_read_results() {
     let disk = furnished().await;
     let store = open(&disk).await;
     let root = store.stored();
@@ -155,7 +157,7 @@ async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
     assert_eq!((tiers.hot.segments, tiers.warm.segments, tiers.warm.leaves), (1, 1, 256));
     assert!(tiers.warm.packed_bytes * 3 < tiers.warm.leaf_bytes, "{tiers:?}");
     assert_eq!(hot_before(&store, 10_000), [256]);
-    assert!(store.unswept(&Rule::default()).is_empty(), "a warm one is looked through once");
+    assert!(store.unswept(&Rule::default()).is_empty(), "a warm segment is swept only once");
     let again = open(&disk).await;
     assert_eq!(again.stored(), root);
     reads_as_written(&again, 0).await;
@@ -163,7 +165,7 @@ async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
 }
 
 #[tokio::test]
-async fn records_read_alike_from_frames_that_are_read_whole_and_from_those_whose_bodies_are_long() {
+async fn records_are_read_correctly_from_both_small_and_large_warm_frames() {
     let disk = furnished().await;
     let store = open(&disk).await;
     for first in [0, 256] {
@@ -181,7 +183,7 @@ async fn records_read_alike_from_frames_that_are_read_whole_and_from_those_whose
 }
 
 #[tokio::test]
-async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later() {
+async fn erased_bodies_are_dropped_during_a_move_and_from_existing_warm_segments() {
     let disk = furnished().await;
     let store = open(&disk).await;
     assert_eq!(maintain(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
@@ -198,7 +200,7 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
     assert!(warm.freed_bytes > 0 && warm.file_bytes < 2 * before, "{warm:?}");
     let again = open(&disk).await;
     reads_as_written(&again, 512).await;
-    // No byte of the dropped bodies is left in any file.
+    // Check that no warm file still contains the content of a dropped body.
     for name in names(&disk).await.into_iter().filter(|name| name.ends_with("warm")) {
         let bytes = nethical_env::read_all(&*disk, &format!("{}/{name}", dir_of(LOG))).await.expect("it reads");
         let has = |index: u64| {
@@ -210,7 +212,7 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
 }
 
 #[tokio::test]
-async fn a_start_behind_any_change_to_the_disk_finds_all_leaves_and_bodies_once() {
+async fn recovery_after_a_crash_at_any_step_finds_every_record_exactly_once() {
     let disk = furnished().await;
     let store = open(&disk).await;
     let images = Arc::new(Mutex::new(Vec::new()));
@@ -261,7 +263,7 @@ async fn a_full_disk_fails_a_move_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn rot_in_a_warm_segment_is_found_and_so_is_a_body_that_nothing_lets_go() {
+async fn the_scrubber_detects_corruption_and_wrongly_dropped_bodies_in_a_warm_segment() {
     let disk = furnished().await;
     let store = open(&disk).await;
     assert!(maintain(&store, 0, &gone()).await.is_ok());
@@ -300,7 +302,7 @@ impl Replicas for Peer {
 }
 
 #[tokio::test]
-async fn a_repair_brings_nothing_back_into_a_deleted_log() {
+async fn a_repair_does_not_recreate_files_of_a_deleted_log() {
     let disk = furnished().await;
     let clock = RealClock::new();
     let rule = Rule::default();
