@@ -1,9 +1,11 @@
-//! Benchmarks the hourly sums on a month of decisions in three logs, in a temporary directory.
+//! Benchmarks the hourly aggregates on one month of decisions, spread over three logs in a
+//! temporary directory.
 //!
-//! `just bench sums` prints the time to sum up all leaves, to rank agents, and to answer the queries
-//! of a month's report. `NETHICAL_BENCH_DECISIONS` changes the default of ten million. Agents and tools
-//! are drawn uniformly, which gives the most rows. Naming the rows is not measured. Asserts nothing
-//! about time.
+//! `just bench sums` prints the time taken to aggregate all leaves, to rank agents, and to run the
+//! queries of a monthly report. Set `NETHICAL_BENCH_DECISIONS` to change the number of decisions
+//! from the default of ten million. Agents and tools are drawn uniformly, which produces the
+//! largest number of rows. Resolving keyed ids to names is not measured. The benchmark makes no
+//! assertions about timing.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and writes files")]
 
 use std::fs::File;
@@ -31,10 +33,11 @@ const CLUSTER: &str = "bench";
 const LOGS: [LogId; 3] = [log(2), log(3), log(4)];
 const AGENTS_PER_LOG: u32 = 334;
 const TOOLS: u32 = 20;
-/// The first tools are models.
+/// Number of tools that represent model calls. They are the tools with the lowest numbers.
 const MODELS: u32 = 4;
 const TENANT: KeyedId = KeyedId([1; 16]);
-/// The month: from five in the morning, so that it begins and ends with single hours.
+/// First hour of the month. It starts at 05:00 UTC, so that queries need hourly files for the
+/// partial days at both ends.
 const FIRST_HOUR: u64 = 490_901;
 const HOURS: u64 = 30 * 24;
 
@@ -96,7 +99,7 @@ fn write(directory: &Path, log: LogId, decisions: u64) {
     }
 }
 
-/// Asks all logs at once, as a node asks their leaders.
+/// Queries all logs concurrently, in the same way as a node queries the partition leaders.
 async fn ask(stores: &[Arc<AuditStore>], by: &[StatsBy], step_hours: u64, decisions: u64) {
     let hours = (FIRST_HOUR, FIRST_HOUR + HOURS);
     let begun = Instant::now();
@@ -127,16 +130,16 @@ async fn measure(directory: &Path, decisions: u64) {
         tokio::spawn(async move { while !store.advance_sums(&InlinePool).await.expect("it sums up") {} })
     };
     join_all(stores.iter().cloned().map(sum_up)).await.into_iter().for_each(|task| task.expect("it ends"));
-    println!("summed up from the leaves in {:.1} s", begun.elapsed().as_secs_f64());
-    println!("a ranking:");
+    println!("aggregated all leaves in {:.1} s", begun.elapsed().as_secs_f64());
+    println!("agent ranking:");
     ask(&stores, &[StatsBy::Agent], 0, decisions).await;
-    println!("a month's report:");
+    println!("monthly report:");
     let begun = Instant::now();
     ask(&stores, &[StatsBy::Verdict], 24, decisions).await;
     for by in [StatsBy::Agent, StatsBy::Tool, StatsBy::Model, StatsBy::Rule, StatsBy::Region] {
         ask(&stores, &[by], 0, decisions).await;
     }
-    println!("  together {} ms", begun.elapsed().as_millis());
+    println!("  total {} ms", begun.elapsed().as_millis());
 }
 
 fn main() {

@@ -4,8 +4,8 @@
 //! cargo run -p nethical-cluster --example storage_files -- COMMAND FILE
 //! ```
 //!
-//! `COMMAND` is `body-dictionary` or `leaf-dictionary`. Released dictionaries are frozen: add a new
-//! version beside them, and never overwrite them.
+//! `COMMAND` is `body-dictionary` or `leaf-dictionary`. Never overwrite a dictionary that has been
+//! released. Add a new version next to it instead.
 #![allow(clippy::disallowed_methods, reason = "a tool reads and writes files")]
 
 #[path = "../tests/storage/made_up.rs"]
@@ -23,10 +23,11 @@ use samples::DICTIONARY_BYTES;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const USAGE: &str = "usage: storage_files body-dictionary|leaf-dictionary FILE";
-/// Training texts for the body dictionary. They must not overlap with the corpus of the tests.
+/// Training documents for the body dictionary. They must not overlap with the corpus that the
+/// compression tests use.
 const TRAINING_DOCUMENTS: [&str; 5] =
     ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/reference/errors.md", "docs/how-to/policies.md"];
-/// Size of the dictionary for leaves. It is small compared with a frame of 64 KiB.
+/// Size of the leaf dictionary in bytes. It is small compared with a 64 KiB frame.
 const LEAF_DICTIONARY_BYTES: usize = 16 * 1024;
 
 fn main() -> Result<()> {
@@ -43,7 +44,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Trains a dictionary on generated actions whose texts come from the project's documents.
+/// Trains a dictionary on generated actions whose free text is derived from the project's
+/// documentation.
 fn body_dictionary() -> Result<Vec<u8>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut texts = Vec::new();

@@ -1,4 +1,4 @@
-//! Handles the operations on limits, and the settlement of reservations.
+//! Handlers for the API operations on limits and for the settlement of reservations.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub struct Quota {
     pub reader: Arc<AuditReader>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for limits, limit usage and prices.
 pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
     handlers
         .of(quota)
@@ -73,7 +73,8 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         });
 }
 
-/// Settles a reservation at the leader of its decision's group.
+/// Settles a reservation by sending the outcome to the leader of the partition that made the
+/// decision.
 pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
     let group = decision.log.group;
     if !quota.topology.has_partition(group) {

@@ -1,9 +1,17 @@
-//! Benchmarks the audit trail on logs of generated traffic with bodies, in a temporary directory.
+//! Benchmarks the audit trail on logs of generated decisions with bodies, written to a temporary
+//! directory.
 //!
-//! `cargo bench -p nethical-cluster --bench audit -- [RECORDS]` (`just bench audit`, `just bench
-//! audit-10m`) prints: bytes per record by purpose, the cost of tree and signatures, a segment's
-//! text index, first pages of searches, point reads, and a full verification.
-//! Checks for enough disk space first. Asserts nothing about time.
+//! Run it with `cargo bench -p nethical-cluster --bench audit -- [RECORDS]`, `just bench
+//! audit` or `just bench audit-10m`. It reports:
+//!
+//! - the storage used per record, broken down by component
+//! - the CPU cost of the Merkle tree and checkpoint signatures
+//! - the size and speed of one segment's text index
+//! - the latency of point reads and of the first page of a search
+//! - the time taken to verify all logs
+//!
+//! The benchmark first checks that there is enough free disk space. It makes no assertions about
+//! timing.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and writes files")]
 
 use std::path::Path;
@@ -28,9 +36,9 @@ use write::{PARTS, Written};
 const CLUSTER: &str = "bench";
 /// Seed of the key that signs checkpoints.
 const SEED: [u8; 32] = [5; 32];
-/// Logs to write. Two threads write and verify half of them each.
+/// The logs to write. Two threads each write and verify half of them.
 const LOGS: [LogId; 4] = [log(2), log(3), log(4), log(5)];
-/// Disk space reserved per record. A record takes about two thirds of it.
+/// Free disk space required per record, in bytes. A record uses about two thirds of this amount.
 const CAPACITY_BYTES: u64 = 1_500;
 const PROGRESS: u64 = 1_000_000;
 
@@ -38,19 +46,20 @@ const fn log(group: u32) -> LogId {
     LogId { group: GroupId(group), era: 1 }
 }
 
-/// Stops if the disk has too little space.
+/// Exits the process if there is not enough free disk space for `records` records.
 fn look_for_space(directory: &Path, records: u64) {
     let stat = rustix::fs::statvfs(directory).expect("the file system tells");
     let free = stat.f_bavail * stat.f_frsize;
     let wanted = records * CAPACITY_BYTES;
     if free < wanted {
         let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
-        println!("{} has {:.1} GiB free, {records} records want {:.1}", directory.display(), gib(free), gib(wanted));
+        println!("{} has {:.1} GiB free, {records} records need {:.1}", directory.display(), gib(free), gib(wanted));
         std::process::exit(2);
     }
 }
 
-/// Writes all logs, two at a time. Returns the traffic of the first.
+/// Writes all logs, two at a time. Returns the traffic generator of the first log and the combined
+/// statistics.
 fn write_all(directory: &Path, records: u64) -> (Traffic, Written) {
     let prose = Prose::of(CORPUS);
     let done = AtomicU64::new(0);
@@ -81,7 +90,7 @@ fn print_report(written: &Written) {
     let each = |bytes: u64| bytes as f64 / written.records as f64;
     let raw = written.raw_body_bytes + written.leaf_bytes;
     println!(
-        "bytes a record: body {:.0}, packed and sealed {:.0}",
+        "bytes per record: body {:.0}, compressed and encrypted {:.0}",
         each(written.raw_body_bytes),
         each(written.body_bytes)
     );
@@ -96,10 +105,10 @@ fn print_report(written: &Written) {
         raw as f64 / written.file_bytes as f64
     );
     let closed = written.closed.max(1) as f64;
-    println!("index: {:.2} B a record of closed segments", written.index_bytes as f64 / closed);
+    println!("index: {:.2} B per record in closed segments", written.index_bytes as f64 / closed);
     let parts =
         PARTS.iter().zip(written.part_bytes).map(|(name, bytes)| format!("{name} {:.2}", bytes as f64 / closed));
-    println!("       of it: {}", parts.collect::<Vec<_>>().join(", "));
+    println!("       by section: {}", parts.collect::<Vec<_>>().join(", "));
     println!("       closing segments: {:.0} records/s", closed / written.closing.as_secs_f64().max(1e-9));
 }
 

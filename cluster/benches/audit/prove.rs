@@ -1,5 +1,5 @@
-//! Measures the cost of the tree and its signatures per decision, and the time for verifying all
-//! logs.
+//! Measures the CPU cost per decision of the Merkle tree and checkpoint signatures, and the time
+//! taken to verify all logs.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -16,18 +16,21 @@ use nethical_protocol::ids::LogId;
 use crate::traffic::Traffic;
 use crate::{CLUSTER, SEED};
 
-/// Number of decisions for measuring the tree.
+/// Number of decisions that are hashed to measure the cost of the tree.
 const HASHED: u64 = 200_000;
-/// Decisions per second at which tree and signatures may take at most a tenth of a core.
+/// Target throughput in decisions per second. At this rate, hashing and signing should use at most
+/// 10% of one core.
 const RATE: f64 = 50_000.0;
 
-/// CPU time of this thread in nanoseconds. Independent of other processes.
+/// Returns the CPU time used by this thread, in nanoseconds. Unlike wall-clock time, it does not
+/// depend on the load from other processes.
 pub fn on_core_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux counts a thread's time");
     text.split_whitespace().next().and_then(|first| first.parse().ok()).expect("nanoseconds first")
 }
 
-/// Hashes leaves into a tree and signs it after every batch, like apply and its batcher.
+/// Hashes leaves into a Merkle tree and signs a checkpoint after every batch, as a node does when
+/// it applies batched commands.
 pub fn tree_and_signatures(log: LogId) {
     let mut traffic = Traffic::new(log.group.0);
     let leaves: Vec<Vec<u8>> = (0..HASHED).map(|index| traffic.leaf(index, [7; 32]).encode()).collect();
@@ -46,7 +49,7 @@ pub fn tree_and_signatures(log: LogId) {
         }
         let each = (on_core_ns() - begun) as f64 / HASHED as f64;
         println!(
-            "  a signature every {batch:>3} decisions: {each:>5.0} ns a decision, {:.3} cores at {RATE}/s ({signed} signed)",
+            "  {batch:>3} decisions/signature: {each:>5.0} ns/decision, {:.3} cores at {RATE}/s ({signed} signed)",
             each * RATE / 1e9
         );
     }
@@ -80,7 +83,7 @@ fn verify_log(directory: &Path, log: LogId) -> Report {
     read_ahead(&files, |contents| verifier.verify([GroupLog { log, segments: names.zip(contents), checkpoints }]))
 }
 
-/// Verifies all logs and prints the time. Stops at any inconsistency.
+/// Verifies all logs and prints the elapsed time. Panics on any inconsistency.
 pub fn print_report(directory: &Path, logs: &[LogId], records: u64) {
     let begun = Instant::now();
     let reports = verify(directory, logs);

@@ -1,6 +1,9 @@
-//! Measures first pages of searches over all logs at once, as a node asks its groups, and point
-//! reads. In this benchmark an agent appears in every log, in a cluster only in one. At first this
-//! process has no log data in memory, but the page cache has everything that was not moved.
+//! Measures the latency of point reads and of the first page of a search. Each search runs on all
+//! logs concurrently, in the same way as a node queries its partitions.
+//!
+//! In this benchmark every agent appears in every log, whereas in a cluster an agent appears in
+//! only one. The process starts with no log data in its own memory, but the OS page cache contains
+//! all segments that have not been moved to the warm tier.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use nethical_protocol::limits::{INDEX_CACHE_BYTES_MAX, SEARCH_BYTES_MAX};
 use crate::CLUSTER;
 use crate::traffic::{AGENTS, RULES, START_NS, TENANTS, Traffic};
 
-/// Number of times that each query is asked, each time about another agent.
+/// Number of times that each query is run, each time with a newly chosen agent.
 const ASKED: usize = 100;
 
 fn milliseconds(duration: Duration) -> f64 {
@@ -51,7 +54,7 @@ async fn run_query(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: 
         let pages = join_all(stores.iter().map(|store| store.search(&cache, &search))).await;
         times.push(started.elapsed());
         for page in pages.into_iter().map(|page| page.expect("it searches")) {
-            assert!(page.hits.len() == limit || page.is_end, "a first page is whole");
+            assert!(page.hits.len() == limit || page.is_end, "the first page is complete");
             found += page.hits.len();
         }
     }
@@ -77,7 +80,8 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
     let hot = Tiers::of(stores).hot;
     let started = Instant::now();
     for store in stores {
-        // All written records are durable. This is set here because no segment writer runs.
+        // All written records are already durable. Advance the tail manually, because no segment
+        // writer is running.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
             store.maintain(first, &Rule::default(), &rate_limit).await.expect("it moves");
@@ -87,7 +91,7 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
     let per_leaf = |bytes: u64| bytes as f64 / warm.leaves.max(1) as f64;
     let ratio = |of: u64, to: u64| of as f64 / to.max(1) as f64;
     println!(
-        "warm: {} segments in {:.1} s; hot {:.0} B a record, warm {:.0} B; leaves {:.0} B, packed {:.0} B ({:.2}:1)",
+        "warm: {} segments in {:.1} s; hot {:.0} B/record, warm {:.0} B; leaves {:.0} B, compressed {:.0} B ({:.2}:1)",
         warm.segments,
         started.elapsed().as_secs_f64(),
         per_leaf(hot.file_bytes),
@@ -110,8 +114,8 @@ async fn open(directory: &Path, logs: &[LogId], what: &str) -> Vec<Arc<AuditStor
 }
 
 pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, records: u64) {
-    // The first start finds no manifest. It reads every body to create the seals, and writes a
-    // manifest.
+    // The first startup finds no manifest, so it reads every body to compute the seals and then
+    // writes a manifest.
     drop(open(directory, logs, "start without manifests").await);
     let stores = open(directory, logs, "start").await;
     let span = traffic.now_ns - START_NS;
@@ -152,17 +156,18 @@ pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, rec
         .map(|number| Filter { verdict: Some(3), risk_min: Some(800), rule: rule(number), ..Filter::default() })
         .collect();
     for cold in [true, false] {
-        run_query(&stores, "agent and half the time, 50 newest", cold, &often, 50).await;
-        run_query(&stores, "a rare agent and half the time, 50 newest", cold, &seldom, 50).await;
-        run_query(&stores, "an agent that there is not, all time", cold, &never, 50).await;
+        run_query(&stores, "agent, half the period, 50 newest", cold, &often, 50).await;
+        run_query(&stores, "rare agent, half the period, 50 newest", cold, &seldom, 50).await;
+        run_query(&stores, "a nonexistent agent, all time", cold, &never, 50).await;
         run_query(&stores, "a session, all time", cold, &session, 50).await;
-        run_query(&stores, "blocked, risk from 800, a rule, 50 newest", cold, &risky, 50).await;
+        run_query(&stores, "blocked, risk >= 800, a rule, 50 newest", cold, &risky, 50).await;
     }
     read_some(&stores[0], &mut traffic, records, "one record by its decision id").await;
     make_warm(&stores).await;
     read_some(&stores[0], &mut traffic, records, "one record by its decision id, warm").await;
-    // Moved segments are not in the page cache, so the first round reads the disk.
+    // Segments that were just moved to the warm tier are not in the page cache, so the first round
+    // reads from disk.
     for cold in [true, false] {
-        run_query(&stores, "agent and half the time, 50 newest, warm", cold, &often, 50).await;
+        run_query(&stores, "agent, half the period, 50 newest, warm", cold, &often, 50).await;
     }
 }

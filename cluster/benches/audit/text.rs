@@ -1,5 +1,5 @@
-//! Measures the size of a log's first segment as a text index, and the cost of creating, opening,
-//! searching and reducing it.
+//! Measures the size of the text index for a log's first segment, and the time taken to build it,
+//! decode it, search it and remove one agent's bodies from it.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ struct Record {
     plaintext: Vec<u8>,
 }
 
-/// Reads the records of the first segment, closed or open.
+/// Reads and decrypts the records of the first segment, which may be closed or open.
 fn records(directory: &Path, log: LogId) -> Vec<Record> {
     let file = directory.join(dir_of(log)).join(format!("{:020}.seg", 0));
     let bytes = std::fs::read(file).expect("a segment");
@@ -32,7 +32,8 @@ fn records(directory: &Path, log: LogId) -> Vec<Record> {
     scan.map(|record| Record { leaf: record.leaf.to_vec(), plaintext: decrypt(record.body) }).collect()
 }
 
-/// Bodies of the segment. Each needs only its agent's key.
+/// Converts records into documents for indexing. The agent is the only data subject of each
+/// document.
 fn docs(records: &[Record]) -> Vec<Doc> {
     let doc = |(position, record): (usize, &Record)| {
         let leaf = LeafV1::decode(&record.leaf).ok()?;
@@ -43,15 +44,15 @@ fn docs(records: &[Record]) -> Vec<Doc> {
     records.iter().enumerate().filter_map(doc).collect()
 }
 
-/// Creates the index and prints size and time. Uses CPU time, so other processes do not affect the
-/// result.
+/// Builds the index and prints its size and timings. Timings use CPU time, so that other processes
+/// do not affect the result.
 pub fn measure(directory: &Path, log: LogId) {
     let records = records(directory, log);
     let begun = on_core_ns();
     let docs = docs(&records);
     let read = on_core_ns();
     if docs.is_empty() {
-        println!("as a text index: no body has words");
+        println!("text index: no bodies to index");
         return;
     }
     let count = docs.len();
@@ -74,17 +75,17 @@ pub fn measure(directory: &Path, log: LogId) {
     let own = index.of_subjects([&agent]).expect("it reads");
     let left = index.without(&own).expect("it reads");
     let thinned = on_core_ns();
-    assert_eq!(left.len() as u64 + own.len(), count as u64, "what is not taken out stays");
+    assert_eq!(left.len() as u64 + own.len(), count as u64, "only the agent's bodies are removed");
     let each = |ns: u64| count as f64 * 1e9 / ns.max(1) as f64;
     let ms = |ns: u64| ns as f64 / 1e6;
     println!(
-        "as a text index: {:.1} B a body of {:.0} different words",
+        "text index: {:.1} B per body, {:.0} distinct words per body",
         length as f64 / count as f64,
         words as f64 / count as f64
     );
-    println!("       reading words {:.0} bodies/s, making {:.0} bodies/s", each(read - begun), each(made - making));
+    println!("       tokenizing {:.0} bodies/s, building {:.0} bodies/s", each(read - begun), each(made - making));
     println!(
-        "       opening {:.1} ms, a word {:.3} ms ({:.0} bodies found each), an agent taken out {:.0} ms",
+        "       decoding {:.1} ms, word lookup {:.3} ms ({:.0} bodies found each), removing an agent {:.0} ms",
         ms(opened - made),
         ms(answered - opened) / asked.len() as f64,
         found as f64 / asked.len() as f64,

@@ -1,5 +1,5 @@
-//! Writes logs like a node's segment writer: compresses and seals bodies, writes full frames, and
-//! syncs each segment before it counts.
+//! Writes logs in the same way as a node. It compresses and encrypts the bodies, writes full
+//! frames, and syncs each segment before counting it as closed.
 
 use std::fs::File;
 use std::io::Write;
@@ -23,10 +23,10 @@ use crate::made_up::Prose;
 use crate::traffic::Traffic;
 use crate::{CLUSTER, SEED};
 
-/// Names of the parts of a search index for printing.
+/// Display names of the sections of a search index.
 pub const PARTS: [&str; 9] = ["zones", "tenant", "agent", "session", "tool", "verdict", "risk", "rule", "kind"];
 
-/// Size and time of writing, summed over logs.
+/// Sizes and timings of the written data, summed over all logs.
 #[derive(Default, Clone)]
 pub struct Written {
     pub records: u64,
@@ -38,7 +38,7 @@ pub struct Written {
     pub part_bytes: [u64; PARTS.len()],
     /// Number of records in closed segments.
     pub closed: u64,
-    /// Time for creating indexes, roots of tiles and footers.
+    /// Time spent building search indexes, tile roots and footers.
     pub closing: Duration,
 }
 
@@ -64,7 +64,7 @@ impl Written {
     }
 }
 
-/// Segment being written.
+/// The segment that is being written.
 struct Open {
     writer: SegmentWriter,
     file: File,
@@ -96,7 +96,7 @@ impl Open {
     }
 }
 
-/// Writes one log of `records` decisions below `directory`, with its signed checkpoint.
+/// Writes a log of `records` decisions and its signed checkpoint under `directory`.
 pub fn log(directory: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn()) -> (Traffic, Written) {
     let directory = directory.join(dir_of(log));
     std::fs::create_dir_all(&directory).expect("a directory");

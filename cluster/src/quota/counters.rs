@@ -1,7 +1,8 @@
-//! All counters of a tenant's limits, the fullest first.
+//! Lists the counters of a tenant's limits, with the most heavily used first.
 //!
-//! Each partition names its fullest counters. Ledgers know their keys only as keyed ids, so the names
-//! come from the newest decisions that were counted by them. A name that was erased stays unknown.
+//! Each partition reports its counters with the highest usage. Ledgers store counter keys only as
+//! keyed ids, so the readable names are taken from the most recent decisions that were charged to
+//! each counter. A name that was erased is reported as unknown.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,24 +32,25 @@ use crate::quota::usage::{DECISION, RPC_TIMEOUT, named_limit, totals};
 use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
 use crate::rules::view::Tenant;
 
-/// Counters of each limit, unless the query says otherwise.
+/// Default number of counters to return per limit.
 const TOP_DEFAULT: usize = 20;
 const TOP_MAX: usize = 200;
-/// Most counters in an answer.
+/// Maximum number of counters in a response.
 const COUNTERS_MAX: usize = 1_000;
-/// Decisions that are read to name a counter whose key no index has.
+/// Maximum number of decisions that are read to find a counter's names when its key is not indexed.
 const SEARCHED_MAX: usize = 256;
-/// Counters that are named at the same time.
+/// Number of counters whose names are looked up concurrently.
 const NAMED_AT_ONCE: usize = 8;
 
-/// The fullest counters of a tenant's limits. A limit that nobody has used has one row without names.
+/// Returns the most heavily used counters of a tenant's limits. An unused limit is represented by a
+/// single row without key values.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let view = quota.rules.view();
     let tenant = quota.rules.tenant(&query.tenant)?;
     let limit = named_limit(&view, &query)?;
     let top = query.top.unwrap_or(TOP_DEFAULT);
     if !(1..=TOP_MAX).contains(&top) {
-        return Err(Problem::new(Code::MalformedRequest, format!("top must be 1 to {TOP_MAX}")));
+        return Err(Problem::new(Code::MalformedRequest, format!("`top` must be between 1 and {TOP_MAX}")));
     }
     let limits: Vec<_> =
         view.limits_of(&query.tenant).filter(|(number, _)| limit.is_none_or(|only| only == *number)).collect();
@@ -85,7 +87,7 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
     Ok(rows)
 }
 
-/// At most `count` distinct counters of each limit, the fullest first.
+/// Returns at most `count` distinct counters per limit, in descending order of usage.
 fn fullest(counters: impl Iterator<Item = LimitUsageV1>, count: usize) -> Vec<LimitUsageV1> {
     let mut distinct: Vec<LimitUsageV1> = counters.collect();
     distinct.sort_by_key(|counter| (counter.limit, counter.key, Reverse(counter.used)));
@@ -111,7 +113,8 @@ fn unused(spec: &LimitSpec) -> LimitUsage {
     }
 }
 
-/// What limits know of a recorded decision. Only its action has the person.
+/// Reconstructs the attributes that limits use from a recorded decision. The leaf does not contain
+/// the user, so the user is set only if `action` is given.
 pub fn subject_of(tenant: &Tenant, decided: &DecisionLeaf, action: Option<&Action>) -> Subject<'static> {
     let DecisionLeaf { session, cohort, tool, region, .. } = *decided;
     let user = action.and_then(|action| user_in(&action.context_json));
@@ -120,7 +123,7 @@ pub fn subject_of(tenant: &Tenant, decided: &DecisionLeaf, action: Option<&Actio
     Subject { session, cohort, tool, region, user, ..Subject::of(actor) }
 }
 
-/// An action's values for the parts of a limit's key, without the tenant.
+/// Returns the action's value for each part of a limit's key, except the tenant.
 pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
     let value = |part: &KeyPart| match part {
         KeyPart::Tenant => None,
@@ -134,7 +137,8 @@ pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
     key.iter().filter_map(|part| Some((part.as_str().to_owned(), value(part)?))).collect()
 }
 
-/// Finds the values by which a counter counts.
+/// Looks up the readable values of a counter's key parts, such as the agent name, in the audit
+/// trail.
 async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &LimitUsageV1) -> BTreeMap<String, String> {
     let parts: Vec<KeyPart> = limit.key.iter().copied().filter(|part| *part != KeyPart::Tenant).collect();
     let key = Some(counter.key);
@@ -164,7 +168,8 @@ async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &Limi
 }
 
 impl CountersRequestV1 {
-    /// Answers with a group's fullest counters, if a quorum has confirmed this node as its leader.
+    /// Returns a partition's counters with the highest usage, after a quorum has confirmed that
+    /// this node is the partition's leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> CountersResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let counters = replica.machine.lock().ledger.counters(self.tenant, quota.env.clock.wall_ns());

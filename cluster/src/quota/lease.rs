@@ -1,9 +1,13 @@
-//! Leases between partitions. If a group's share of a limit is too small, its leader asks the
-//! leader of the limit's parent. The parent may make other groups return unused units (ARCHITECTURE
-//! 7). Leaders also renew shares in the background, after actions and on a timer.
+//! The lease protocol between partitions.
 //!
-//! Apply makes all decisions on both sides; this module only sends messages. A lost message costs
-//! only time: the repeated request has the same counters and gets the same grant.
+//! If a partition's lease of a shared limit is too small for an action, its leader requests more
+//! units from the leader of the limit's parent partition. The parent may recall unused units from
+//! other partitions to satisfy the request. Leaders also renew leases in the background, both after
+//! actions and on a timer.
+//!
+//! The ledgers on both sides make all decisions when they apply commands, and this module only
+//! exchanges messages. A lost message only causes a delay, because the retried request carries the
+//! same counters and receives the same grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,32 +31,37 @@ use crate::replicas::leaders::{call_leader, local_leader};
 use crate::rules::view::ControlView;
 use crate::runtime::rpc::LeaderError;
 
-/// Maximum wait of a child for its parent. Covers a recall, three commits of 120 ms, and two round
-/// trips of 330 ms: the first node that is asked may only name the leader.
+/// Maximum time that a child waits for the parent's response. It allows for a recall, three commits
+/// of 120 ms and two round trips of 330 ms. Two round trips are needed if the first node contacted
+/// only redirects to the leader.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Maximum wait of a parent for other children's returns. Covers [`IN_USE_TIMEOUT`], one commit and
-/// two such round trips.
+/// Maximum time that a parent waits for other children to return units. It allows for
+/// [`IN_USE_TIMEOUT`], one commit and two round trips of 330 ms.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
-/// Maximum wait of a child until its actions release units that it should return. Slightly longer
-/// than actions may keep unneeded units (`PINNED_AFTER_NS`), so that an action which needs nothing
-/// else can get them.
+/// Maximum time that a child waits for its actions to unpin units that it is about to return.
+///
+/// It is slightly longer than an action may pin units that it cannot use yet (`PINNED_AFTER_NS`),
+/// so that another action, which needs only those units, can obtain them.
 const IN_USE_TIMEOUT: Duration = Duration::from_millis(400);
-/// Interval between two checks of units still in use.
+/// Interval at which a child checks whether the units that it is about to return are still in use.
 const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Time limit for an entry in the group's own log.
+/// Timeout for committing an entry to the partition's own log.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Retry-After in milliseconds if a parent could not be asked.
+/// The `Retry-After` value, in milliseconds, when a lease request fails.
 const RETRY_MS: u64 = 500;
 
-/// Requests all missing shares for an action at once. On return, the group's own log has a larger
-/// share or a refusal from each parent. Several callers share one request, so another may have used
-/// up the units. If a caller stops waiting, its requests continue; the units stay available or are
-/// returned when the parent needs them.
+/// Concurrently requests all leases that an action is missing.
+///
+/// When this function returns, the partition's own log contains a grant or a refusal from each
+/// parent. Concurrent callers share one request, so another caller may already have spent the
+/// granted units. If the caller stops waiting, its requests still complete. The granted units then
+/// remain available until they are spent or the parent recalls them.
 ///
 /// # Errors
-/// `lease-unavailable` if no parent has refused, but one could not be asked in time. Nothing is
-/// then decided. A single refusal decides the action, whatever the other parents answer.
+/// Returns `lease-unavailable` if a request failed or timed out and no parent refused. No decision
+/// has been made in that case. A single refusal is enough to decide the action, regardless of the
+/// other parents' responses.
 pub async fn fetch_all(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
@@ -78,11 +87,11 @@ async fn fetch(
         quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
     }
     let answer = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
-    answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
+    answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this node is no longer the partition's leader")))
 }
 
-/// Renews shares and reports units that were counted before a grant, in the background. The answers
-/// go to the log. If one is lost, the next such action asks again.
+/// Starts background requests that renew leases and report overdrafts. The responses are written to
+/// the log. If a response is lost, the next action that uses the lease triggers another request.
 pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
         let request = leader_state.machine().lock().ledger.prefetch_request(one, quota.env.clock.wall_ns());
@@ -92,8 +101,8 @@ pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &
     }
 }
 
-/// Renews and returns the shares that become due between actions, in the partitions that this node
-/// leads. Runs until the node stops.
+/// Periodically renews or returns the leases that become due while no actions arrive, in all
+/// partitions that this node leads. Runs until the node stops.
 pub async fn run_renewals(quota: Arc<Quota>) {
     loop {
         quota.env.clock.tick(Duration::from_nanos(SCAN_INTERVAL_NS)).await;
@@ -110,7 +119,8 @@ pub async fn run_renewals(quota: Arc<Quota>) {
     }
 }
 
-/// Sends requests until there are no more.
+/// Sends the queued requests for one lease until the queue is empty, and passes the results to the
+/// waiting actions.
 async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
     while let Some(PendingLeaseRequest { mut request, result_sender, is_ahead }) = leader_state.fetches.next(&lease_key)
     {
@@ -124,7 +134,8 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
             }
             continue;
         }
-        // Updates the counters, because more may have been used or received since.
+        // Refresh the counters, because units may have been spent or granted since the request was
+        // queued.
         request.counters = leader_state.machine().lock().ledger.share(&request.lease).counters;
         let fetched = fetch_once(&quota, &leader_state, request).await;
         sometimes!(fetched.is_err(), "a lease was not to be had");
@@ -132,8 +143,8 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
     }
 }
 
-/// Returns the units of a share that is about to end, and tells the parent. If this fails, the
-/// parent counts them as spent.
+/// Returns the unused units of a lease that is about to expire, and reports this to the parent. If
+/// the report fails, the parent counts the units as spent.
 async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: LeaseKey) {
     let Some(replica) = quota.replicas.partition(leader_state.group()) else { return };
     if give_back(&replica, leader_state, lease).await.is_some() {
@@ -142,8 +153,10 @@ async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: Le
     }
 }
 
-/// Renews a share or reports the units now owed, if that is still needed. Repeats this once if the
-/// share was reset meanwhile, because only then the debt can be reported.
+/// Renews a lease or reports its current debt, unless that is no longer necessary.
+///
+/// If the response starts a new lifetime of the lease and debt remains, a second request is sent,
+/// because the debt can be reported only within that lifetime.
 async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = leader_state.machine().lock();
@@ -170,17 +183,17 @@ async fn fetch_once(
     leader_state: &LeaderState,
     request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
-    let parent = parent_of(quota, &request.lease).ok_or_else(|| unavailable("its tenant is unknown here"))?;
+    let parent = parent_of(quota, &request.lease).ok_or_else(|| unavailable("this node does not know the tenant"))?;
     let message = LeaseRequestV1 { group: parent, request };
     let take = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != request.lease {
-        return Err(unavailable("the parent answered for another limit"));
+        return Err(unavailable("the parent partition responded with a different lease"));
     }
     let replica = quota
         .replicas
         .partition(leader_state.group())
-        .ok_or_else(|| unavailable("the partition has no replica here"))?;
+        .ok_or_else(|| unavailable("this node has no replica of the partition"))?;
     let outcome = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
     replica
@@ -190,13 +203,13 @@ async fn fetch_once(
     Ok(outcome)
 }
 
-/// Parent of a lease: a partition of its tenant's own home. A counter for all tenants is in the
-/// cluster's first home.
+/// Returns the parent partition of a lease, which is in the home of the lease's tenant. For a
+/// counter that spans all tenants, the parent is in the cluster's first home.
 pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
     parent_in(&quota.topology.now(), &quota.rules.view(), lease)
 }
 
-/// Like [`parent_of`], under this topology and these rules.
+/// Like [`parent_of`], but uses the given topology and control state.
 pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKey) -> Option<GroupId> {
     let home = match lease.tenant.is_none() {
         true => topology.homes.first(),
@@ -205,14 +218,15 @@ pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKe
     home?.lease_parent(lease.slot)
 }
 
-/// Problem for a used-up share that cannot be enlarged now. Nothing was decided.
+/// Returns the error for a lease that is used up and cannot be extended right now. No decision has
+/// been made.
 pub fn unavailable(why: &str) -> Problem {
-    let detail = format!("this partition's share of a limit is spent, and its parent could not be asked: {why}");
+    let detail = format!("this partition has used up its lease of a shared limit and could not obtain more: {why}");
     Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(RETRY_MS)
 }
 
 impl LeaseRequestV1 {
-    /// Answers a child's request, if this node leads the parent group.
+    /// Handles a child's lease request, if this node is the leader of the parent partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
         grant(&quota, &replica, &leader_state, self.request)
@@ -221,8 +235,8 @@ impl LeaseRequestV1 {
     }
 }
 
-/// Grants from the remaining units. If they are too few, makes other groups return unused ones and
-/// tries again.
+/// Grants a lease from the remaining units. If too few remain, recalls unused units from the other
+/// children and tries again.
 async fn grant(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
@@ -241,28 +255,29 @@ async fn grant(
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, (*child, rest)))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
-    // The other groups have now reported their usage.
+    // The recalls have brought the other children's reported usage up to date.
     let used = freed.iter().flatten().map(|noted| noted.used).max().unwrap_or(0);
-    // The first answer may only have repeated a grant that was lost, such as that of a renewal.
+    // The first response may only have repeated a lost grant, such as a renewal. In that case, the
+    // parent may have more units even if the recalls freed none.
     let may_have_more = came_back || first.given(&request) > 0;
     let again = if may_have_more { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| LeaseResponse { used: again.used.max(used), ..again });
     match again {
         Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
-        // Only if every group has answered, it is certain that nothing is left.
+        // The limit is certainly exhausted only if every child has responded to the recall.
         Ok(again) if everybody => {
             sometimes!(again.given(&request) > 0, "a parent had less left than who waited needed");
             leader_state.fetches.record_drained(&request, quota.env.clock.now());
             Ok(again.take(&request, true))
         }
         Ok(again) if again.given(&request) > 0 => Ok(again.take(&request, false)),
-        Ok(_) => Err("a partition that may hold some of the limit does not answer".to_owned()),
+        Ok(_) => Err("a partition that may hold an unused lease of the limit did not respond".to_owned()),
         Err(why) => Err(why),
     }
 }
 
-/// Makes one child return its unused units, and records this. Returns the parent's result, or
-/// `None` if the child did not answer.
+/// Recalls the unused units of one child and records the return in the parent's log. Returns the
+/// parent's result, or `None` if the child did not respond or the return could not be recorded.
 async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
@@ -280,7 +295,7 @@ async fn freed_by(
     granted_in(replica, leader_state, noted).await.ok()
 }
 
-/// Result of a request in the parent's log.
+/// The result of applying a lease request to the parent's ledger.
 struct LeaseResponse {
     life_ns: (u64, u64),
     granted: u64,
@@ -291,18 +306,19 @@ struct LeaseResponse {
 }
 
 impl LeaseResponse {
-    /// Units that the child may use beyond those it knew of.
+    /// Returns the granted units that the child did not yet know about when it sent the request.
     fn given(&self, request: &LeaseDemandV1) -> u64 {
         let known = if self.life_ns.0 == request.counters.born_ns { request.counters.granted } else { 0 };
         self.granted.saturating_sub(known)
     }
 
-    /// True if the grant is enough for everything waiting at the child.
+    /// Returns `true` if the grant is large enough for all actions that are waiting at the child.
     fn covers(&self, request: &LeaseDemandV1) -> bool {
         self.given(request) >= request.waiting
     }
 
-    /// Request for the remaining need, as the child would send it after receiving this grant.
+    /// Returns a request for the units that are still needed, as the child would send it after
+    /// receiving this grant.
     fn rest_of(&self, request: &LeaseDemandV1) -> LeaseDemandV1 {
         let given = self.given(request);
         if given == 0 {
@@ -332,7 +348,7 @@ impl LeaseResponse {
     }
 }
 
-/// Passes one request through the parent's log.
+/// Proposes a lease request to the parent's log and returns the result of applying it.
 async fn granted_in(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
@@ -344,22 +360,25 @@ async fn granted_in(
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
             Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used })
         }
-        _ => Err("the limit's parent does not know the limit or its window yet".to_owned()),
+        _ => Err("the parent partition does not know the limit or its current window yet".to_owned()),
     }
 }
 
 impl RecallRequestV1 {
-    /// Answers a parent's recall, if this node leads the child group.
+    /// Handles a parent's recall request, if this node is the leader of the child partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> RecallResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
         give_back(&replica, &leader_state, self.lease).await.ok_or(LeaderError::NotLeader(None))
     }
 }
 
-/// Returns unused units, and answers after this is in the log. A child without unused units answers
-/// at once. If waiting actions hold units, the child first waits until they have used or released
-/// them. It also waits for a renewal under way: the parent must not refuse for lack of units that
-/// are on their way here.
+/// Returns the unused units of a lease to the parent, and yields the lease's counters once the
+/// return is committed. A child that has no unused units responds immediately.
+///
+/// If waiting actions have pinned the units, the child first waits for the actions to spend or
+/// unpin them. It also waits for any renewal in flight, so that the parent does not refuse a
+/// request because of units that this child is about to receive. The wait is limited to
+/// [`IN_USE_TIMEOUT`].
 async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = leader_state.now() + IN_USE_TIMEOUT;
     loop {

@@ -1,4 +1,4 @@
-//! Messages about usage, leases and settlements.
+//! RPC messages for limit usage, leases and settlements.
 
 use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use nethical_ledger::quota::whole::{LimitUsageV1, TotalUsageV1};
@@ -11,81 +11,84 @@ use crate::runtime::rpc::leader_responses;
 message! {
     /// Reports the actual usage of an action with a reservation.
     struct SettleRequestV1 {
-        /// Decision that made the reservation.
+        /// The decision that made the reservation.
         pub decision: DecisionId,
-        /// Usage as reported by the client.
+        /// The usage that the client reported.
         pub outcome: ActionOutcome,
     }
 
-    /// Requests a larger share of a leased limit.
+    /// Requests more units of a shared limit from its parent partition.
     struct LeaseRequestV1 {
-        /// Group of the lease's parent.
+        /// The Raft group of the parent partition.
         pub group: GroupId,
-        /// Requested share.
+        /// The lease and the units that the child requests.
         pub request: LeaseDemandV1,
     }
 
-    /// Asks a child to return the units that it does not use.
+    /// Requests that a child partition return the unused units of a lease.
     struct RecallRequestV1 {
-        /// Group of the child.
+        /// The Raft group of the child partition.
         pub group: GroupId,
-        /// Lease to return from.
+        /// The lease whose units are recalled.
         pub lease: LeaseKey,
     }
 
-    /// Asks for the usage of all limits that bind an agent.
+    /// Requests the usage of all limits that apply to an agent.
     struct UsageRequestV1 {
-        /// Tenant name.
+        /// The name of the tenant.
         pub tenant: String,
-        /// Name.
+        /// The name of the agent.
         pub agent: String,
-        /// The person behind the agent, for limits by person. Empty for none.
+        /// The user for whom the agent acts, which selects the counter of per-user limits. Empty if
+        /// there is no user.
         pub user: String,
     }
 
-    /// Asks for the fullest counters of a tenant's limits.
+    /// Requests the counters with the highest usage for each of a tenant's limits.
     struct CountersRequestV1 {
-        /// The group.
+        /// The Raft group of the partition to query.
         pub group: GroupId,
-        /// The tenant.
+        /// The tenant whose limits are queried.
         pub tenant: KeyedId,
-        /// Only this limit.
+        /// If set, restricts the response to this limit.
         pub limit: Option<LimitNumber>,
-        /// Most counters of each limit.
+        /// Maximum number of counters to return per limit.
         pub count: u32,
     }
 
-    /// Asks for a group's shares of leases.
+    /// Requests the state of the leases that a partition holds as a child.
     struct SharesRequestV1 {
-        /// The group.
+        /// The Raft group of the partition to query.
         pub group: GroupId,
-        /// Leases to report.
+        /// The leases to report on.
         pub leases: Vec<LeaseKey>,
     }
 
-    /// Asks the parent of leases for their total usage.
+    /// Requests the total usage of shared limits from their parent partition.
     struct LeaseTotalsRequestV1 {
-        /// The group.
+        /// The Raft group of the parent partition.
         pub group: GroupId,
-        /// Leases with the counters of each group.
+        /// Each lease, with the counters that each child partition reported for it.
         pub told: Vec<(LeaseKey, Vec<(u32, CountersV1)>)>,
     }
 }
 
 leader_responses! {
-    /// The reservation was settled now, or earlier with the same outcome.
+    /// The settlement, which was either just made or made earlier with the same outcome.
     SettleResponseV1 = Settlement;
-    /// Grant or refusal, as recorded in the parent's log.
+    /// The grant or refusal, as recorded in the parent's log.
     LeaseResponseV1 = LeaseGrantV1;
-    /// Counters of the child's share after the return.
+    /// The counters of the child's lease after the units were returned.
     RecallResponseV1 = CountersV1;
-    /// Usage ordered by limit number, and the agent's last decision. Limits count by that
-    /// decision's session, cohort, tool and region.
+    /// The usage, ordered by limit number, and the agent's last decision. The session, cohort, tool
+    /// and region of that decision select the counters.
     UsageResponseV1 = (Vec<LimitUsageV1>, Option<DecisionId>);
-    /// The fullest counters of each limit.
+    /// The counters with the highest usage for each limit.
     CountersResponseV1 = Vec<LimitUsageV1>;
-    /// Counters of a group's shares and the units that its reservations hold, one per lease, in order.
+    /// For each requested lease, in request order, its counters and the units that the partition's
+    /// reservations have set aside.
     SharesResponseV1 = Vec<(CountersV1, u64)>;
-    /// Totals, one per lease, in order. `None` if the limit is not known here.
+    /// The total usage for each requested lease, in request order, or `None` if the parent does not
+    /// know the limit.
     LeaseTotalsResponseV1 = Vec<Option<TotalUsageV1>>;
 }

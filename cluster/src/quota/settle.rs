@@ -1,8 +1,8 @@
-//! Settles reservations as leader of the decision's group: turns the client's report into a
-//! command, and its leaf into the answer.
+//! Settles reservations on the leader of the partition that made the decision. The client's usage
+//! report is converted to a command, and the resulting audit leaf is converted to the response.
 //!
-//! The leaf of the decision contains the reserved amounts and the tenant, so the client does not
-//! have to repeat them. Apply checks that the reservation is still open.
+//! The decision's leaf contains the tenant and the reserved amounts, so the client does not have to
+//! repeat them. The ledger checks that the reservation is still open when it applies the command.
 
 use std::sync::Arc;
 
@@ -25,16 +25,18 @@ use crate::replicas::leaders::local_leader;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Millionths of a currency that any action may report.
+/// The monetary amount that any settlement may report, regardless of its reservation, in millionths
+/// of the currency unit.
 const MONEY_PLAUSIBLE: u64 = 1_000_000_000;
-/// Tokens that any action may report.
+/// The number of tokens that any settlement may report, regardless of its reservation.
 const TOKENS_PLAUSIBLE: u64 = 20_000_000;
-/// Beyond that, it may report this many times what it has reserved. More is a mistake, which would
-/// block everybody who shares the limit.
+/// Above [`MONEY_PLAUSIBLE`] or [`TOKENS_PLAUSIBLE`], a settlement may report at most this multiple
+/// of the reserved amount. A larger amount is assumed to be a mistake, and would block every agent
+/// that shares the limit.
 const OVERRUN_FACTOR_MAX: u64 = 1_000;
 
 impl SettleRequestV1 {
-    /// Settles a reservation, if this node leads the decision's group.
+    /// Settles a reservation, if this node is the leader of the partition that made the decision.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.decision.log.group)?;
         Ok(settle_as_leader(&quota, &replica, &leader_state, &self).await?)
@@ -65,11 +67,11 @@ async fn settle_as_leader(
             let (leaf, hash) = quota.reader.leaf(request.decision.log.group, *leaf_index).await?;
             (leaf, hash, true, matches!(entry.results[at].outcome, OutcomeV1::Duplicate { .. }))
         }
-        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
+        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "the partition's leader changed")),
         _ => return Err(forgotten(request.decision)),
     };
     let LeafEvent::ReservationEnded(ended) = &leaf.event else {
-        return Err(Problem::new(Code::Internal, format!("leaf {} is not a reservation's end", leaf.leaf_index)));
+        return Err(Problem::new(Code::Internal, format!("audit record {} is not a settlement", leaf.leaf_index)));
     };
     let mut units = view.units_of(&tenant);
     units.extend(reported(request).iter().map(|(name, _)| (tenant.keys.keyed_id("unit", name), name.clone())));
@@ -79,7 +81,7 @@ async fn settle_as_leader(
     }
 }
 
-/// Reads the decision with the reservation from the audit trail.
+/// Reads the decision that made the reservation from the audit trail.
 async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId) -> Result<DecisionLeaf, Problem> {
     let missing = || Problem::new(Code::NotFound, format!("there is no decision {id}"));
     let size = replica.machine.lock().tree().0;
@@ -90,7 +92,7 @@ async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId
     match leaf.event {
         LeafEvent::Decision(decided) if decided.reserved != 0 && decided.verdict < 2 => Ok(*decided),
         LeafEvent::Decision(_) => {
-            Err(Problem::new(Code::NoReservation, format!("decision {id} reserved nothing or was denied")))
+            Err(Problem::new(Code::NoReservation, format!("decision {id} made no reservation or was denied")))
         }
         _ => Err(missing()),
     }
@@ -103,8 +105,12 @@ fn reported(request: &SettleRequestV1) -> &[(String, u64)] {
     }
 }
 
-/// Creates the command. It contains units as keyed ids, and each must have been reserved. Its content
-/// is what the client has reported, so that a repeat has the same one without the price.
+/// Creates the settlement command, in which units are identified by keyed ids. Each reported unit
+/// must have been reserved.
+///
+/// The command's content MAC covers only the amounts that the client reported, not the amounts
+/// derived from the price. A retry therefore has the same MAC even when the price is no longer
+/// available.
 fn settle_of(
     tenant: &Tenant,
     (decided, price): (&DecisionLeaf, Option<&Price>),
@@ -118,12 +124,12 @@ fn settle_of(
         let unit = tenant.keys.keyed_id("unit", name);
         let Some((_, reserved, _)) = decided.each_cost().find(|(of, _, is_reserved)| *of == unit && *is_reserved)
         else {
-            return Err(malformed(format!("decision {} reserved no {name:?}", request.decision)));
+            return Err(malformed(format!("decision {} did not reserve the unit {name:?}", request.decision)));
         };
         let is_spend = money::is_money(name) || UNITS.contains(&name.as_str());
         let plausible = if money::is_money(name) { MONEY_PLAUSIBLE } else { TOKENS_PLAUSIBLE };
         if is_spend && *amount > plausible.max(reserved.saturating_mul(OVERRUN_FACTOR_MAX)) {
-            return Err(malformed(format!("{amount} {name} cannot be right for one action that reserved {reserved}")));
+            return Err(malformed(format!("{amount} {name} is implausibly high for a reservation of {reserved}")));
         }
         used.push((unit, *amount));
         text.extend_from_slice(&unit.0);
@@ -140,8 +146,8 @@ fn settle_of(
     Ok(SettleV1 { slot, tenant, decision, content, is_release, used })
 }
 
-/// Adds the sum of a model call's tokens and their price to the units used, unless the client has
-/// reported these itself.
+/// Adds a model call's total token count and its monetary cost to `used`, unless the client has
+/// reported them itself.
 fn add_derived(
     tenant: &Tenant,
     (decided, price): (&DecisionLeaf, Option<&Price>),
@@ -154,7 +160,7 @@ fn add_derived(
     };
     let tokens = Tokens::of(|name| find(used, name).or_else(|| find(&decided.costs, name)));
     if tokens.uncached().is_none() {
-        return Err(format!("the cached tokens are more than {INPUT}, which must include them"));
+        return Err(format!("the cached token count exceeds {INPUT}; {INPUT} must include the cached tokens"));
     }
     let money = match (find(used, INPUT).or(find(used, OUTPUT)), find(used, TOKENS)) {
         (Some(_), total) => {
@@ -171,13 +177,16 @@ fn add_derived(
 fn settle_conflict(leaf: &LeafV1, end: u8) -> Problem {
     let at = leaf.leaf_index;
     match usize::from(end) == ReservationEndV1::Expired as usize {
-        true => Problem::new(Code::ReservationExpired, format!("the reservation expired at leaf {at}")),
-        false => Problem::new(Code::ReservationConflict, format!("leaf {at} settled it with another outcome")),
+        true => Problem::new(Code::ReservationExpired, format!("the reservation has expired (audit record {at})")),
+        false => Problem::new(
+            Code::ReservationConflict,
+            format!("the reservation was already settled with a different outcome (audit record {at})"),
+        ),
     }
 }
 
 fn forgotten(id: DecisionId) -> Problem {
-    let detail = format!("the reservation of decision {id} ended so long ago that the partition forgot how");
+    let detail = format!("the reservation of decision {id} ended too long ago; its outcome is no longer stored");
     Problem::new(Code::RequestTooOld, detail)
 }
 
@@ -211,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reserved_units_can_be_settled_and_each_outcome_has_its_own_content() {
+    fn only_reserved_units_can_be_settled_and_each_outcome_has_a_distinct_mac() {
         let tokens = settle(used("tokens", 3)).expect("tokens are reserved");
         let unit = tenant().keys.keyed_id("unit", "tokens");
         assert_eq!((tokens.slot, tokens.decision, &tokens.used[..]), (Slot(9), 42, &[(unit, 3)][..]));

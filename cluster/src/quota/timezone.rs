@@ -1,7 +1,8 @@
-//! The clocks of time zones, for limits by people's calendar.
+//! Computes the UTC offsets of a time zone, for budgets with calendar windows.
 //!
-//! The node that gets a limit computes them once. Every replica then uses the same ones,
-//! whatever its own machine knows about time zones.
+//! The node that receives a limit's definition computes the offsets once and stores them in the
+//! definition. All replicas then use the same offsets, regardless of the time zone database on
+//! their hosts.
 
 use jiff::civil::date;
 use jiff::tz::TimeZone;
@@ -10,14 +11,18 @@ use jiff::{SignedDuration, Timestamp};
 use nethical_protocol::control::ZoneOffset;
 use nethical_protocol::error::{Code, Problem};
 
-/// Time for which the clocks are computed. Later, the last offset stays.
+/// The period for which offsets are computed. After this period, the last offset applies
+/// indefinitely.
 const AHEAD: SignedDuration = SignedDuration::from_hours(20 * 366 * 24);
 
-/// Clocks of a time zone from before last year on, oldest first. None for UTC. The same within a
-/// calendar year, so that an equal limit stays equal.
+/// Returns the UTC offsets of a time zone, oldest first, starting with the offset in effect on 1
+/// January of the previous year. An empty `name` means UTC and yields an empty list.
+///
+/// The result does not change within a calendar year, so submitting the same limit again yields an
+/// identical definition.
 ///
 /// # Errors
-/// `invalid-limit` if there is no such time zone.
+/// Returns `invalid-limit` if the time zone does not exist.
 pub fn clocks_of(name: &str, now_ns: u64) -> Result<Vec<ZoneOffset>, Problem> {
     if name.is_empty() {
         return Ok(Vec::new());
@@ -42,7 +47,7 @@ mod tests {
     const NOW_NS: u64 = 1_797_984_000_000_000_000;
 
     #[test]
-    fn clocks_are_those_of_the_place_for_twenty_years() {
+    fn offsets_match_the_time_zone_for_twenty_years() {
         let tokyo = clocks_of("Asia/Tokyo", NOW_NS).expect("it exists");
         assert_eq!(tokyo, [ZoneOffset { from_s: i64::MIN, ahead_s: 9 * 3_600 }]);
         let berlin = clocks_of("Europe/Berlin", NOW_NS).expect("it exists");

@@ -1,8 +1,9 @@
-//! Usage of the limits that bind an agent. For a limit shared between partitions, first asks each
-//! partition for its share and then the limit's parent for the total.
+//! Reports the usage of the limits that apply to an agent. For a shared limit, this first collects
+//! the lease counters from every partition and then requests the total from the limit's parent
+//! partition.
 //!
-//! Only reads. If a partition does not answer, the result names it and its possible usage, so that
-//! an incomplete result is recognisable.
+//! These queries are read-only. If a partition does not respond, the result lists that partition
+//! and the units that it may have used, so that the caller can tell that the result is incomplete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,14 +41,14 @@ use crate::rules::view::ControlView;
 use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
-/// Time limit for a partition's leader.
+/// Timeout for a request to a partition's leader.
 pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for finding the agent's last decision.
+/// Timeout for searching the audit trail for the agent's last decision.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Kind byte of a decision leaf.
+/// The kind byte that identifies an audit leaf as a decision.
 pub(super) const DECISION: u8 = 1;
 
-/// Usage of a tenant's limits, and the remaining capacity for one agent.
+/// Returns the usage and remaining capacity of the limits that apply to one agent.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let only = named_limit(&quota.rules.view(), &query)?;
     let UsageQuery { tenant, agent, user, .. } = query;
@@ -68,13 +69,14 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
     Ok(usage)
 }
 
-/// The number of the limit that a query names.
+/// Returns the number of the limit that the query selects, if it selects one.
 pub(super) fn named_limit(view: &ControlView, query: &UsageQuery) -> Result<Option<LimitNumber>, Problem> {
     let number = |id: &String| view.limit_number(&query.tenant, id).ok_or_else(|| not_found("limit", id));
     query.limit.as_ref().map(number).transpose()
 }
 
-/// Completes what one group knows of counters with what the other partitions have used of them.
+/// Converts counters that one partition reported to usage reports. For shared limits, this adds the
+/// usage of all other partitions.
 pub async fn totals(quota: &Arc<Quota>, counters: Vec<LimitUsageV1>) -> Vec<(LimitUsageV1, LimitUsage)> {
     let leases: Vec<LeaseKey> = counters.iter().filter_map(|counter| counter.lease).collect();
     let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(quota, &leases).await };
@@ -85,7 +87,7 @@ pub async fn totals(quota: &Arc<Quota>, counters: Vec<LimitUsageV1>) -> Vec<(Lim
         .collect()
 }
 
-/// The total use of leases, each with the part of it that is reserved.
+/// For each lease, the total usage and the part of it that reservations have set aside.
 type LeaseTotals = BTreeMap<LeaseKey, (TotalUsageV1, u64)>;
 
 fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent: &[u32]) -> LimitUsage {
@@ -107,13 +109,13 @@ fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent
     }
 }
 
-/// Parts of a limit's key that an agent can change from one action to the next.
+/// Returns the parts of a limit's key whose values can differ between the actions of one agent.
 fn parts_of(limit: &LimitSpec) -> impl Iterator<Item = KeyPart> {
     limit.key.iter().copied().filter(|part| !matches!(part, KeyPart::Tenant | KeyPart::Agent))
 }
 
-/// Values by which the limit counts: the person who was asked for, and those of the agent's last
-/// action.
+/// Returns the values of the key parts that select the limit's counter. The user comes from the
+/// query, and the other values come from the agent's last action.
 fn counted(limit: &LimitSpec, has_acted: bool, body: Option<&BodyV1>, user: &str) -> BTreeMap<String, String> {
     let action = match body {
         Some(BodyV1::Decision { action, .. }) => Some(action),
@@ -136,17 +138,17 @@ fn counted(limit: &LimitSpec, has_acted: bool, body: Option<&BodyV1>, user: &str
     parts_of(limit).map(part).map(|(part, name)| (part.to_owned(), name)).collect()
 }
 
-/// The tool that a limit names, if it is exactly one.
+/// Returns the tool name if the limit applies to exactly one tool, and an empty string otherwise.
 fn only_tool(limit: &LimitSpec) -> &str {
     let mut named = limit.tools_named().filter(|named| !is_pattern(named));
     named.next().filter(|_| limit.tools_named().count() == 1).map_or("", String::as_str)
 }
 
-/// A lease, with the counters that each partition has told.
+/// A lease, with the counters that each partition reported for it.
 type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 
-/// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
-/// groups.
+/// Returns the total usage across all partitions for each lease whose parent responded. Also
+/// returns the ids of the partitions that did not respond.
 async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (LeaseTotals, Vec<u32>) {
     let request = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
     let asks = quota.topology.partitions().map(request).collect();
@@ -174,7 +176,8 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (LeaseTotals, Vec<u3
     (leases.iter().enumerate().filter_map(with_reserved).collect(), silent)
 }
 
-/// Asks one parent, in as many messages as the counters of all partitions need.
+/// Requests totals from one parent, splitting the request into several messages if the counters of
+/// all partitions do not fit in one.
 async fn whole(quota: &Arc<Quota>, mut request: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, TotalUsageV1)>> {
     let mut found = Vec::new();
     while !request.told.is_empty() {
@@ -187,8 +190,8 @@ async fn whole(quota: &Arc<Quota>, mut request: LeaseTotalsRequestV1) -> Option<
 }
 
 impl UsageRequestV1 {
-    /// Answers with an agent's limits, if a quorum has confirmed this node as leader of the agent's
-    /// group.
+    /// Returns the usage of an agent's limits, after a quorum has confirmed that this node is the
+    /// leader of the agent's partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
         let group = group_of_agent(&quota.replicas, &self.tenant, &self.agent)?;
         let (replica, _) = confirmed_local_leader(&quota.replicas, group, REQUEST_TIMEOUT).await?;
@@ -237,12 +240,13 @@ async fn last_decision(
 }
 
 impl SharesRequestV1 {
-    /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
+    /// Returns the state of a partition's leases, after a quorum has confirmed that this node is
+    /// the partition's leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let machine = replica.machine.lock();
         let now_ns = quota.env.clock.wall_ns();
-        // Debts older than the allowed period are dropped, here as in the parent.
+        // Do not report debt that has expired, because the parent discards it too.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
         let reports = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
@@ -254,8 +258,8 @@ impl SharesRequestV1 {
 }
 
 impl LeaseTotalsRequestV1 {
-    /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
-    /// their parent group.
+    /// Returns the total usage of leases, after a quorum has confirmed that this node is the leader
+    /// of their parent partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let machine = replica.machine.lock();

@@ -47,8 +47,8 @@ fn actions_with_much_free_text_take_at_most_half_of_their_binary_size() {
     assert!(ratio >= 2.0, "the compression ratio is {ratio:.2}:1");
 }
 
-/// Removes the two free-text fields that the generator adds to every action. The tool's own
-/// arguments stay, including messages and code.
+/// Removes the two free-text fields that the generator adds to every action. The tool's arguments
+/// are retained, including messages and code.
 fn without_commentary(plaintext: &[u8]) -> Vec<u8> {
     let mut body = BodyV1::from_bytes(plaintext).expect("a generated body");
     let BodyV1::Decision { action, .. } = &mut body else { panic!("the body is not a decision") };
@@ -63,7 +63,7 @@ fn without_field(json: &str, name: &str) -> String {
     Value::Object(object).to_string()
 }
 
-/// Returns a decision as the API and `audit export` give it.
+/// Serializes a decision as JSON, in the format that the API and `audit export` return.
 fn json_of(names: NameSources<'_>, leaf_bytes: &[u8], plaintext: &[u8]) -> String {
     let leaf = LeafV1::decode(leaf_bytes).expect("a generated leaf");
     let body = BodyV1::from_bytes(plaintext).expect("a generated body");
@@ -86,7 +86,8 @@ fn json_of(names: NameSources<'_>, leaf_bytes: &[u8], plaintext: &[u8]) -> Strin
     serde_json::to_string(&entry).expect("an entry is serializable")
 }
 
-/// Encrypts the bodies, and returns the size of the whole warm file of these records.
+/// Encrypts the bodies, writes the records as a warm segment, and returns the total file size in
+/// bytes.
 fn warm_file_bytes(leaves: &[Vec<u8>], plaintexts: &[Vec<u8>]) -> u64 {
     let seal = SegmentSeal {
         meta: SegmentMeta::new(CLUSTER, LogId { group: GroupId(3), era: 1 }, 0),

@@ -1,5 +1,5 @@
-//! Measures how well the built-in dictionaries compress bodies and leaves outside their training
-//! data. The example `storage_files` trains dictionaries.
+//! Measures how well the built-in zstd dictionaries compress bodies and leaves that were not in
+//! their training data. The dictionaries are trained by the `storage_files` example.
 
 use nethical_audit::body::pack::DICTIONARY_1;
 use nethical_audit::body::{self, BodyKeyIds, OVERHEAD_BYTES};
@@ -11,7 +11,7 @@ use crate::made_up::{CORPUS, Prose};
 use crate::samples::{DICTIONARY_BYTES, bodies, leaves};
 
 #[test]
-fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
+fn bodies_outside_the_training_data_compress_to_less_than_half() {
     assert_eq!(DICTIONARY_1.len(), DICTIONARY_BYTES);
     let prose = Prose::of(CORPUS);
     let keys = BodyKeys::new(&[7; 32], None);
@@ -33,7 +33,7 @@ fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
 }
 
 #[test]
-fn leaves_that_it_was_not_trained_on_take_less_than_half_in_a_warm_segment() {
+fn leaves_outside_the_training_data_compress_to_less_than_half_in_a_warm_segment() {
     let log = LogId { group: GroupId(3), era: 1 };
     let meta = SegmentMeta::new("made up", log, 0);
     let seal =
@@ -46,6 +46,6 @@ fn leaves_that_it_was_not_trained_on_take_less_than_half_in_a_warm_segment() {
         writer.push(leaf, &stored);
     }
     let sums = writer.close().1.sums;
-    println!("{:.2}:1 with the heads of bodies in the packed part", sums.leaf_bytes as f64 / sums.packed_bytes as f64);
+    println!("{:.2}:1 with body headers in the compressed part", sums.leaf_bytes as f64 / sums.packed_bytes as f64);
     assert!(sums.leaf_bytes > 2 * sums.packed_bytes, "{sums:?}");
 }

@@ -1,6 +1,6 @@
-//! Generates actions for tests and benchmarks. Texts are drawn word by word from a corpus (a Markov
-//! chain), so that none repeats and none contains personal data. For load on a cluster, use
-//! `nethical load`, which has its own generator.
+//! Generates actions for tests and benchmarks. Free text is produced by a word-level Markov chain
+//! over a corpus, so that it does not repeat and contains no personal data. To generate load on a
+//! cluster, use `nethical load`, which has its own generator.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use nethical_ledger::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
 
-/// Frozen excerpts of documents that the body dictionary was not trained on. Do not update them:
-/// the thresholds of the compression tests depend on this text.
+/// Fixed excerpts from documents that the body dictionary was not trained on. Do not update them,
+/// because the thresholds in the compression tests depend on this text.
 pub const CORPUS: &str = include_str!("corpus.txt");
 
-/// Tools with the names of their arguments.
+/// The name, action kind and argument names of each generated tool.
 const TOOLS: [(&str, ActionKind, &[&str]); 12] = [
     ("search_flights", ActionKind::ToolCall, &["origin", "destination", "date", "cabin", "passengers"]),
     ("get_user_details", ActionKind::ToolCall, &["user_id", "fields"]),
@@ -34,13 +34,13 @@ const TOOLS: [(&str, ActionKind, &[&str]); 12] = [
     ("think", ActionKind::ToolCall, &["thought"]),
 ];
 
-/// Word sequences of a corpus.
+/// A word-level Markov chain built from a corpus.
 pub struct Prose {
     /// All distinct words.
     words: Vec<String>,
-    /// Text of the corpus, as numbers of words.
+    /// The corpus as a sequence of indexes into `words`.
     text: Vec<u32>,
-    /// Possible next words for each word, by number.
+    /// For each word, the words that follow it in the corpus, as indexes into `words`.
     after: Vec<Vec<u32>>,
 }
 
@@ -67,8 +67,8 @@ impl Prose {
         })
     }
 
-    /// Generates a text with this number of words. One word in six jumps to another place, so that
-    /// no text equals the corpus.
+    /// Generates a string of `words` words. One word in six is chosen at random from the whole
+    /// corpus, so that the output does not reproduce the corpus verbatim.
     fn text(&self, rng: &mut StdRng, words: usize) -> String {
         let mut at = *self.text.choose(rng).expect("words");
         let mut text = self.words[at as usize].clone();
@@ -82,7 +82,7 @@ impl Prose {
         text
     }
 
-    /// Plausible value for an argument with this name.
+    /// Generates a plausible value for the argument `name`.
     fn value(&self, rng: &mut StdRng, name: &str) -> Value {
         match name {
             "body" | "text" | "code" | "task" | "thought" | "messages" | "context" | "reason" => {
@@ -136,7 +136,7 @@ impl Prose {
         }
     }
 
-    /// Stored body of a generated action, about 1.2 KB.
+    /// Generates an action and returns its encoded plaintext body, which is about 1.2 KB.
     pub fn body(&self, rng: &mut StdRng) -> Vec<u8> {
         let body = BodyV1::Decision {
             price: None,

@@ -8,16 +8,17 @@ use nethical_protocol::ids::KeyedId;
 
 use crate::made_up::Prose;
 
-/// Size of the dictionary for bodies. This is zstd's own default.
+/// Size of the body dictionary in bytes, based on zstd's default dictionary size.
 pub const DICTIONARY_BYTES: usize = 112 * 1024;
 
-/// Generates the stored bodies of actions.
+/// Generates the encoded plaintext bodies of `count` actions.
 pub fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(seed);
     (0..count).map(|_| prose.body(&mut rng)).collect()
 }
 
-/// Generates leaves as in a warm segment: many tenants, with few agents that act often.
+/// Generates leaves that are typical of a warm segment, with many tenants and a small set of
+/// frequently active agents.
 pub fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let id = |rng: &mut StdRng| KeyedId(std::array::from_fn(|_| rng.random()));
