@@ -1,4 +1,4 @@
-//! The clock of a real machine.
+//! The production implementation of [`Clock`].
 #![allow(clippy::disallowed_methods, reason = "implements the seam")]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 use crate::Clock;
 
-/// Monotonic time since the node started and the wall clock of the machine.
+/// A clock that reports the monotonic time since its creation and the host's wall-clock time.
 pub struct RealClock {
     start: Instant,
 }
 
 impl RealClock {
-    /// A clock that starts at zero now.
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn new() -> Self {
         Self { start: Instant::now() }
     }
@@ -32,8 +32,8 @@ impl Clock for RealClock {
     }
 
     fn wall_ns(&self) -> u64 {
-        // A clock set before 1970 reads as 1970. The clock probe refuses it like any other wrong
-        // clock.
+        // A system clock set before 1970 is reported as 1970. The node's clock check then rejects
+        // it like any other incorrect clock.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)
     }
 

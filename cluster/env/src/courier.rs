@@ -1,5 +1,7 @@
-//! The interface through which notifications leave the cluster. Tenants choose their addresses, so an
-//! implementation must keep them from reaching the cluster's own network.
+//! The interface for sending notifications to receivers outside the cluster.
+//!
+//! Tenants choose the destination addresses, so an implementation must prevent requests to the
+//! cluster's internal network (server-side request forgery).
 
 use std::time::Duration;
 
@@ -8,63 +10,64 @@ use futures::future::BoxFuture;
 /// A message for one receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutboundMessage {
-    /// An HTTP POST of JSON.
+    /// An HTTP POST request with a JSON body.
     Post {
-        /// Headers beside the content's type.
+        /// The request headers, other than `Content-Type`.
         headers: Vec<(&'static str, String)>,
-        /// The JSON.
+        /// The JSON body.
         body: String,
     },
-    /// A mail in plain text.
+    /// A plain-text email.
     Mail {
-        /// The same for each attempt; becomes its `Message-ID`.
+        /// The id used in the `Message-ID` header. It is the same for every delivery attempt.
         id: String,
-        /// Its sender.
+        /// The sender's address.
         from: String,
-        /// Its recipients.
+        /// The recipients' addresses.
         to: Vec<String>,
-        /// Its subject.
+        /// The subject line.
         subject: String,
-        /// Its text.
+        /// The message body.
         text: String,
     },
 }
 
-/// What a failure says about another attempt.
+/// Whether and when a failed delivery should be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryHint {
-    /// The receiver may be back soon.
+    /// The failure may be temporary, so a retry may succeed.
     Transient,
-    /// It has asked for a pause of this length.
+    /// The receiver asked the sender to wait this long before retrying.
     Busy(Duration),
-    /// It has refused this message.
+    /// The receiver rejected this message.
     Rejected,
-    /// It wants no more messages.
+    /// The receiver no longer accepts any messages.
     Gone,
 }
 
-/// A delivery that was not confirmed. The message may have arrived all the same.
+/// A delivery that the receiver did not confirm. The message may still have arrived.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct DeliveryError {
-    /// The reason, without secrets and without text of the receiver.
+    /// The reason for the failure. It contains no secrets and no text supplied by the receiver.
     pub why: String,
-    /// The outlook.
+    /// Whether and when to retry.
     pub outlook: RetryHint,
 }
 
 impl DeliveryError {
-    /// A failure that another attempt may not have.
+    /// Creates an error for a temporary failure that can be retried.
     pub fn transient(why: impl Into<String>) -> Self {
         Self { why: why.into(), outlook: RetryHint::Transient }
     }
 }
 
-/// Delivers notifications. Each call ends within a bounded time, whatever the receiver does.
+/// Delivers notifications. Every call completes within a bounded time, regardless of how the
+/// receiver behaves.
 pub trait NotificationSender: Send + Sync {
-    /// Checks a parcel's addresses, and that the URL is one to which this node may connect. Sends
-    /// nothing. A name that does not resolve at present is accepted.
+    /// Validates a message's addresses and checks that this node is allowed to connect to the URL,
+    /// without sending anything. A hostname that does not currently resolve is accepted.
     fn check(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), String>>;
-    /// Delivers a parcel.
+    /// Delivers a message to the URL.
     fn send(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), DeliveryError>>;
 }

@@ -1,8 +1,10 @@
-//! Interfaces through which the cluster reaches time, randomness, network, disk and tasks.
+//! Traits through which the cluster accesses time, randomness, the network, the disk and task
+//! spawning.
 //!
-//! Production implements them in `cluster/os/`. The simulator implements the same traits in a
-//! fake world. Cluster code must not bypass them: clippy's disallowed methods refuse
-//! `Instant::now`, `SystemTime::now`, `tokio::spawn`, `std::fs` and similar calls everywhere else.
+//! The production implementations are in `cluster/os/`, and the simulator provides deterministic
+//! replacements. Cluster code must not bypass these traits. Clippy's `disallowed_methods` lint
+//! enforces this by rejecting `Instant::now`, `SystemTime::now`, `tokio::spawn`, `std::fs` and
+//! similar calls elsewhere.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,72 +27,78 @@ pub mod scope;
 pub use clock::RealClock;
 pub use scope::Scope;
 
-/// Everything that a node may access. Cheap to clone.
+/// Handles to all external resources that a node may access. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
-    /// Time.
+    /// The monotonic clock and the wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Tasks and random numbers of this node. Ends with the node.
+    /// Owns this node's tasks and random number generator. It is killed when the node stops.
     pub scope: Scope,
-    /// The other nodes.
+    /// The transport for calls to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Services outside the cluster.
+    /// The HTTP client for services outside the cluster.
     pub http: Arc<dyn HttpClient>,
-    /// The receivers of notifications.
+    /// Delivers notifications by webhook or email.
     pub courier: Arc<dyn courier::NotificationSender>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
-    /// Sealed file with this node's first keys. It is stored apart from the data.
+    /// The encrypted keyring file with this node's initial keys. It is stored separately from the
+    /// data.
     pub keyring: Arc<dyn KeyringFile>,
-    /// Local map that can be rebuilt at any time.
+    /// A local key-value store whose contents can be rebuilt at any time.
     pub kv: Arc<dyn Kv>,
-    /// Presence of the other nodes.
+    /// Tracks which other nodes have recently been in contact.
     pub directory: Arc<dyn Directory>,
-    /// Runs long computations.
+    /// Runs long computations outside the async worker threads.
     pub blocking_pool: Arc<dyn BlockingPool>,
-    /// Evaluates actions with long texts. It is a pool of its own, so that a verdict never waits
-    /// for maintenance.
+    /// Evaluates actions that contain long strings. It is separate from `blocking_pool`, so that
+    /// decisions never wait for maintenance work.
     pub evaluation_pool: Arc<dyn BlockingPool>,
-    /// Validates untrusted policy bundles.
+    /// The sandbox in which untrusted policy bundles are validated.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
-    /// The object stores of the cluster's backup, if it has one.
+    /// The object stores for the cluster's backup, if a backup is configured.
     pub backup: Option<BackupStores>,
 }
 
 /// The object stores of a backup.
 #[derive(Clone)]
 pub struct BackupStores {
-    /// Has the control group, and all homes without a store of their own.
+    /// The default store. It backs up the control group and every home that has no store of its
+    /// own.
     pub main: Arc<dyn ObjectStorage>,
-    /// Has the key-encryption keys. Without it, they are in the stores of their partitions.
+    /// A separate store for the key-encryption keys. If it is `None`, each key is kept in the same
+    /// store as its partition.
     pub keys: Option<Arc<dyn ObjectStorage>>,
-    /// Stores of single homes, by the home's name.
+    /// Dedicated stores for individual homes, keyed by home name.
     pub homes: BTreeMap<String, Arc<dyn ObjectStorage>>,
 }
 
-/// Time. `now` never goes back; `wall` may jump either way.
+/// A source of time. `now` is monotonic, while `wall_ns` may jump forwards or backwards.
 pub trait Clock: Send + Sync {
-    /// Monotonic time since an arbitrary start.
+    /// Returns the monotonic time since an arbitrary starting point.
     fn now(&self) -> Duration;
-    /// Nanoseconds since 1970 by this node's wall clock.
+    /// Returns this node's wall-clock time, in nanoseconds since the Unix epoch.
     fn wall_ns(&self) -> u64;
     /// Completes after `wait` of monotonic time.
     fn sleep(&self, wait: Duration) -> BoxFuture<'static, ()>;
 
-    /// Time until the next multiple of `period`: more than an eighth of it, and at most nine
-    /// eighths. Periodic tasks that wait this long wake an idle node together (timer coalescing).
+    /// Returns the time until the next multiple of `period` that is more than an eighth of a period
+    /// away. The result is therefore at most nine eighths of a period.
+    ///
+    /// Periodic tasks that sleep for this long wake up together, which reduces the wakeups of an
+    /// idle node (timer coalescing).
     fn until_tick(&self, period: Duration) -> Duration {
         let past_ns = (self.now() + period / 8).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
         period + period / 8 - Duration::from_nanos(past_ns as u64)
     }
 
-    /// Completes after [`Clock::until_tick`].
+    /// Sleeps for the duration that [`Clock::until_tick`] returns.
     fn tick(&self, period: Duration) -> BoxFuture<'static, ()> {
         self.sleep(self.until_tick(period))
     }
 }
 
-/// Waits for `work` for at most `wait`. Returns `None` if the time runs out first.
+/// Runs `work` with a timeout of `wait`. Returns `None` if the timeout expires first.
 pub async fn timeout<T>(clock: &dyn Clock, wait: Duration, work: impl Future<Output = T>) -> Option<T> {
     let sleep = clock.sleep(wait);
     tokio::pin!(work);
@@ -101,8 +109,8 @@ pub async fn timeout<T>(clock: &dyn Clock, wait: Duration, work: impl Future<Out
     }
 }
 
-/// Marks a named place in the code. A simulator may delay this node there or cut its power. Does
-/// nothing in production.
+/// Marks a named fault injection point, at which the simulator may delay this node or simulate a
+/// power loss. It does nothing in production.
 pub async fn pass(clock: &dyn Clock, place: &'static str) {
     match probe::point(place) {
         Point::Go => {}
@@ -111,55 +119,57 @@ pub async fn pass(clock: &dyn Clock, place: &'static str) {
     }
 }
 
-/// Classes of traffic between two nodes. Each has its own stream, so a snapshot never delays a
-/// heartbeat.
+/// A class of traffic between two nodes. Each lane has its own stream, so that a snapshot transfer,
+/// for example, never delays a heartbeat.
 ///
-/// The discriminants are numbers on the wire, and never change.
+/// The discriminants are part of the wire protocol and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Votes, heartbeats, clock probes.
+    /// Raft votes, heartbeats and clock probes.
     Pulse = 0,
     /// Log replication.
     Log = 1,
-    /// Control facts, holds, administration.
+    /// Updates to control state, holds and administrative operations.
     Control = 2,
-    /// Forwarded decisions.
+    /// Decision requests forwarded from another node.
     Decide = 3,
     /// Snapshots and segment copies.
     Bulk = 4,
 }
 
 impl Lane {
-    /// All lanes, indexed by their numbers.
+    /// All lanes, indexed by discriminant.
     pub const ALL: [Lane; 5] = [Lane::Pulse, Lane::Log, Lane::Control, Lane::Decide, Lane::Bulk];
 }
 
-/// Reasons for a call without an answer.
+/// The reason why a call to another node received no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// The call was never sent. The other node did not act on it.
+    /// The call was never sent, so the other node did not process it.
     #[error("not sent to node {to}: {why}")]
     NotSent {
-        /// The node called.
+        /// The destination node.
         to: NodeId,
-        /// Reason for not sending it.
+        /// The reason why the call was not sent.
         why: String,
     },
-    /// The call was sent, but no answer came. The other node may have acted on it.
-    #[error("no answer from node {to}: {why}")]
+    /// The call was sent, but no response arrived. The other node may have processed it.
+    #[error("no response from node {to}: {why}")]
     Lost {
-        /// The node called.
+        /// The destination node.
         to: NodeId,
-        /// Reason for ending the wait.
+        /// The reason why the caller stopped waiting.
         why: String,
     },
 }
 
-/// Calls to other nodes.
+/// The RPC transport between the nodes of a cluster.
 pub trait Transport: Send + Sync {
-    /// Sends `body` and returns the answer. The call is queued before this function returns. The
-    /// queue is bounded; a full one answers [`TransportError::NotSent`]. Calls on one lane to one
-    /// node arrive in the order in which they were made.
+    /// Sends `body` to another node and returns the response.
+    ///
+    /// The call is queued before this method returns, and calls to the same node on the same lane
+    /// arrive in order. The queue is bounded. If it is full, the call fails with
+    /// [`TransportError::NotSent`].
     fn call(
         &self,
         to: NodeId,
@@ -169,55 +179,62 @@ pub trait Transport: Send + Sync {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
-    /// Hands incoming calls to `service` from now on. Called once, before the node starts its
-    /// groups.
+    /// Starts passing incoming calls to `service`. It must be called only once, before the node
+    /// starts its Raft groups.
     fn serve(&self, service: Arc<dyn Service>);
 
-    /// Replaces the table of members with their addresses (`host:port`), which are looked up again
-    /// for each new connection. Nodes outside of it are neither called nor heard: a removed one is
-    /// cut off at once. A member with an empty address is heard, but cannot be called yet. This
-    /// node's own entry is ignored.
+    /// Replaces the table of cluster members and their addresses (`host:port`). An address is
+    /// resolved again for each new connection.
+    ///
+    /// Calls to and from nodes that are not in the table are rejected, and a removed node is
+    /// disconnected immediately. A member with an empty address may call this node but cannot be
+    /// called yet. This node's own entry is ignored.
     fn set_members(&self, members: &BTreeMap<NodeId, String>);
 
-    /// Binds this node to its cluster; later calls of this function change nothing. A call between
-    /// nodes that are bound to different clusters is never delivered. If only one of the two is
-    /// bound, it goes to [`Service::handle_unbound`].
+    /// Binds this node to a cluster id. Only the first call has an effect.
+    ///
+    /// Calls between nodes that are bound to different clusters are never delivered. If only one of
+    /// the two nodes is bound, the call is delivered to [`Service::handle_unbound`].
     fn set_cluster_id(&self, cluster_id: [u8; 32]);
 }
 
-/// Answers calls from other nodes.
+/// Handles calls from other nodes.
 pub trait Service: Send + Sync {
-    /// Takes one call. Calls on one lane from one peer come in order of arrival. Work that must
-    /// keep this order happens before the function returns; the rest happens inside the future.
-    /// Never panics, whatever the bytes.
+    /// Handles one call and returns the response. It must not panic on any input.
+    ///
+    /// Calls from the same peer on the same lane are passed in arrival order. Work that depends on
+    /// that order must be done before this method returns, and the remaining work in the returned
+    /// future.
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes>;
 
-    /// Like [`Service::handle`], if only one of the two nodes knows the id of its cluster. They may
-    /// then belong to different ones. The default ignores the call, and gives an empty answer.
+    /// Like [`Service::handle`], but used when only one of the two nodes knows its cluster id, so
+    /// that the nodes might belong to different clusters. The default implementation ignores the
+    /// call and returns an empty response.
     fn handle_unbound(&self, _from: NodeId, _lane: Lane, _kind: u16, _body: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(std::future::ready(Bytes::new()))
     }
 }
 
-/// Answer of a service outside the cluster. Untrusted.
+/// A response from a service outside the cluster. Its content is untrusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpResponse {
     /// HTTP status.
     pub status: u16,
-    /// The body, bounded by [`HTTP_RESPONSE_BYTES_MAX`].
+    /// The response body, which is at most [`HTTP_RESPONSE_BYTES_MAX`] bytes long.
     pub body: Bytes,
 }
 
-/// Maximum bytes read of an outside answer.
+/// Maximum size of a response body from an external service, in bytes.
 pub const HTTP_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// Services outside the cluster, such as witnesses and issuers of tokens.
+/// An HTTP client for services outside the cluster, such as audit witnesses and OIDC identity
+/// providers.
 pub trait HttpClient: Send + Sync {
-    /// Reads a resource of a service that this machine trusts. Returns the reason if there is no
-    /// answer within `deadline`.
+    /// Sends a GET request, verifying the server against the host's trusted root certificates.
+    /// Returns an error message if no response arrives within `deadline`.
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>>;
-    /// Posts a text and returns the answer. Returns the reason if there is none within `deadline`;
-    /// the text may have arrived all the same.
+    /// Sends a POST request with a plain-text body. Returns an error message if no response arrives
+    /// within `deadline`, in which case the server may still have received the request.
     fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>>;
 }
 
@@ -226,40 +243,44 @@ pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing. Creates it if `create` is set. The name of a created
     /// file is durable only after [`Disk::sync_dir`].
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
-    /// Names of the files (not directories) in a directory, sorted. Empty if the directory does not
-    /// exist.
+    /// Returns the sorted names of the files in a directory, excluding subdirectories. The list is
+    /// empty if the directory does not exist.
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
-    /// Makes a directory and its parents, durably.
+    /// Durably creates a directory and any missing parents.
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>>;
-    /// Renames a file and replaces any file at `to`. Durable after [`Disk::sync_dir`].
+    /// Renames a file, replacing any existing file at `to`. The rename is durable only after
+    /// [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, io::Result<()>>;
-    /// Removes a file. Durable after [`Disk::sync_dir`].
+    /// Removes a file. The removal is durable only after [`Disk::sync_dir`].
     fn remove(&self, path: &str) -> BoxFuture<'static, io::Result<()>>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// An open file. Positions are absolute; there is no cursor.
+/// An open file. It has no cursor, so every read and write takes an absolute byte offset.
 #[allow(clippy::len_without_is_empty, reason = "a length in bytes that is asked of the disk, not a collection")]
 pub trait File: Send + Sync {
-    /// Length in bytes.
+    /// Returns the file's length in bytes.
     fn len(&self) -> BoxFuture<'static, io::Result<u64>>;
-    /// Reads up to `length` bytes at `at`. Returns fewer only at the end of the file.
+    /// Reads `length` bytes at offset `at`, or fewer if the end of the file is reached.
     fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>>;
-    /// Writes all of `data` at `at`, extending the file where needed. Not durable yet.
+    /// Writes all of `data` at offset `at`, extending the file if necessary. The data is not
+    /// durable until [`File::sync`].
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>>;
     /// Makes all earlier writes durable (data and length).
     fn sync(&self) -> BoxFuture<'static, io::Result<()>>;
-    /// Syncs and drops cached pages, so that the next read shows what would survive a power loss.
-    /// After a failed sync, a page cache still shows data that never reached the disk, and marks it
-    /// clean.
+    /// Syncs the file and evicts it from the page cache, so that the next read returns only data
+    /// that would survive a power loss.
+    ///
+    /// This is needed because, after a failed fsync, the page cache can still serve data that never
+    /// reached the disk and treat those pages as clean.
     fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
         self.sync()
     }
-    /// [`File::write_at`], then [`File::sync`], in one call.
+    /// Performs [`File::write_at`] followed by [`File::sync`] in one call.
     fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>>;
-    /// Writes zeros to the first `length` bytes and syncs them. Small writes to that range then
-    /// need no new blocks.
+    /// Writes zeros to the first `length` bytes and syncs them, so that later writes to that range
+    /// do not need to allocate blocks.
     fn fill_with_zeros(&self, length: u64) -> BoxFuture<'_, io::Result<()>> {
         const PIECE_BYTES: u64 = 1024 * 1024;
         Box::pin(async move {
@@ -270,27 +291,32 @@ pub trait File: Send + Sync {
             self.sync().await
         })
     }
-    /// Cuts or extends (with zeros) to `length`.
+    /// Truncates the file to `length` bytes, or extends it with zeros.
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// The keyring's file.
+/// The file that stores the node's keyring.
 pub trait KeyringFile: Send + Sync {
-    /// Rewrites the file with this seed of the node's own first key, or without one. On return the
-    /// new file is durable and the old one is overwritten. After a crash at any point, one of the
-    /// two is intact.
+    /// Rewrites the file with the seed of the node's initial cosigning key, or removes the seed if
+    /// `seed` is `None`.
+    ///
+    /// On return, the new file is durable and the old file has been overwritten. A crash at any
+    /// point leaves one of the two intact.
     fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>>;
-    /// Rewrites the file with the id of the node's cluster, equally safely.
+    /// Rewrites the file with the node's cluster id, with the same crash safety as
+    /// [`KeyringFile::set_cosigning_seed`].
     fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// Runs work that would occupy a core for too long, such as compressing tens of megabytes.
+/// Runs work that would block an async worker thread for too long, such as compressing tens of
+/// megabytes.
 pub trait BlockingPool: Send + Sync {
-    /// Runs the work beside the node's other tasks.
+    /// Runs the work concurrently with the node's other tasks.
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// Runs the work at once, in the caller. For environments in which computing takes no time.
+/// A [`BlockingPool`] that runs work immediately on the calling thread. It is meant for
+/// environments in which computation takes no time, such as the simulator.
 pub struct InlinePool;
 
 impl BlockingPool for InlinePool {
@@ -300,7 +326,8 @@ impl BlockingPool for InlinePool {
     }
 }
 
-/// Runs long work and returns its result. Returns `None` if the work ended without one.
+/// Runs long work on a blocking pool and returns its result. Returns `None` if the work produced no
+/// result, for example because it panicked.
 pub async fn run_blocking<T: Send + 'static>(
     blocking_pool: &dyn BlockingPool,
     work: impl FnOnce() -> T + Send + 'static,
@@ -310,8 +337,8 @@ pub async fn run_blocking<T: Send + 'static>(
     came.await.ok()
 }
 
-/// Runs long work in a caller that cannot await it. On a multi-threaded runtime, another thread takes
-/// over the tasks of the calling worker. Prefer [`run_blocking`], which bounds concurrency.
+/// Runs long work from synchronous code. On a multi-threaded runtime, another thread takes over the
+/// calling worker's tasks in the meantime. Prefer [`run_blocking`], which limits concurrency.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -322,61 +349,68 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Reasons for a failed call to the object store.
+/// An error from the object store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
-    /// The store answers, but has no object of that name.
+    /// The store is reachable but has no object with that name.
     #[error("the object store has no such object")]
     Missing,
-    /// The store does not answer, or refuses. A change may or may not have happened.
-    #[error("the object store: {0}")]
+    /// The store did not respond or rejected the request. A write or deletion may still have taken
+    /// effect.
+    #[error("object store error: {0}")]
     Unavailable(String),
 }
 
 /// One object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Full name, directories included.
+    /// The object's full name, including directories.
     pub name: String,
     /// Length in bytes.
     pub bytes: u64,
 }
 
-/// An object store shared by all nodes of a cluster. Objects never change, and all but the one that
-/// names the owner are named by their content. Callers do not trust the bytes they get back. Every
-/// implementation bounds the time and the size of each call.
+/// An object store shared by all nodes of a cluster.
+///
+/// Objects are immutable. They are content-addressed, except for the object that identifies the
+/// cluster that owns the store. Callers must not trust the bytes that they read. Every
+/// implementation limits the duration and size of each call.
 pub trait ObjectStorage: Send + Sync {
-    /// Stores an object. Durable on return. Replaces an object of the same name atomically.
+    /// Stores an object, atomically replacing any object with the same name. The object is durable
+    /// on return.
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>>;
-    /// Reads a range of an object. Returns fewer bytes only at the end of the object.
+    /// Reads a byte range of an object. Returns fewer bytes than requested only if the end of the
+    /// object is reached.
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>>;
-    /// All objects in a directory and its subdirectories, sorted by name.
+    /// Lists all objects in a directory and its subdirectories, sorted by name.
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>>;
     /// Removes an object. Removing a missing object is not an error.
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>>;
 }
 
-/// A local map that may be deleted at any time and is rebuilt at start. Durable state must not
-/// depend on it.
+/// A local key-value store that may be deleted at any time and is rebuilt at startup. Durable state
+/// must not depend on it.
 pub trait Kv: Send + Sync {
-    /// The value of a key.
+    /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Option<Vec<u8>>;
-    /// Sets a key.
+    /// Sets the value of a key.
     fn put(&self, key: &[u8], value: &[u8]);
     /// Removes a key.
     fn remove(&self, key: &[u8]);
-    /// Up to `limit` pairs whose key starts with `prefix` and is greater than `after`, in order.
+    /// Returns up to `limit` key-value pairs whose key starts with `prefix` and is greater than
+    /// `after`, in key order.
     fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Vec<(Vec<u8>, Vec<u8>)>;
 }
 
-/// Presence of other nodes, for status and administration. Advisory only: nothing that must be safe
-/// depends on it.
+/// Tracks which nodes have recently been in contact, for status reports and administration. The
+/// information is advisory, and no safety property depends on it.
 pub trait Directory: Send + Sync {
-    /// Nodes heard from recently, sorted, this one included.
+    /// Returns the sorted ids of the nodes that have recently been in contact, including this node.
     fn present(&self) -> Vec<NodeId>;
-    /// Other nodes heard from since the start, with the time since then.
+    /// Returns the time since the last contact with each other node. Nodes that have not been in
+    /// contact since startup are omitted.
     fn silence(&self) -> BTreeMap<NodeId, Duration>;
-    /// Records that a node was heard from.
+    /// Records contact with a node at time `now`.
     fn record_contact(&self, node: NodeId, now: Duration);
 }
 
@@ -387,9 +421,11 @@ pub async fn read_all(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
     file.read_at(0, length as usize).await
 }
 
-/// Makes the names in a directory durable, if it exists. A start calls this before it believes
-/// them: a process that was killed before its [`Disk::sync_dir`] leaves names that the next power
-/// loss takes back.
+/// Syncs a directory if it exists.
+///
+/// Call this at startup before relying on the directory's contents. A process that was killed
+/// before its [`Disk::sync_dir`] may have left directory changes that the next power loss would
+/// undo.
 pub async fn sync_dir_if_exists(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     match disk.sync_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -397,21 +433,23 @@ pub async fn sync_dir_if_exists(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     }
 }
 
-/// Replaces a file atomically: after a crash, either the old or the new bytes are there in full.
-/// Writes a second file, syncs it, renames it and syncs the directory.
+/// Replaces a file atomically, so that a crash leaves either the complete old contents or the
+/// complete new contents. It writes and syncs a temporary file, renames it and syncs the directory.
 pub async fn replace(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
     write_temporary(disk, dir, name, data).await?;
     rename_temporary(disk, dir, name).await
 }
 
-/// First half of [`replace`]: makes the new bytes durable in a second file.
+/// Performs the first half of [`replace`]: writes the new contents to a temporary file and syncs
+/// it.
 pub async fn write_temporary(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
     let file = disk.open(&format!("{dir}/{name}.tmp"), true).await?;
     file.set_len(0).await?;
     file.write_and_sync(0, data).await
 }
 
-/// Second half of [`replace`]: renames the second file over the old one.
+/// Performs the second half of [`replace`]: renames the temporary file over the old file and syncs
+/// the directory.
 pub async fn rename_temporary(disk: &dyn Disk, dir: &str, name: &str) -> io::Result<()> {
     disk.rename(&format!("{dir}/{name}.tmp"), &format!("{dir}/{name}")).await?;
     disk.sync_dir(dir).await
@@ -423,7 +461,8 @@ impl From<Fault> for io::Error {
     }
 }
 
-/// The group detected an internal error. It stops until a person has looked at it.
+/// An internal error in a Raft group. The affected replica stops until an operator has
+/// investigated.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
 pub struct Fault(pub String);

@@ -1,11 +1,12 @@
-//! The rate limiter for everything that one node limits on its own: requests per address, CPU time,
-//! rule changes, webhook calls and segment copies. The limits that users configure for agents are
-//! replicated, and are in the ledger.
+//! A rate limiter for node-local limits, such as requests per address, CPU time, configuration
+//! changes, webhook calls and segment copies. It is not used for the limits that users configure
+//! for agents, which are replicated and enforced by the ledger.
 //!
-//! It implements the generic cell rate algorithm (GCRA, ITU-T I.371), which is equivalent to a token
-//! bucket. The cost of an operation is a duration: at 100 requests per second, a request costs 10 ms
-//! (see [`cost_of`]). Each charge advances the key's *theoretical arrival time* by its cost. A key
-//! conforms to its rate while that time is at most the *tolerance* ahead of the current time.
+//! It implements the generic cell rate algorithm (GCRA, ITU-T I.371), which is equivalent to a
+//! token bucket. The cost of an operation is a duration: at 100 requests per second, a request
+//! costs 10 ms (see [`cost_of`]). Each charge advances the key's *theoretical arrival time* by its
+//! cost. A key conforms to its rate while that time is at most the *tolerance* ahead of the current
+//! time.
 //!
 //! Callers supply the monotonic time, and eviction depends only on the order of use, so the limiter
 //! is deterministic in the simulator.

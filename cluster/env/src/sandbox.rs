@@ -1,49 +1,52 @@
-//! Runs a computation on untrusted input where it cannot harm the node.
+//! Isolates computations on untrusted input so that they cannot harm the node.
 //!
-//! An allocation failure or a stack overflow aborts a process, and nothing stops a thread that
-//! computes. Production therefore uses a child process with resource limits.
+//! An allocation failure or a stack overflow aborts the whole process, and a busy thread cannot be
+//! cancelled. Production therefore runs these computations in a child process with resource limits.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-/// Reasons for a run without an output.
+/// The reason why a sandboxed computation produced no output.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SandboxError {
-    /// The input needs too much CPU time.
+    /// The computation exceeded its CPU time limit.
     #[error("exceeded the limit of {seconds} s of CPU time")]
     CpuLimit {
-        /// The limit.
+        /// The limit, in seconds.
         seconds: u64,
     },
-    /// The input needs too much memory.
+    /// The computation exceeded its memory limit.
     #[error("exceeded the limit of {} MiB of memory", .bytes / (1024 * 1024))]
     MemoryLimit {
-        /// The limit.
+        /// The limit, in bytes.
         bytes: u64,
     },
-    /// The input needs too much stack.
+    /// The computation exceeded its stack size limit.
     #[error("exceeded the limit of {} MiB of stack", .bytes / (1024 * 1024))]
     StackLimit {
-        /// The limit.
+        /// The limit, in bytes.
         bytes: u64,
     },
-    /// The run did not end in time, because other runs came first or the machine is busy.
+    /// The computation timed out, because it was queued behind other computations or the host is
+    /// busy.
     #[error("exceeded the time limit of {0:?}")]
     Timeout(Duration),
-    /// The run could not start, or ended for another reason.
+    /// The computation could not be started, or failed for another reason.
     #[error("failed: {0}")]
     Failed(String),
 }
 
-/// Runs one fixed function from bytes to bytes, with limits on its resources.
+/// Runs one fixed function, which maps bytes to bytes, under resource limits.
 pub trait Sandbox: Send + Sync {
-    /// Returns the output for an input. Dropping the future stops the run.
+    /// Runs the function on `input` and returns its output. Dropping the future cancels the
+    /// computation.
     fn run(&self, input: Bytes) -> BoxFuture<'static, Result<Bytes, SandboxError>>;
 }
 
-/// Runs the function at once, in the caller and without limits. For the simulator and for tests.
+/// A [`Sandbox`] for the simulator and tests that runs the function on the calling thread, without
+/// any limits.
 pub struct InlineSandbox(pub fn(&[u8]) -> Vec<u8>);
 
 impl Sandbox for InlineSandbox {

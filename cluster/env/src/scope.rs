@@ -1,8 +1,9 @@
-//! Tasks and random numbers of one node. Killing the scope ends everything that the node spawned.
+//! Owns the tasks and the random number generator of one node. Killing the scope cancels every task
+//! that the node has spawned.
 //!
-//! One process may host many nodes, as the simulator does, so no task may outlive its node. Each
-//! task finds its scope through a task-local. This also covers the tasks that openraft spawns
-//! itself.
+//! One process can host many nodes, as in the simulator, so no task may outlive its node. Each task
+//! finds its scope through a task-local variable, which also works for the tasks that openraft
+//! spawns internally.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,7 +21,8 @@ tokio::task_local! {
     static CURRENT: Scope;
 }
 
-/// Tasks and random numbers of one node. Cheap to clone; all clones share one scope.
+/// The tasks and random number generator of one node. Cheap to clone, and all clones refer to the
+/// same scope.
 #[derive(Clone)]
 pub struct Scope {
     inner: Arc<Inner>,
@@ -28,25 +30,29 @@ pub struct Scope {
 
 struct Inner {
     label: u64,
-    /// Runtime for the scope's tasks: the one in which the scope was created, whoever spawns.
+    /// The runtime in which the scope was created. All of the scope's tasks run on it, regardless
+    /// of where they are spawned from.
     runtime: Option<Handle>,
     dead: AtomicBool,
     next: AtomicU64,
-    /// Running tasks by order of spawning. An entry has no handle until the runtime returns one.
+    /// The running tasks, in spawn order. An entry is `None` until the runtime has returned the
+    /// task's handle.
     tasks: Mutex<BTreeMap<u64, Option<AbortHandle>>>,
     hooks: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
     rng: Mutex<ChaCha12Rng>,
 }
 
 impl Scope {
-    /// Creates a scope with random numbers from `seed`. The seed comes from the operating system in
-    /// production and from the plan in simulation. Tasks run on the runtime in which the scope is
-    /// created. Without one, they run on the spawner's runtime.
+    /// Creates a scope whose random number generator is seeded with `seed`. The seed comes from the
+    /// operating system in production, and from the simulation plan in the simulator.
+    ///
+    /// Tasks run on the Tokio runtime in which the scope is created. If it is created outside a
+    /// runtime, each task runs on the runtime that spawns it.
     pub fn new(seed: [u8; 32]) -> Self {
         Self::labelled(seed, 0)
     }
 
-    /// Like [`Scope::new`], with a number by which a simulator recognises the scope.
+    /// Like [`Scope::new`], but adds a numeric label that the simulator uses to identify the scope.
     pub fn labelled(seed: [u8; 32], label: u64) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -61,22 +67,22 @@ impl Scope {
         }
     }
 
-    /// Scope of the running task, if it has one.
+    /// Returns the scope of the current task, if it has one.
     pub fn current() -> Option<Scope> {
         CURRENT.try_with(Clone::clone).ok()
     }
 
-    /// Number given at creation; 0 if none was given.
+    /// Returns the label passed to [`Scope::labelled`], or 0 if the scope has no label.
     pub fn label(&self) -> u64 {
         self.inner.label
     }
 
-    /// Runs `work` in this scope's context without spawning it.
+    /// Runs `work` with this scope as the current scope, without spawning a task.
     pub async fn enter<T>(&self, work: impl Future<Output = T>) -> T {
         CURRENT.scope(self.clone(), work).await
     }
 
-    /// Spawns a task. It ends with the scope at the latest.
+    /// Spawns a task that is cancelled when the scope is killed.
     #[allow(clippy::disallowed_methods, reason = "this is the seam that owns spawning")]
     pub fn spawn<F>(&self, work: F) -> JoinHandle<F::Output>
     where
@@ -86,9 +92,9 @@ impl Scope {
         let id = self.inner.next.fetch_add(1, Ordering::Relaxed);
         let work: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(work);
         let guard = TaskGuard { scope: self.clone(), id };
-        // The entry is made first and filled only if it still exists. A task may end before its
-        // handle is stored. A runtime that has shut down drops the task within this call, so no
-        // lock may be held here.
+        // Insert the entry first, and store the handle only if the entry still exists, because the
+        // task may finish before its handle is stored. No lock may be held while spawning, because
+        // a runtime that has shut down drops the task inside the `spawn` call.
         self.inner.tasks.lock().insert(id, None);
         let work = CURRENT.scope(self.clone(), async move {
             let _guard = guard;
@@ -107,7 +113,7 @@ impl Scope {
         handle
     }
 
-    /// Runs `hook` when the scope is killed, or at once if it is already dead.
+    /// Runs `hook` when the scope is killed, or immediately if it has already been killed.
     pub fn on_kill(&self, hook: impl FnOnce() + Send + 'static) {
         if self.is_dead() {
             hook();
@@ -116,8 +122,8 @@ impl Scope {
         }
     }
 
-    /// Ends every task of the scope in the order of spawning. All handles to the scope are dead
-    /// afterwards.
+    /// Cancels all of the scope's tasks in spawn order, and then runs the [`Scope::on_kill`] hooks.
+    /// This affects every clone of the scope.
     pub fn kill(&self) {
         self.inner.dead.store(true, Ordering::SeqCst);
         let tasks = std::mem::take(&mut *self.inner.tasks.lock());
@@ -126,26 +132,27 @@ impl Scope {
         hooks.into_iter().for_each(|hook| hook());
     }
 
-    /// True after [`Scope::kill`].
+    /// Returns `true` once [`Scope::kill`] has been called.
     pub fn is_dead(&self) -> bool {
         self.inner.dead.load(Ordering::SeqCst)
     }
 
-    /// Tasks that have not ended.
+    /// Returns the number of tasks that are still running.
     #[cfg(test)]
     pub fn task_count(&self) -> usize {
         self.inner.tasks.lock().len()
     }
 
-    /// New random numbers, independent of other forks. The order of forks determines the stream.
+    /// Returns a new, independent random number generator seeded from the scope's generator. Its
+    /// output depends on the order in which generators are forked.
     pub fn fork_rng(&self) -> ChaCha12Rng {
         let mut seed = [0; 32];
         self.inner.rng.lock().fill_bytes(&mut seed);
         ChaCha12Rng::from_seed(seed)
     }
 
-    /// Fills `bytes` with the scope's random numbers. For production keys, the scope's seed must
-    /// come from the operating system.
+    /// Fills `bytes` from the scope's random number generator. The result is suitable for
+    /// cryptographic keys only if the scope's seed came from the operating system.
     pub fn fill(&self, bytes: &mut [u8]) {
         self.inner.rng.lock().fill_bytes(bytes);
     }
@@ -186,10 +193,10 @@ mod tests {
         assert_eq!(rx.recv().await, None, "the child was dropped with the scope");
     }
 
-    /// Regression test for simulator seed 8: a node's runtime was gone while its scope was still
-    /// held.
+    /// Regression test for simulator seed 8, in which a node's runtime was dropped while its scope
+    /// was still in use.
     #[test]
-    fn a_task_for_a_runtime_that_is_gone_is_dropped_and_leaves_nothing() {
+    fn a_task_spawned_after_runtime_shutdown_is_dropped_without_leaking() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let scope = {
             let _entered = runtime.enter();
@@ -199,7 +206,7 @@ mod tests {
         let held = std::sync::Arc::new(());
         let task = held.clone();
         let inner = scope.clone();
-        // A value held by a task may itself spawn when it is dropped.
+        // A value that a task owns may spawn another task when it is dropped.
         let last = Last(inner);
         let ended = scope.spawn(async move { drop((task, last)) });
         assert!(ended.is_finished());
