@@ -1,9 +1,9 @@
-//! State of one agent in the ledger: status, epoch, hold, risk, behaviour, counters. At most
-//! 1 KiB, in practice about 750 B.
+//! The ledger's state for one agent: its status, epoch, hold, risk profile, behaviour profile and
+//! counters. An entry takes about 750 B and must not exceed 1 KiB.
 //!
-//! Only apply changes entries. An unknown agent reads as [`AgentEntry::default`]. A new agent
-//! therefore has the same [`AgentEntry::version`] before and after its first entry, until something
-//! worth remembering happens.
+//! Entries change only when a command is applied. An unknown agent is treated as
+//! [`AgentEntry::default`]. Creating the entry for a new agent therefore does not change its
+//! [`AgentEntry::version`]. The version changes only with state that policy can see.
 
 use sha2::{Digest, Sha256};
 
@@ -23,12 +23,13 @@ pub mod quarantine;
 pub mod release;
 pub mod risk;
 
-/// Idle time after which an agent with a clean history is forgotten (7 days).
+/// Idle time after which an agent with a clean history is deleted (7 days).
 pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
-/// Idle time after which an agent with violations or denials may make space for others (1 hour).
+/// Idle time after which an agent with violations or denials may be evicted from a full table (1
+/// hour).
 const EVICTABLE_AFTER_NS: u64 = 3_600_000_000_000;
 
-/// Key of an agent in the ledger's tables: the ids that commands carry.
+/// Key of an agent in the ledger's tables. It consists of the same ids that commands carry.
 pub type AgentKey = ActorKeys;
 
 impl TenantOwned<AgentEntry> for AgentKey {
@@ -37,54 +38,57 @@ impl TenantOwned<AgentEntry> for AgentKey {
     }
 }
 
-/// An agent-scoped hold in force.
+/// An active hold on a single agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentHold {
-    /// Block or restrict.
+    /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// Log time at which it lapses, nanoseconds; 0 for never.
+    /// Log time at which the hold expires, in nanoseconds, or 0 if it never expires.
     pub until_ns: u64,
-    /// Index of the leaf that placed it.
+    /// Index of the audit leaf that recorded the hold.
     pub leaf_index: u64,
-    /// Partition whose log has that leaf, if the agent has moved since.
+    /// The partition whose log contains that leaf, if the agent has since moved to another
+    /// partition.
     pub group: Option<GroupId>,
-    /// Rule that placed it; none if an operator did.
+    /// The quarantine rule that placed the hold, or `None` if an operator placed it.
     pub rule: Option<RuleNumber>,
 }
 
-/// One agent.
+/// The stored state of one agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentEntry {
     /// Status of the agent.
     pub status: AgentStatus,
-    /// Epoch of the status. Every change of status or hold raises it.
+    /// A counter that is incremented whenever the agent's status or hold changes.
     pub epoch: u64,
-    /// The hold on the agent.
+    /// The active hold on the agent, if any.
     pub hold: Option<AgentHold>,
     /// The agent's risk history.
     pub risk: RiskProfile,
-    /// The agent's usual behaviour.
+    /// The agent's behavioural baseline.
     pub behaviour: Behaviour,
-    /// Counts for the rules of automatic quarantine.
+    /// Counters used by the automatic quarantine rules.
     pub watch: RuleCounters,
-    /// Actions decided.
+    /// Number of decided actions.
     pub actions: u64,
-    /// Of these actions, the number not allowed.
+    /// Number of decided actions that were not allowed.
     pub denied: u64,
-    /// Log time of its first decision, nanoseconds; 0 for none.
+    /// Log time of the agent's first decision, in nanoseconds, or 0 if there has been none.
     pub first_ns: u64,
-    /// Log time of its last decision or hold, nanoseconds.
+    /// Log time of the agent's last decision or hold, in nanoseconds.
     pub last_ns: u64,
-    /// Number of times that the agent was shown content with new marks ([`crate::taint`]).
+    /// Number of actions that have added to the agent's taint-tracking state ([`crate::taint`]).
     pub shown: u32,
 }
 
 const _: () = assert!(size_of::<AgentKey>() + size_of::<AgentEntry>() <= 1_024, "an idle agent costs at most 1 KiB");
 
 impl AgentEntry {
-    /// Digest of the part that policy can see: status, epoch, tier, and what the agent was shown.
-    /// First 8 bytes of SHA-256 over `"nethical agent version 1"`, status, epoch (little endian),
-    /// tier, and the number of times that it was shown something (little endian).
+    /// Returns a digest of the state that policy can see: the status, epoch, risk tier and taint
+    /// state.
+    ///
+    /// The digest is the first 8 bytes of the SHA-256 of `"nethical agent version 1"`, the status,
+    /// the epoch (little endian), the tier and the `shown` counter (little endian).
     pub fn version(&self) -> [u8; 8] {
         let mut seen = *b"nethical agent version 1..............";
         seen[24] = self.status as u8;
@@ -97,7 +101,7 @@ impl AgentEntry {
         version
     }
 
-    /// Verdict on every action because of the status alone.
+    /// Returns the verdict that the agent's status imposes on all of its actions.
     pub fn status_verdict(&self) -> Verdict {
         match self.status {
             AgentStatus::Active => Verdict::Allow,
@@ -106,8 +110,8 @@ impl AgentEntry {
         }
     }
 
-    /// Places a hold and replaces the one in force. The caller must exclude terminated
-    /// agents.
+    /// Places a hold, replacing any active hold. The caller must ensure that the agent is not
+    /// terminated.
     pub(crate) fn place(&mut self, hold: AgentHold) {
         self.status = match hold.effect {
             HoldEffect::Block => AgentStatus::Quarantined,
@@ -118,7 +122,8 @@ impl AgentEntry {
         self.epoch = self.epoch.saturating_add(1);
     }
 
-    /// Ends the hold, by release or by lapse. Returns it, or `None` if there was none.
+    /// Removes the hold because it was lifted or has expired. Returns the hold, or `None` if there
+    /// was none.
     pub(crate) fn release(&mut self) -> Option<AgentHold> {
         let hold = self.hold.take()?;
         self.watch = RuleCounters::default();
@@ -127,8 +132,8 @@ impl AgentEntry {
         Some(hold)
     }
 
-    /// Terminates the agent, until operators bring it back. Returns the hold that was in
-    /// force.
+    /// Terminates the agent until operators reinstate it. Removes and returns the active hold, if
+    /// any.
     pub(crate) fn terminate(&mut self) -> Option<AgentHold> {
         if self.status != AgentStatus::Terminated {
             self.status = AgentStatus::Terminated;
@@ -137,7 +142,7 @@ impl AgentEntry {
         self.hold.take()
     }
 
-    /// Brings a terminated agent back. False if it was not terminated.
+    /// Reactivates a terminated agent. Returns `false` if the agent was not terminated.
     pub(crate) fn reinstate(&mut self) -> bool {
         if self.status != AgentStatus::Terminated {
             return false;
@@ -148,14 +153,15 @@ impl AgentEntry {
         true
     }
 
-    /// True if the entry can be deleted without losing anything important: never held, denied or at
-    /// fault, and idle for long. The usual behaviour is lost and learned again.
+    /// Returns `true` if the entry can be deleted without losing anything important: the agent has
+    /// been idle for a long time and has never had a hold, a denial or a violation. Its behavioural
+    /// baseline is lost and has to be learned again.
     pub(crate) fn is_forgettable(&self, now_ns: u64) -> bool {
         self.is_clean() && self.is_idle(FORGET_AFTER_NS, now_ns)
     }
 
-    /// True if the entry can be deleted for others in a full table. Agents that are held or
-    /// terminated stay.
+    /// Returns `true` if the entry may be evicted when the table is full. Held and terminated
+    /// agents are never evicted.
     pub(crate) fn is_evictable(&self, now_ns: u64) -> bool {
         self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(EVICTABLE_AFTER_NS, now_ns))
     }
@@ -170,32 +176,36 @@ impl AgentEntry {
     }
 }
 
-/// Facts about an agent for its actor, for policy and for the API.
+/// A summary of an agent's state, used by the agent's actor, by policy and by the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentFacts {
-    /// False if the ledger has no entry. All other fields then have the values of a new agent.
+    /// Whether the ledger has an entry for the agent. If not, all other fields have the values of a
+    /// new agent.
     pub known: bool,
     /// Status of the agent.
     pub status: AgentStatus,
-    /// Epoch of the status. Every change of status or hold raises it.
+    /// A counter that is incremented whenever the agent's status or hold changes.
     pub epoch: u64,
-    /// Tier of the score at its last change. Apply and policy use this one.
+    /// Risk tier as of the last change to the score, without decay. The state machine and policy
+    /// use this value.
     pub tier: RiskTier,
-    /// Score decayed to the ledger's time, 0..1000. For display. Not part of the agent's version.
+    /// Risk score from 0 to 1000, decayed to the current log time. It is for display only and does
+    /// not affect the agent's version.
     pub risk: u16,
-    /// Actions decided.
+    /// Number of decided actions.
     pub actions: u64,
-    /// Of these actions, the number not allowed.
+    /// Number of decided actions that were not allowed.
     pub denied: u64,
-    /// Actions with violations.
+    /// Number of actions that were violations.
     pub violations: u64,
-    /// The hold on the agent.
+    /// The active hold on the agent, if any.
     pub hold: Option<AgentHold>,
-    /// Log time of its first decision, nanoseconds; 0 for none.
+    /// Log time of the agent's first decision, in nanoseconds, or 0 if there has been none.
     pub first_ns: u64,
-    /// Log time of its last decision or hold, nanoseconds; 0 for none.
+    /// Log time of the agent's last decision or hold, in nanoseconds, or 0 if there has been none.
     pub last_ns: u64,
-    /// Version that a command must carry if it was evaluated with these facts.
+    /// The agent version that a command must carry if its action was evaluated against this
+    /// summary.
     pub version: [u8; 8],
 }
 
@@ -241,11 +251,12 @@ mod tests {
         assert_eq!(unseen.version(), fresh.version());
     }
 
-    /// Nodes of different releases compare versions. A change here needs a new apply version.
+    /// Nodes running different releases compare agent versions, so changing this value requires a
+    /// new apply version.
     const PINNED: &str = "1e0758e08318ee78";
 
     #[test]
-    fn only_an_agent_without_a_past_is_forgotten() {
+    fn only_an_idle_agent_with_a_clean_history_is_deleted() {
         let fresh = AgentEntry { actions: 5, ..AgentEntry::default() };
         assert!(!fresh.is_forgettable(FORGET_AFTER_NS - 1));
         assert!(fresh.is_forgettable(FORGET_AFTER_NS));

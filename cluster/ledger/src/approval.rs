@@ -1,11 +1,14 @@
-//! Approvals: requests to a person to decide about one exact action, and their states.
+//! Storage for approvals. An approval is a request for a person to review one exact action.
 //!
-//! The id of an approval is the leaf index of the decision that escalated. An approval changes from
-//! pending to approved, denied, closed or expired, and from approved to used or expired. Each change has
-//! a log position. The approver may widen it, so that it lets several similar actions through. Ended
-//! approvals are kept for a while, so that a late caller learns the reason. Bounds apply per agent,
-//! and per agent and hour. Tenants share the group's capacity ([`crate::share`]). `ledger::review`
-//! judges the actions.
+//! An approval is identified by the leaf index of the decision that escalated the action. A pending
+//! approval can become approved, denied, closed or expired, and an approved one can become used or
+//! expired. Every transition happens at a defined position in the log. The approver may widen an
+//! approval, so that it allows several similar actions.
+//!
+//! Finished approvals are retained for a while, so that a caller who uses one too late is told why
+//! it is invalid. Each agent may have only a limited number of pending approvals, and may create
+//! only a limited number per hour. Tenants share the partition's capacity ([`crate::share`]). The
+//! `ledger::review` module checks actions against approvals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,42 +26,45 @@ use crate::share::{FairMap, TenantOwned};
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
 
-/// Key of an approval. The slot comes first, so that a slot is one contiguous range.
+/// Key of an approval. The slot is the first field, so that the approvals of one slot form a
+/// contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApprovalKey {
     /// The agent's slot.
     pub slot: Slot,
-    /// Leaf index of the decision that escalated.
+    /// Leaf index of the decision that escalated the action.
     pub leaf_index: u64,
 }
 
-/// One approval.
+/// A request for human review of an action, with its current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Approval {
-    /// The agent that asked.
+    /// The agent whose action was escalated.
     pub agent: AgentKey,
     /// Keyed digest of the exact action.
     pub digest: KeyedId,
-    /// Policy revision of the escalation. Under another revision the approval is void.
+    /// Policy revision that escalated the action. The approval is invalid under any other revision.
     pub policy_rev: ControlRevision,
-    /// Log time of the decision that escalated, nanoseconds.
+    /// Log time of the escalation, in nanoseconds.
     pub at_ns: u64,
-    /// Log time at which it expires, nanoseconds, excluded.
+    /// Log time at which the approval expires, in nanoseconds (exclusive).
     pub until_ns: u64,
     /// State of the approval.
     pub state: ApprovalState,
-    /// Number of actions that it may still let through, once it is approved.
+    /// Number of actions that the approval can still allow once it is approved.
     pub uses_left: u32,
-    /// Other actions that it covers.
+    /// The similar actions that the approval covers in addition to the exact action.
     pub common: ApprovalPatternV1,
-    /// Leaf of the approver's answer; 0 without an answer.
+    /// Leaf index of the approver's answer, or 0 if there is no answer.
     pub word_leaf: u64,
-    /// Leaf of the decision that used it, or of its expiry or closing; 0 for none.
+    /// Leaf index of the record in which the approval was used up, expired or was closed, or 0 if
+    /// none of these has happened.
     pub end_leaf: u64,
 }
 
 impl Approval {
-    /// Log time of the next change by time alone: expiry, then deletion.
+    /// Returns the log time of the approval's next timer. The first timer expires the approval, and
+    /// the second deletes it.
     pub fn due_ns(&self, now_ns: u64) -> u64 {
         match self.until_ns > now_ns {
             true => self.until_ns,
@@ -77,11 +83,11 @@ impl TenantOwned<Approval> for ApprovalKey {
 #[derive(Debug, Clone, Default)]
 struct AgentApprovals {
     pending: usize,
-    /// Leaf indexes in order of opening.
+    /// Leaf indexes of the agent's approvals, in order of creation.
     opened: BTreeSet<u64>,
 }
 
-/// All approvals of a group.
+/// All approvals of a partition.
 #[derive(Debug, Clone, Default)]
 pub struct Approvals {
     known: FairMap<ApprovalKey, Approval>,
@@ -90,7 +96,8 @@ pub struct Approvals {
 }
 
 impl Approvals {
-    /// True if agent and tenant are within their bounds for one more approval.
+    /// Returns `true` if neither the agent nor its tenant has reached its maximum number of
+    /// approvals.
     pub fn has_capacity(&self, agent: &AgentKey, now_ns: u64) -> bool {
         if !self.known.tenants().admits(agent.tenant, APPROVALS_PER_GROUP_MAX) {
             return false;
@@ -98,28 +105,29 @@ impl Approvals {
         let Some(of_agent) = self.by_agent.get(agent) else { return true };
         let keys = of_agent.opened.iter().rev().map(|&leaf_index| ApprovalKey { slot: agent.slot, leaf_index });
         let newest_first = keys.map_while(|key| self.known.get(&key));
-        // All approvals of the last hour are still here, because each is kept for longer.
+        // Approvals are retained for more than an hour, so none from the last hour has been deleted
+        // yet.
         let recent = newest_first.take_while(|known| now_ns.saturating_sub(known.at_ns) < HOUR_NS);
         let recent = recent.filter(|known| known.state != ApprovalState::Closed).count();
         of_agent.pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
     }
 
-    /// Returns one approval.
+    /// Returns the approval with this key.
     pub fn get(&self, key: &ApprovalKey) -> Option<&Approval> {
         self.known.get(key)
     }
 
-    /// Number of approvals, ended ones included.
+    /// Returns the number of approvals, including finished ones.
     pub(crate) fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// All approvals, by key.
+    /// Iterates over all approvals in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&ApprovalKey, &Approval)> {
         self.known.iter()
     }
 
-    /// Adds an approval. Each key is used only once.
+    /// Adds an approval. Keys are never reused.
     pub fn insert(&mut self, key: ApprovalKey, approval: Approval) {
         if self.known.insert(key, approval).is_none() {
             let of_agent = self.by_agent.entry(approval.agent).or_default();
@@ -128,7 +136,7 @@ impl Approvals {
         }
     }
 
-    /// Changes the state of an approval and returns the new version.
+    /// Changes the state of an approval and returns the updated approval.
     pub fn transition(&mut self, key: &ApprovalKey, state: ApprovalState, leaf_index: u64) -> Option<Approval> {
         let known = self.known.get_mut(key)?;
         if known.state == ApprovalState::Pending
@@ -145,7 +153,8 @@ impl Approvals {
         Some(*known)
     }
 
-    /// Makes the open approvals of a tenant void, by a policy revision that is never in force.
+    /// Invalidates all pending and approved approvals of a tenant by setting their policy revision
+    /// to 0, which is never active.
     pub fn void_all(&mut self, tenant: KeyedId) {
         let open = self.known.iter().filter(|(_, known)| known.agent.tenant == tenant && known.state.is_open());
         let keys: Vec<ApprovalKey> = open.map(|(key, _)| *key).collect();
@@ -156,13 +165,15 @@ impl Approvals {
         }
     }
 
-    /// Makes all open approvals expire at a time. Returns their number.
+    /// Makes all pending and approved approvals expire no later than `until_ns`, and returns how
+    /// many there are.
     pub(crate) fn expire_open_at(&mut self, until_ns: u64) -> usize {
         let open = self.known.values_mut().filter(|known| known.state.is_open());
         open.map(|known| known.until_ns = known.until_ns.min(until_ns)).count()
     }
 
-    /// Dates back what is later than `now_ns`. Open approvals expire just after it.
+    /// Moves all timestamps that are later than `now_ns` back to `now_ns`. Pending and approved
+    /// approvals expire 1 ns after that time.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for known in self.known.values_mut() {
             let end_ns = now_ns + u64::from(known.state.is_open());
@@ -171,7 +182,7 @@ impl Approvals {
         }
     }
 
-    /// Sets how far an approval reaches and when it expires.
+    /// Sets the scope and the expiry time of an approval.
     pub fn widen(&mut self, key: &ApprovalKey, reach: &ApprovalScopeV1, until_ns: u64) {
         if let Some(known) = self.known.get_mut(key) {
             known.uses_left = reach.uses.clamp(1, APPROVAL_USES_MAX);
@@ -180,7 +191,8 @@ impl Approvals {
         }
     }
 
-    /// Uses an approval for one action. It stays approved until its last use.
+    /// Consumes one use of an approval. The approval stays in the approved state until its last
+    /// use.
     pub fn consume(&mut self, key: &ApprovalKey, leaf_index: u64) {
         let Some(known) = self.known.get_mut(key) else { return };
         known.uses_left = known.uses_left.saturating_sub(1);
@@ -189,7 +201,8 @@ impl Approvals {
         }
     }
 
-    /// Approved approvals of an agent that cover more than one exact action, the newest first.
+    /// Iterates over an agent's granted approvals that cover more than one exact action, newest
+    /// first.
     pub fn widened<'a>(&'a self, agent: &AgentKey) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
         let slot = agent.slot;
         let opened = self.by_agent.get(agent).into_iter().flat_map(|of| of.opened.iter().rev());

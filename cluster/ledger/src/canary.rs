@@ -1,32 +1,33 @@
-//! Canary: chooses the bundle for an agent while a candidate is tried on a share of the agents.
+//! Selects the agents that use a canary bundle while it is rolled out to a percentage of all
+//! agents.
 //!
-//! The choice depends only on the agent's keyed id and the control revision. All replicas, leaders
-//! and replays agree on it. An agent keeps its bundle as long as the revision is the same. The
-//! algorithm is frozen.
+//! The selection depends only on the agent's keyed id and on the canary settings of the control
+//! revision, so all replicas, leaders and replays agree on it. An agent uses the same bundle for as
+//! long as the revision is unchanged. The algorithm must never change.
 
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::KeyedId;
 
-/// A candidate bundle that decides for some agents.
+/// A candidate policy bundle that evaluates the actions of a percentage of the agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Canary {
-    /// SHA-256 of its text.
+    /// SHA-256 of the bundle's text.
     pub digest: [u8; 32],
-    /// Percentage of agents, 1 to 100.
+    /// Percentage of agents that use the bundle, from 1 to 100.
     pub percent: u8,
 }
 
 impl Canary {
-    /// True if the candidate decides for the agent. A higher percentage only adds agents. Another
-    /// candidate starts with other agents.
+    /// Returns `true` if the agent uses the canary bundle. Raising the percentage adds agents but
+    /// never removes any. A different bundle selects a different set of agents.
     pub fn takes(&self, agent: KeyedId) -> bool {
         let percent = u128::from(self.percent);
         percent >= 100 || u128::from(point(&self.digest, agent)) * 100 < percent << 64
     }
 }
 
-/// Position of an agent on the candidate's scale of 2^64.
+/// Hashes the bundle digest and the agent to a point in the range `0..2^64`.
 fn point(digest: &[u8; 32], agent: KeyedId) -> u64 {
     let mut hash = Sha256::new_with_prefix(b"nethical canary 1");
     hash.update(digest);
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wider_canary_keeps_its_agents_and_its_share_is_what_was_asked() {
+    fn a_wider_canary_keeps_its_agents_and_matches_the_requested_percentage() {
         let mut before: Vec<u32> = Vec::new();
         for percent in 0..=100 {
             let now = taken(1, percent);
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn another_candidate_begins_with_other_agents() {
+    fn a_different_bundle_selects_different_agents() {
         let one = taken(1, 10);
         let other = taken(2, 10);
         let both = one.iter().filter(|number| other.contains(number)).count();
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scale_never_moves() {
+    fn the_agent_selection_hash_is_pinned() {
         assert_eq!(point(&[1; 32], KeyedId([2; 16])), 6_490_383_360_505_575_415);
     }
 }

@@ -1,7 +1,10 @@
-//! Commands of a ledger. A Raft entry contains many commands. Each has a header that apply reads,
-//! and an opaque body.
+//! Commands, the inputs of the ledger's state machine.
 //!
-//! Types are frozen per version. Released types are never edited (ARCHITECTURE 3, 11).
+//! One Raft entry batches many commands. Each command consists of a header, which the state machine
+//! reads, and an opaque body.
+//!
+//! These types are stored in the Raft log, so they are versioned. A type must never be edited after
+//! it has been released.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::action::price::Price;
@@ -17,12 +20,13 @@ use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
 use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
 
-/// Version of the apply rules that this release writes. Older rules are kept as long as a log may
-/// contain their entries.
+/// Version of the state machine logic that this release requests in new entries. The logic of an
+/// older version must be kept for as long as a log may contain entries of that version.
 pub const APPLY_VERSION: u16 = 1;
 
 impl HeaderV1 {
-    /// Tenant whose agents cause the command. None for what administrators or the group itself do.
+    /// Returns the tenant whose agents caused the command, or `None` if an administrator or the
+    /// Raft group itself issued the command.
     pub fn tenant(&self) -> Option<KeyedId> {
         match self {
             Self::Decide(decide) => Some(decide.actor.tenant),
@@ -51,29 +55,31 @@ impl HeaderV1 {
 /// One Raft entry of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EntryV1 {
-    /// Version of the apply rules for this entry.
+    /// Version of the state machine logic that must be used to apply this entry.
     pub apply_version: u16,
-    /// Term of the proposal. If the entry is applied under another term, all its commands are
-    /// stale.
+    /// Raft term in which the entry was proposed. If the entry is committed in a different term,
+    /// all of its commands are rejected as stale.
     pub term: u64,
-    /// Log time, nanoseconds since 1970. The leader sets it. It never decreases.
+    /// Log time in nanoseconds since the Unix epoch. The leader sets this timestamp, and it never
+    /// decreases.
     pub now_ns: u64,
-    /// Commands in order.
+    /// The commands, in the order in which they are applied.
     pub commands: Vec<CommandV1>,
 }
 
-/// One command.
+/// One input to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CommandV1 {
-    /// The part that apply reads.
+    /// The part of the command that the state machine reads.
     pub header: HeaderV1,
-    /// The part that apply never reads: sealed by the proposer (see audit's `body`), stored beside
-    /// the leaf.
+    /// The body of the audit record. The proposer encrypts it (see the `body` module of the audit
+    /// crate), and it is stored next to the audit leaf. The state machine never reads it.
     pub body: Vec<u8>,
 }
 
 impl CommandV1 {
-    /// True if the planted bug `audit-leaf-skipped` omits the command's leaf: one decision in 32.
+    /// Returns `true` if the injected bug `audit-leaf-skipped` is enabled and omits this command's
+    /// audit leaf. The bug affects one decision in 32.
     pub fn is_skipped(&self) -> bool {
         let is_chosen = |header: &HeaderV1| matches!(header, HeaderV1::Decide(decide) if decide.body_commitment[0] < 8);
         probe::planted("audit-leaf-skipped") && is_chosen(&self.header)
@@ -84,301 +90,320 @@ impl CommandV1 {
 #[allow(clippy::large_enum_variant, reason = "nearly all are decisions")]
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum HeaderV1 {
-    /// Decide an action.
+    /// Decides an action.
     Decide(DecideV1),
-    /// Apply control facts to this group.
+    /// Applies control updates to this partition.
     ApplyControl(ApplyControlV1),
-    /// Place a hold on an agent.
+    /// Places a hold on an agent.
     PlaceHold(HoldCommandV1),
-    /// Release an agent.
+    /// Lifts the hold on an agent.
     LiftHold(HoldCommandV1),
-    /// Advance log time, so that due items expire.
+    /// Advances log time, so that holds, reservations and approvals expire when they are due.
     Tick,
-    /// Grant a share of a leased limit to another group. Sent to the limit's parent. Also records
-    /// the units that the other group has returned.
+    /// Grants a lease on a shared limit to a child partition, and records the units that the child
+    /// has returned. This command is sent to the limit's parent partition.
     LeaseGrant(LeaseDemandV1),
-    /// Receive the parent's grant or refusal.
+    /// Records the parent partition's grant or refusal of a lease.
     LeaseTake(LeaseGrantV1),
-    /// Return the unspent part of this group's share.
+    /// Returns the unspent part of this partition's lease to the parent.
     LeaseReturn(LeaseKey),
-    /// Settle a reservation.
+    /// Settles a reservation.
     SettleReservation(SettleV1),
-    /// Record the number of repeated denials that were answered from memory.
+    /// Records how many times a denial was repeated from the leader's cache.
     NoteRepeats(RepeatedDenialsV1),
-    /// Answer an approval.
+    /// Approves, denies or closes a pending approval.
     DecideApproval(ApprovalDecisionV1),
-    /// Take an erased subject out of the seeds.
+    /// Punctures the seed tree, so that the key of an erased data subject can no longer be derived.
     Puncture(PunctureV1),
-    /// Use this key-encryption key for wrapping keys from now on. A quorum has the key.
+    /// Switches to a new key-encryption key, which a quorum of replicas already stores.
     RotateRing(RotationV1),
-    /// Replace subject keys that were wrapped under an older key-encryption key.
+    /// Replaces wrapped subject keys that use an older key-encryption key.
     Rewrap(RewrapV1),
-    /// Record that no replica has these past key-encryption keys any more.
+    /// Records that every replica has destroyed the retired key-encryption keys with these ids.
     SettleErasures(Vec<u64>),
-    /// Take a step in copying state from one partition to another.
+    /// Performs one step of a state transfer between two partitions.
     Transfer(TransferV1),
-    /// Record how far the channel with this id has been served.
+    /// Records the delivery progress of the notification channel with this id.
     MoveCursor(ControlRevision, Box<CursorV1>),
-    /// Record a notice, unless the same one is recorded.
+    /// Records a notice, unless the same notice has already been recorded.
     RecordNotice(Box<NoticeV1>),
-    /// Record that a person has seen a decision without masks.
+    /// Records that a person has viewed a decision with its sensitive values unmasked.
     RecordReveal(Box<RevealV1>),
 }
 
-/// A notice whose body names the person who has seen a decision.
+/// A notice that a person has viewed an unmasked decision. The encrypted body names the person.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RevealV1 {
-    /// The notice.
+    /// The notice to record.
     pub notice: NoticeV1,
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
-    /// The agent's key that sealed the body.
+    /// The agent's key with which the body was encrypted.
     pub sealing: KeyUseV1,
 }
 
-/// A step in copying state from one partition to another. Each may be repeated.
+/// One step of a state transfer between two partitions. Every step can safely be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum TransferV1 {
-    /// Stage the next bytes of a copy.
+    /// Appends the next page of the transferred state to the staging buffer.
     Page {
-        /// Their position in the copy. 0 begins a new one.
+        /// Byte offset of the page within the transferred state. An offset of 0 starts a new
+        /// transfer.
         offset: u64,
-        /// The bytes.
+        /// Contents of the page.
         bytes: Vec<u8>,
     },
-    /// Install the staged copy as the first rules of a new partition.
+    /// Installs the staged data as the initial control state of a new partition.
     LoadRules {
-        /// True for the first partition of a home, which owns all slots. Others own none yet.
+        /// Set for the first partition of a home, which owns all slots. Any other new partition
+        /// starts without slots.
         owns_slots: bool,
     },
-    /// Receiver of the handoff with this id: note erasures until its state is adopted.
+    /// Prepares the receiver for the handoff with this id. The receiver records all erasures from
+    /// now until it adopts the state.
     Expect(u64),
-    /// Source of a handoff: give up those of the slots that can move, and freeze their state.
+    /// Makes the source of a handoff give up every offered slot that can move, and freezes the
+    /// state of those slots.
     Release {
         /// Id of the handoff.
         id: u64,
-        /// The offered slots.
+        /// The slots to hand off if possible.
         slots: Vec<Slot>,
-        /// Control revision from which the receiver has noted erasures. The source must have
-        /// applied it.
+        /// Control revision from which the receiver has been recording erasures. The source must
+        /// have applied this revision.
         since: ControlRevision,
     },
-    /// Receiver: install the staged copy as the state of the expected slots, and own them.
+    /// Makes the receiver install the staged state and take ownership of its slots.
     Adopt,
-    /// Source: drop the frozen state of the handoff with this id, which has ended.
+    /// Makes the source discard the frozen state of the finished handoff with this id.
     Forget(u64),
 }
 
-/// Repeats of a denial that the leader answered from memory.
+/// A count of identical requests that the leader denied from its cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RepeatedDenialsV1 {
-    /// The agent.
+    /// The agent that repeated the request.
     pub actor: ActorKeys,
-    /// Leaf index of the denial.
+    /// Leaf index of the original denial.
     pub decision: u64,
     /// Number of repeats.
     pub count: u64,
 }
 
-/// The parent's answer about a lease, for the child's log.
+/// The parent partition's response to a lease request, as written to the child partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LeaseGrantV1 {
-    /// The lease.
+    /// Key of the requested lease.
     pub lease: LeaseKey,
-    /// Begin and end of this lifetime of the share, in the parent's log time; 0 and [`u64::MAX`]
-    /// for stocks.
+    /// Start and end of the lease's current lifetime, in the parent's log time. For a non-refilling
+    /// limit, the values are 0 and [`u64::MAX`].
     pub life_ns: (u64, u64),
-    /// Total units granted to this group in this lifetime.
+    /// Total units granted to this partition during the current lifetime.
     pub granted: u64,
-    /// True if the parent had too little left and no other group could return anything.
+    /// Whether the request was refused because the parent had too few units left and no other
+    /// partition could return any.
     pub refused: bool,
-    /// Nanoseconds until enough units are available; 0 if unknown. Any other value pauses renewals,
-    /// also without a refusal.
+    /// Nanoseconds until enough units are available, or 0 if that is unknown. A non-zero value
+    /// pauses lease renewals even if the request was not refused.
     pub wait_ns: u64,
-    /// True if the request was for a critical action.
+    /// Whether the lease was requested for a critical action.
     pub is_critical: bool,
-    /// Units held back for the waiting action, as in the request.
+    /// Units to set aside for the waiting action, copied from the request.
     pub pinned: u64,
-    /// Time for which they are held back, in nanoseconds.
+    /// How long the `pinned` units are set aside, in nanoseconds.
     pub pinned_ns: u64,
-    /// Units used by all partitions together, as reported to the parent.
+    /// Total usage of the limit that all partitions have reported to the parent.
     pub used: u64,
-    /// Of these, the units reported by this group.
+    /// The part of `used` that this partition reported.
     pub told: u64,
 }
 
-/// The idempotency part of a command.
+/// The idempotency key of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RequestKey {
     /// Keyed hash of (tenant, request id).
     pub id: KeyedId,
-    /// HMAC of the request's content. A different content under the same id is a conflict.
+    /// HMAC of the request's content. Reusing a request id with different content is a conflict.
     pub content: [u8; 8],
-    /// Time in the id, milliseconds since 1970. 0 if it has none: the log time of its decision then
-    /// counts.
+    /// Timestamp embedded in the request id, in milliseconds since the Unix epoch. It is 0 if the
+    /// id has no timestamp, in which case the log time of the decision is used.
     pub issued_at_ms: u64,
-    /// False if the node made the id. The group remembers it all the same, because the node retries
-    /// with it and must not get a second decision.
+    /// Whether the client chose the id, as opposed to the node generating it. Generated ids are
+    /// deduplicated too, because the node reuses the id when it retries and must not get a second
+    /// decision.
     pub client_chosen: bool,
 }
 
 impl RequestKey {
-    /// True if the id has no time of its own.
+    /// Returns `true` if the request id contains no timestamp.
     pub fn is_undated(&self) -> bool {
         self.issued_at_ms == 0
     }
 
-    /// Time of the request at this log time, in milliseconds since 1970. Log time counts instead of
-    /// a missing time, and of one that is more than [`REQUEST_SKEW_MAX_MS`] ahead.
+    /// Returns the effective time of the request, in milliseconds since the Unix epoch.
+    ///
+    /// The log time `now_ms` is used if the id has no timestamp, or if its timestamp is more than
+    /// [`REQUEST_SKEW_MAX_MS`] in the future.
     pub fn issued_at(&self, now_ms: u64) -> u64 {
         let is_believed = self.issued_at_ms <= now_ms.saturating_add(REQUEST_SKEW_MAX_MS);
         if self.is_undated() || !is_believed { now_ms } else { self.issued_at_ms }
     }
 }
 
-/// Keyed ids of an agent.
+/// The slot and keyed ids that identify an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActorKeys {
-    /// The slot. It is the first part of every key in state, so that a slot is one contiguous
-    /// range.
+    /// The agent's hash slot. State keys start with the slot, so that the data of one slot forms a
+    /// contiguous range.
     pub slot: Slot,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
 }
 
-/// Command to decide an action: ids, the actor's evaluation, costs, and the commitment to the
-/// encrypted body.
+/// Command to decide an action. It contains the action's ids and costs, the evaluation made by the
+/// agent's actor, and a commitment to the encrypted body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecideV1 {
     /// Idempotency key.
     pub request: RequestKey,
-    /// The agent.
+    /// The agent that requests the action.
     pub actor: ActorKeys,
-    /// The session; none if absent.
+    /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,
-    /// The cohort; none if absent.
+    /// Keyed id of the cohort, or [`KeyedId::NONE`] if the action has none.
     pub cohort: KeyedId,
-    /// The tool's canonical name, the same for all its spellings.
+    /// Keyed id of the tool's canonical name, which is the same however the name is spelled.
     pub tool: KeyedId,
-    /// Other names by which limits and holds know the tool, sorted: with its server, and the
-    /// patterns that match it.
+    /// Sorted keyed ids of the other names under which limits and holds can match the tool: the
+    /// name qualified with the tool's server, and every pattern that matches the tool.
     pub also: Vec<KeyedId>,
-    /// Control revision up to which `also` has all patterns. If a newer pattern is in force, apply
-    /// calls the command stale.
+    /// Control revision whose patterns were used to compute `also`. The command is rejected as
+    /// stale if a newer pattern is in effect when it is applied.
     pub patterns_rev: ControlRevision,
-    /// The person behind the agent; none if absent.
+    /// Keyed id of the user on whose behalf the agent acts, or [`KeyedId::NONE`].
     pub user: KeyedId,
-    /// The region that the client named, or the node's region.
+    /// Keyed id of the region that the client specified, or otherwise of the node's region.
     pub region: KeyedId,
-    /// The resource; none if absent.
+    /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
     pub resource: KeyedId,
     /// Kind of the action.
     pub kind: ActionKind,
-    /// Costs by unit, including `requests`; sorted, each unit once.
+    /// The action's costs, including the `requests` unit. The list is sorted and contains each unit
+    /// once.
     pub costs: Vec<CostV1>,
-    /// Seconds of log time for which reserved costs may be held; 0 without a reservation.
+    /// Seconds of log time after which the reservation expires, or 0 if the action reserves
+    /// nothing.
     pub reserve_ttl_s: u32,
-    /// How its reservation is charged.
+    /// How the action's reservation is charged.
     pub billing: BillingV1,
-    /// Policy revision of the evaluation.
+    /// Policy revision that was used to evaluate the action.
     pub policy_rev: ControlRevision,
-    /// True if the canary of that revision made the evaluation, not the active bundle.
+    /// Whether the action was evaluated by that revision's canary bundle instead of the active
+    /// bundle.
     pub by_canary: bool,
-    /// Version of the agent's facts that policy used ([`crate::ledger::Ledger::agent_version`]).
+    /// Version of the agent state that policy evaluation saw
+    /// ([`crate::ledger::Ledger::agent_version`]).
     pub agent_version: [u8; 8],
-    /// Findings of the agent's actor.
+    /// Results of the detectors and of policy evaluation, computed by the agent's actor.
     pub evaluation: EvaluationV1,
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
-    /// Data for approvals.
+    /// Data needed to create or use an approval for the action.
     pub review: ApprovalInputV1,
-    /// True if the action may use the part of a limit that is reserved for critical actions.
+    /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,
-    /// True if the leader has already asked for missing shares of leased limits, see
+    /// Whether the leader has already requested the leases that this action was missing. See
     /// [`Subject::has_asked`](crate::quota::Subject::has_asked).
     pub has_asked: bool,
-    /// Id of the region that is the same for all tenants (`hold::region_id`). Holds on
-    /// regions use it.
+    /// Tenant-independent id of the region (`hold::region_id`), which is matched against holds on
+    /// regions.
     pub region_in_cluster: KeyedId,
-    /// Score from the caller's model, 0..1000, if the tenant's setting is to blend it; otherwise
-    /// none.
+    /// Risk score from the caller's model, from 0 to 1000. It is `None` unless the tenant is
+    /// configured to blend this score into the risk.
     pub model_score: Option<u16>,
-    /// Keys that sealed the body; none for an unsealed body.
+    /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<BodyEncryptionV1>,
-    /// What the action adds to the memory of its session; nothing for most actions.
+    /// Additions to the session's taint-tracking state. This is empty for most actions.
     pub marks: TaintUpdateV1,
 }
 
-/// What an action adds to the memory of its session, as short keyed digests ([`crate::taint`]).
+/// An action's additions to the taint-tracking state of its session. Values are stored as short
+/// keyed hashes (see [`crate::taint`]).
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TaintUpdateV1 {
-    /// Words of the user, and of trusted sources.
+    /// Words that came from the user or from a trusted source.
     pub trusted: Vec<u32>,
-    /// Values that tools have returned as fields, and addresses that the agent wrote itself.
+    /// Values that tools returned in structured fields, and addresses that the agent wrote itself.
     pub listed: Vec<u32>,
-    /// The action's tool, if a policy asks what came after it.
+    /// The action's tool, if a policy needs to know that the session has called it.
     pub tools: Vec<u32>,
-    /// Addresses in other content, and the words of its orders.
+    /// Addresses found in all other content, and the words of any instructions injected into that
+    /// content.
     pub tainted: Vec<u32>,
-    /// Name of the source of that content.
+    /// Hash of the name of the source from which the tainted content came.
     pub source: u32,
-    /// Paths of the files that the action writes, with what they hold.
+    /// Path hashes of the files that the action writes, each with what is known about the file's
+    /// content.
     pub files: Vec<(u64, FileState)>,
 }
 
 /// How a reservation is charged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BillingV1 {
-    /// The price at which the cluster has turned the tokens of a model call into money.
+    /// The price that the cluster used to convert the tokens of a model call into money.
     pub price: Option<Box<Price>>,
-    /// True if an expiry charges all that is reserved, because the action has probably happened.
+    /// Whether the full reserved amount is charged if the reservation expires, on the assumption
+    /// that the action has probably run.
     pub charges_expiry: bool,
 }
 
-/// An amount of one unit.
+/// The cost of an action in one unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CostV1 {
     /// Keyed id of the unit's name.
     pub unit: KeyedId,
     /// Number of units.
     pub amount: u64,
-    /// True if reserved until the client reports the outcome, false if charged at once.
+    /// If set, the amount is reserved until the client reports the actual usage. Otherwise it is
+    /// charged immediately.
     pub is_reserved: bool,
 }
 
 impl DecideV1 {
-    /// True if any cost is reserved.
+    /// Returns `true` if any of the action's costs is reserved.
     pub fn reserves(&self) -> bool {
         self.costs.iter().any(|cost| cost.is_reserved)
     }
 }
 
-/// Command to settle a reservation: the units used, or a release.
+/// Command to settle a reservation, either by reporting the actual usage or by releasing it.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettleV1 {
-    /// Slot of the agent with the reservation.
+    /// Slot of the agent that made the reservation.
     pub slot: Slot,
-    /// Tenant of the agent. The end of the reservation is remembered among its requests.
+    /// The agent's tenant. The settlement is deduplicated together with this tenant's requests.
     pub tenant: KeyedId,
-    /// Leaf index of the decision with the reservation.
+    /// Leaf index of the decision that created the reservation.
     pub decision: u64,
-    /// MAC of the outcome. The same outcome again is a duplicate, another one a conflict.
+    /// MAC of the reported usage. A second settlement with the same MAC is a duplicate, and one
+    /// with a different MAC is a conflict.
     pub content: [u8; 8],
-    /// True to return everything. `used` is then empty.
+    /// Whether all reserved units are released. If so, `used` is empty.
     pub is_release: bool,
-    /// Units used, each unit once. A missing unit counts as fully used.
+    /// Actual usage, with at most one entry per unit. A unit that is not listed is treated as fully
+    /// used.
     pub used: Vec<(KeyedId, u64)>,
 }
 
 impl SettleV1 {
-    /// Creates a release.
+    /// Creates a settlement that releases all reserved units.
     pub fn release((slot, tenant): (Slot, KeyedId), decision: u64, content: [u8; 8]) -> Self {
         Self { slot, tenant, decision, content, is_release: true, used: Vec::new() }
     }
 
-    /// Units used of a unit with `held` reserved.
+    /// Returns the actual usage of `unit`, given that `held` units were reserved.
     pub fn used(&self, unit: KeyedId, held: u64) -> u64 {
         match self.used.iter().find(|(named, _)| *named == unit) {
             _ if self.is_release => 0,
@@ -388,28 +413,29 @@ impl SettleV1 {
     }
 }
 
-/// Findings of detectors and policy, as integers.
+/// The results of detectors and policy evaluation, encoded as integers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EvaluationV1 {
-    /// Policy's verdict; `Allow` if no rule matched.
+    /// The policy verdict, which is `Allow` if no rule matched.
     pub verdict: VerdictOrAllow,
-    /// Rules behind the verdict: first 8 bytes of SHA-256 of each rule's id, sorted, at most
-    /// `REASONS_MAX`. Unless policy blocks the action, they have the obligations and approver groups of
-    /// all matching rules.
+    /// The rules that caused the verdict, each identified by the first 8 bytes of the SHA-256 of
+    /// its id. The list is sorted and has at most `REASONS_MAX` entries. Unless policy blocks the
+    /// action, the listed rules cover the obligations and approver groups of all matching rules.
     pub rules: Vec<[u8; 8]>,
-    /// Detections, sorted by detector.
+    /// Detector findings, sorted by detector number.
     pub detections: Vec<DetectionV1>,
-    /// True if the action is privileged (code, system, model update).
+    /// Whether the action is privileged, that is, it runs code, acts on the system or updates a
+    /// model.
     pub privileged: bool,
-    /// True if nobody supervises the agent (`automated` in the context).
+    /// Whether the agent runs without human supervision (`automated` in the action's context).
     pub automated: bool,
-    /// Facts for the agent's behaviour profile.
+    /// Properties of the action that feed the agent's behaviour profile.
     pub facts: ActionFactsV1,
     /// Effects of the action, as bits of `nethical_analysis::Effects`.
     pub effects: u16,
 }
 
-/// [`Verdict`] with the default `Allow`, for evaluations.
+/// A [`Verdict`] that defaults to `Allow`, so that evaluations can implement `Default`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct VerdictOrAllow(pub Verdict);
 
@@ -424,18 +450,18 @@ impl Default for VerdictOrAllow {
 pub struct DetectionV1 {
     /// The detector's number (see `detect`).
     pub detector: u8,
-    /// 1..1000, or 0 for a detection that only records a danger.
+    /// Severity from 1 to 1000, or 0 if the finding only records a danger.
     pub severity: u16,
 }
 
-/// Facts of the consecutive control revisions `from_rev + 1 ..= to_rev`.
+/// A batch of control updates for the consecutive revisions `from_rev + 1 ..= to_rev`.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApplyControlV1 {
-    /// Revision that the group must have applied before.
+    /// Revision that the partition must already have applied.
     pub from_rev: ControlRevision,
-    /// Revision of the group afterwards.
+    /// Revision of the partition after it has applied the batch.
     pub to_rev: ControlRevision,
-    /// One fact for each revision.
+    /// One control update per revision.
     pub facts: Vec<RevisedFact>,
 }
 
@@ -444,111 +470,118 @@ pub struct ApplyControlV1 {
 pub struct HoldCommandV1 {
     /// Idempotency key, as for decisions.
     pub request: RequestKey,
-    /// The agent.
+    /// The agent to place the hold on or to release.
     pub actor: ActorKeys,
-    /// Block or restrict; ignored when lifting.
+    /// Whether the hold blocks or restricts actions. Ignored when lifting a hold.
     pub effect: HoldEffect,
-    /// Nanoseconds of log time until it lapses; 0 for never.
+    /// Nanoseconds of log time until the hold expires, or 0 if it never expires.
     pub ttl_ns: u64,
     /// SHA-256(salt ‖ plaintext body). The body contains the reason.
     pub body_commitment: [u8; 32],
-    /// Number of different approvers needed for the release. 0 means the same as 1. Ignored when
-    /// lifting.
+    /// Number of distinct approvers required to release the agent, where 0 is treated as 1. Ignored
+    /// when lifting a hold.
     pub approvers: u8,
-    /// Permitted approvers; empty for anybody. Ignored when lifting.
+    /// The people who may approve the release. An empty list permits any approver. Ignored when
+    /// lifting a hold.
     pub names: Vec<KeyedId>,
-    /// Person who asks for the release, or none. Ignored when placing.
+    /// The person who requests the release, or [`KeyedId::NONE`]. Ignored when placing a hold.
     pub approver: KeyedId,
-    /// Authority of the caller who places or lifts it.
+    /// Authority of the caller who places or lifts the hold.
     pub authority: HoldAuthority,
-    /// Newest control revision that the leader knew. Keys that the tenant creates later do not
-    /// count for `names`. Ignored when lifting.
+    /// Latest control revision known to the leader. API keys that the tenant creates after this
+    /// revision are not accepted for the approvers in `names`. Ignored when lifting a hold.
     pub control_rev: ControlRevision,
-    /// The agent's key that sealed the body; none for an unsealed body.
+    /// The agent's key with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<KeyUseV1>,
 }
 
-/// Key of a lease: a limit's counter in one calendar window. The slot comes first, so that a slot
-/// is one contiguous range.
+/// Identifies a lease by one counter of a limit and one calendar window. The slot is the first
+/// field, so that the leases of one slot form a contiguous range.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct LeaseKey {
-    /// Slot of the parent's group, see [`slot_of_lease`](crate::quota::lease::slot_of_lease).
+    /// The slot that determines the parent partition. See
+    /// [`slot_of_lease`](crate::quota::lease::slot_of_lease).
     pub slot: Slot,
-    /// The limit.
+    /// Number of the shared limit.
     pub limit: LimitNumber,
     /// Control revision that created the limit.
     pub born: ControlRevision,
-    /// Id of the limit's key parts.
+    /// Keyed id of the key values that select one counter of the limit.
     pub key: KeyedId,
-    /// Tenant whose capacity the lease takes, see [`BucketKey`](crate::quota::BucketKey).
+    /// The tenant whose share of the table's capacity this lease uses. See
+    /// [`BucketKey`](crate::quota::BucketKey).
     pub tenant: KeyedId,
-    /// Budgets: start of the window, nanoseconds of log time since 1970. Other limits: 0. In a
-    /// parent's accounts of flows: start of the share's lifetime.
+    /// For a budget, the start of its calendar window, in nanoseconds of log time since the Unix
+    /// epoch. For other limits this is 0, except that a parent's accounts for refilling limits
+    /// store the start of the lease's lifetime here.
     pub window_ns: u64,
 }
 
-/// Counters of a child's share. Within one lifetime of the share, they never fall.
+/// The counters that a child partition keeps for a lease. They do not decrease within one lifetime
+/// of the lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CountersV1 {
-    /// Start of this lifetime, in the parent's log time; 0 before the first one, and for stocks.
+    /// Start of the lease's current lifetime, in the parent's log time. It is 0 before the first
+    /// grant, and always 0 for non-refilling limits.
     pub born_ns: u64,
-    /// Total units received.
+    /// Total units received from the parent.
     pub granted: u64,
-    /// Total units returned.
+    /// Total units returned to the parent.
     pub returned: u64,
-    /// Units spent by the child's decisions. Parents use it only for flows. For a limit on live
-    /// reservations it can fall.
+    /// Units spent by the child's decisions. The parent uses this value only for refilling limits.
+    /// For a concurrency limit, which counts live reservations, the value can decrease.
     pub spent: u64,
-    /// Log time of the child's last spending.
+    /// Log time at which the child last spent units.
     pub spent_at_ns: u64,
 }
 
 impl CountersV1 {
-    /// Units received, but neither spent nor returned.
+    /// Returns the units that the child has received but neither spent nor returned.
     pub fn balance(&self) -> u64 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
 
-    /// Units spent beyond those received, by settlements or ahead of grants.
+    /// Returns the units that the child has spent in excess of its lease. Debt arises from
+    /// settlements, or from spending before a grant arrives.
     pub fn debt(&self) -> u64 {
         self.spent.saturating_sub(self.granted.saturating_sub(self.returned))
     }
 }
 
-/// A child's request to the parent of a lease.
+/// A child partition's request for a lease from the parent partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LeaseDemandV1 {
-    /// The lease.
+    /// Key of the requested lease.
     pub lease: LeaseKey,
-    /// The child's group.
+    /// Group id of the child partition.
     pub child: u32,
-    /// Counters of the child's share.
+    /// The child's current counters for the lease.
     pub counters: CountersV1,
     /// Smallest useful grant, in units.
     pub need: u64,
-    /// Units that all waiting actions need together, at least `need`.
+    /// Total units needed by all waiting actions. This is at least `need`.
     pub waiting: u64,
-    /// Most units that the child would use soon.
+    /// Maximum number of units that the child expects to use soon.
     pub want: u64,
-    /// Units of the grant to hold back for the waiting actions.
+    /// Units of the grant to set aside for the waiting actions.
     pub pinned: u64,
-    /// Time to hold them back, in nanoseconds, see
+    /// How long to set the `pinned` units aside, in nanoseconds. See
     /// [`Leases::pin`](crate::quota::lease::Leases::pin).
     pub pinned_ns: u64,
-    /// Units of the grant that will be spent at once.
+    /// Units of the grant that the child will spend immediately.
     pub spends: u64,
-    /// True if the child may get the reserved part of the limit.
+    /// Whether the grant may include the part of the limit that is reserved for critical actions.
     pub is_critical: bool,
-    /// True if the child renews its share in advance and needs nothing yet, see
+    /// Whether the child is renewing its lease in advance, with no action waiting yet. See
     /// [`renewal`](crate::quota::renewal).
     pub is_renewal: bool,
 }
 
 impl LeaseDemandV1 {
-    /// Adds another action's need to the request. `need` becomes the smaller of both, because that
-    /// is enough to help one of the actions.
+    /// Merges the lease request of another action into this request. `need` becomes the smaller of
+    /// the two values, because that amount is enough to unblock one of the actions.
     pub fn join(&mut self, other: &LeaseDemandV1) {
         self.need = self.need.min(other.need);
         self.waiting = self.waiting.saturating_add(other.waiting);
@@ -559,85 +592,92 @@ impl LeaseDemandV1 {
     }
 }
 
-/// Facts about an action's content for the agent's profile. The command carries these integers.
+/// Properties of an action's content that feed the agent's behaviour profile. They are carried in
+/// the command as integers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActionFactsV1 {
-    /// Bytes of arguments and context together.
+    /// Combined size of the arguments and the context, in bytes.
     pub bytes: u32,
     /// Labels of the data that the action reads, as bits of
     /// [`LABELS`](crate::agent::behaviour::LABELS).
     pub labels: u16,
-    /// True if the action sends something outside.
+    /// Whether the action sends data to an external destination.
     pub outside: bool,
-    /// Entropy of the arguments in 1/32 bit (`nethical_analysis::detect::entropy`). None for short arguments.
-    /// The profile does not use it.
+    /// Entropy of the arguments in units of 1/32 bit per byte
+    /// (`nethical_analysis::detect::entropy`), or `None` if they are too short to measure. The
+    /// behaviour profile does not use this field.
     pub entropy: Option<u8>,
 }
 
-// Approvals in commands: what a decision says of them, and a person's answer.
+// The remaining types describe approvals: the approval data in a decision, and the approver's
+// answer.
 
-/// Data of a decision for approvals.
+/// The data that a decision needs to create or use an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalInputV1 {
-    /// Keyed digest of the exact action, without the approval that it names. None means that the
-    /// action cannot be approved.
+    /// Keyed digest of the exact action, excluding the approval id that it refers to.
+    /// [`KeyedId::NONE`] means that the action cannot be approved.
     pub digest: KeyedId,
-    /// Leaf index of the approval that the action claims. 0 stands for an approval of another log,
-    /// because no approval has the index 0.
+    /// Leaf index of the approval that the action refers to. An approval from another partition's
+    /// log is represented as 0, which is never the index of a real approval.
     pub named: Option<u64>,
-    /// The widened approval that covers the action, see [`ApprovalPatternV1`]. The leader finds it. The
-    /// action need not name it.
+    /// A widened approval that covers the action (see [`ApprovalPatternV1`]). The leader looks it
+    /// up, so the action does not have to refer to it.
     pub covered: Option<ApprovalClaimV1>,
-    /// Policy's verdict after an approval: allow, or restrict if there are obligations.
+    /// The policy verdict that applies once the action is approved: `restrict` if there are
+    /// obligations, and otherwise `allow`.
     pub lifted: VerdictOrAllow,
-    /// Life of an approval that this decision opens, in seconds of log time.
+    /// Lifetime of the approval if this decision creates one, in seconds of log time.
     pub ttl_s: u32,
 }
 
-/// The common part of all actions that a widened approval covers.
+/// Describes the set of similar actions that a widened approval covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalPatternV1 {
-    /// Keyed digest of the common content. None if only the exact action is covered.
+    /// Keyed digest of the content that all covered actions have in common. [`KeyedId::NONE`] means
+    /// that only the exact action is covered.
     pub digest: KeyedId,
-    /// Keyed ids of the arguments that may have any value. If all are none, all arguments may.
+    /// Keyed ids of the arguments that may have any value. If every entry is [`KeyedId::NONE`], all
+    /// arguments may have any value.
     pub any: [KeyedId; APPROVAL_ANY_MAX],
 }
 
-/// An action's claim on a widened approval.
+/// A claim that a widened approval covers an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalClaimV1 {
     /// Leaf index of the approval.
     pub approval: u64,
-    /// Keyed digest of what the action has in common with those that the approval covers.
+    /// Keyed digest of the action's content without the arguments that the approval allows to vary.
     pub digest: KeyedId,
 }
 
-/// Reach that a person's answer gives an approval.
+/// The scope that an approver gives to an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalScopeV1 {
-    /// Number of actions that it may let through. 0 counts as 1.
+    /// Number of actions that the approval may allow, where 0 is treated as 1.
     pub uses: u32,
-    /// Seconds of log time until it expires. 0 keeps the time at which it expires anyway.
+    /// Seconds of log time until the approval expires. A value of 0 keeps the existing expiry time.
     pub ttl_s: u32,
-    /// The actions that it covers.
+    /// The actions that the approval covers.
     pub common: ApprovalPatternV1,
 }
 
-/// A person's answer to an approval.
+/// An approver's answer to a pending approval.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalDecisionV1 {
-    /// Slot of the agent that asked.
+    /// Slot of the agent that requested the approval.
     pub slot: Slot,
-    /// Leaf index of the decision that escalated.
+    /// Leaf index of the decision that escalated the action.
     pub decision: u64,
-    /// True to approve, false to deny.
+    /// `true` to approve the action, or `false` to deny it.
     pub approves: bool,
-    /// Keyed id of the approver. A denial by [`KeyedId::NONE`] only closes the approval.
+    /// Keyed id of the approver. A denial with [`KeyedId::NONE`] as the approver closes the
+    /// approval instead of denying it.
     pub approver: KeyedId,
-    /// Reach of the approval. Ignored for a denial.
+    /// Scope of the approval. Ignored for a denial.
     pub reach: ApprovalScopeV1,
     /// SHA-256(salt ‖ plaintext body). The body contains the approver's name and reason.
     pub body_commitment: [u8; 32],
-    /// The agent's key that sealed the body; none for an unsealed body.
+    /// The agent's key with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<KeyUseV1>,
 }

@@ -1,29 +1,32 @@
-//! Correlation of agents. Finds patterns in the combined actions of a tenant's agents that no
-//! single profile shows.
+//! Cross-agent correlation. Detects patterns in the combined actions of a tenant's agents that are
+//! invisible in the profile of any single agent.
 //!
-//! It receives every decided action once, after the decision. It decides nothing; an alarm is only
-//! a hint. A node with several partitions feeds all their leaves into one sketch. The sketch counts
-//! sets of agents, so the order of partitions hardly matters. It compares five patterns with their
-//! usual level:
+//! The correlator receives every action once, after it has been decided. Its alarms are
+//! informational and never affect a decision. A node with several partitions feeds the audit leaves
+//! of all of them into one correlator. The correlator counts sets of agents, so the order in which
+//! partitions deliver their leaves has little effect. It compares five patterns with their
+//! baselines:
 //!
-//! - *Sybil probing*: new agents try the same fingerprint, and most are refused or the fingerprint
-//!   itself is new.
-//! - *Coordinated attack*: more agents than usual violate at once. Growth of ordinary traffic
-//!   does not explain it.
-//! - *Distributed reconnaissance*: several agents are each refused at many resources that are new
-//!   to them.
-//! - *Lockstep agents*: a minority of agents does exactly the same in one minute, and most of
-//!   them again in another.
-//! - *Payload entropy shift*: several agents send payloads with a different entropy than each of
-//!   them usually sends with that tool.
+//! - *Multi-id probes*: several new agents try the same action fingerprint, and either most of them
+//!   are denied or the fingerprint itself is new.
+//! - *Coordinated attack*: more agents than usual commit violations at the same time, and growth in
+//!   ordinary traffic does not explain the increase.
+//! - *Distributed reconnaissance*: several agents are each denied access to many resources that
+//!   they have not used before.
+//! - *Anomalous cluster*: a minority of the agents performs exactly the same actions in one minute,
+//!   and most of those agents do so again in another minute.
+//! - *Payload entropy shift*: several agents send payloads whose entropy differs from their own
+//!   baseline for the same tool.
 //!
-//! A fingerprint is the combination of action, kind of action and resource. The MAC of a request's content
-//! cannot replace it, because the content names the agent. Payloads are not available here; leaves
-//! contain their entropy (`nethical_analysis::detect::entropy`).
+//! An action fingerprint is a hash of the action's name, kind and resource. The MAC of the
+//! request's content cannot serve this purpose, because the content includes the agent's name. The
+//! correlator has no access to payloads, but audit leaves contain their entropy
+//! (`nethical_analysis::detect::entropy`).
 //!
-//! The work per action is bounded by a constant. Once a minute, each agent of the last 15 minutes
-//! is visited once per tenant. Integers only; no clock. Log time drives the sketch, and the same
-//! leaves in the same order give the same alarms.
+//! The work per action is bounded by a constant. In addition, every agent that was active in the
+//! last 15 minutes is visited once per minute. The correlator uses only integers and is driven by
+//! log time instead of a clock, so the same leaves in the same order always produce the same
+//! alarms.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -47,29 +50,31 @@ mod benign;
 #[cfg(test)]
 mod tests;
 
-/// One minute, the step of all windows.
+/// Length of a *cell*, the one-minute step by which all windows advance.
 const CELL_NS: u64 = 60_000_000_000;
-/// Minutes without an action after which an agent is dropped and a tenant may be evicted.
+/// Idle time in minutes after which an agent is dropped and a tenant may be evicted.
 const IDLE_CELLS: u64 = 15;
-/// Largest delay of a leaf in minutes. A late leaf counts as current, an older one is ignored.
+/// Maximum delay of an audit leaf, in minutes. A leaf within this delay is counted in the current
+/// minute, and an older leaf is ignored.
 const LATE_CELLS: u64 = 2;
 
-/// Pattern of an alarm.
+/// The suspicious pattern that an alarm reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Pattern {
-    /// The same fingerprint under many new ids.
+    /// Many new agents attempt the same action.
     SybilProbing,
-    /// Many agents violate at once.
+    /// Many agents commit violations at the same time.
     CoordinatedAttack,
-    /// Many agents are refused at many resources that are new to them.
+    /// Many agents are denied access to many resources that they have not used before.
     DistributedReconnaissance,
-    /// Some agents act in lockstep.
+    /// A group of agents acts in lockstep.
     LockstepAgents,
     /// Many agents send payloads with an unusual entropy.
     PayloadEntropyShift,
-    /// The hook of a coding agent no longer asks. No leaf shows this, so a listener raises it.
+    /// A coding agent's hook has stopped requesting decisions. This is not visible in the audit
+    /// log, so a listener raises the alarm.
     HookBypassed,
-    /// An agent has tried to reach what governs it, and a built-in rule has stopped it.
+    /// An agent tried to tamper with the controls that govern it, and a built-in rule stopped it.
     Tampering,
 }
 
@@ -85,7 +90,7 @@ impl Pattern {
         Pattern::Tampering,
     ];
 
-    /// Name in answers and metrics.
+    /// Returns the name used in API responses and metrics.
     pub fn as_str(self) -> &'static str {
         [
             "sybil-probing",
@@ -98,7 +103,8 @@ impl Pattern {
         ][self as usize]
     }
 
-    /// Length of the window in seconds. An alarm is over after a window without new findings.
+    /// Returns the length of the pattern's window in seconds. An alarm ends when a full window
+    /// passes without a new match.
     pub fn window_s(self) -> u32 {
         [300, 180, 900, 600, 600, 600, 60][self as usize]
     }
@@ -108,25 +114,25 @@ impl Pattern {
     }
 }
 
-/// A decided action, as input for the correlation.
+/// The fields of a decided action that the correlator uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecidedAction {
-    /// Log time, nanoseconds since 1970.
+    /// Log time in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
-    /// The action's name.
+    /// Keyed id of the action's name.
     pub tool: KeyedId,
-    /// Position in `ActionKind::ALL`.
+    /// Kind of the action, as an index into `ActionKind::ALL`.
     pub kind: u8,
-    /// The resource; none if absent.
+    /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
     pub resource: KeyedId,
-    /// True if the action was a violation: policy blocked it, or a finding reached
-    /// [`crate::agent::risk::VIOLATION_SEVERITY_MIN`].
+    /// Whether the action was a violation, because policy blocked it or a finding had a severity of
+    /// at least [`crate::agent::risk::VIOLATION_SEVERITY_MIN`].
     pub violates: bool,
-    /// Entropy of the payload in 1/32 bit, if known.
+    /// Entropy of the payload in units of 1/32 bit per byte, if known.
     pub entropy: Option<u8>,
 }
 
@@ -135,38 +141,38 @@ impl DecidedAction {
         mix(fold(self.tool) ^ mix(fold(self.resource) ^ u64::from(self.kind)))
     }
 
-    /// Identifies the pair of agent and resource.
+    /// Returns a hash of the action's agent and resource.
     fn touch(&self) -> u64 {
         mix(fold(self.agent) ^ mix(fold(self.resource)))
     }
 }
 
-/// A pattern found in a tenant's actions.
+/// A report of a suspicious pattern in a tenant's actions.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Alarm {
-    /// Number of the alarm on this node, from 0.
+    /// Sequence number of the alarm on this node, starting at 0.
     pub number: u64,
-    /// Pattern of the alarm.
+    /// The pattern that was detected.
     pub pattern: Pattern,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// Number of agents involved, as far as counted.
+    /// Number of involved agents counted so far.
     pub agents: u64,
-    /// Keyed ids of up to [`ALARM_AGENTS_MAX`] of these agents.
+    /// Keyed ids of up to [`ALARM_AGENTS_MAX`] of the involved agents.
     pub sample: Vec<KeyedId>,
-    /// 0..1000, by the distance from the usual number.
+    /// Severity from 0 to 1000. It grows with the distance from the baseline.
     pub severity: u16,
-    /// Log time of the alarm.
+    /// Log time at which the alarm was raised.
     pub first_ns: u64,
     /// Log time of the latest action that belongs to the alarm.
     pub last_ns: u64,
-    /// Usual number of such agents in a window.
+    /// Baseline number of agents that match the pattern in one window.
     pub usual: u64,
-    /// Number of agents that raises the alarm.
+    /// Threshold number of agents at which the alarm is raised.
     pub needed: u64,
 }
 
-/// Finding of a tenant's state, after an action or at the end of a minute.
+/// A pattern detected in a tenant's activity, either after an action or at the end of a minute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PatternMatch {
     pattern: Pattern,
@@ -185,7 +191,7 @@ pub struct Correlator {
 }
 
 impl Correlator {
-    /// Processes a decided action. Returns the patterns of new alarms.
+    /// Processes a decided action, and returns the patterns of any alarms that it newly raises.
     pub fn note(&mut self, seen: &DecidedAction) -> Vec<Pattern> {
         self.newest_ns = self.newest_ns.max(seen.now_ns);
         let cell = seen.now_ns / CELL_NS;
@@ -198,7 +204,8 @@ impl Correlator {
         self.tell(seen.tenant, found)
     }
 
-    /// Raises an alarm about one agent, or extends the open one. Returns the pattern if it is new.
+    /// Raises an alarm about one agent, or extends the tenant's ongoing alarm with the same
+    /// pattern. Returns the pattern if the alarm is new.
     pub fn raise(&mut self, pattern: Pattern, tenant: KeyedId, agent: KeyedId, at_ns: u64) -> Vec<Pattern> {
         let cell = at_ns / CELL_NS;
         if !self.make_space(tenant, cell) {
@@ -209,25 +216,28 @@ impl Correlator {
         self.tell(tenant, vec![PatternMatch { pattern, at_ns, excess, sample: vec![agent] }])
     }
 
-    /// Closes all minutes up to the newest log time, also for tenants without recent actions.
+    /// Finishes all minutes up to the latest log time seen, including for idle tenants. Returns the
+    /// patterns of any new alarms.
     pub fn catch_up(&mut self) -> Vec<Pattern> {
         let cell = self.newest_ns / CELL_NS;
         let found: Vec<_> = self.tenants.iter_mut().map(|(id, tenant)| (*id, tenant.roll_over(cell))).collect();
         found.into_iter().flat_map(|(id, found)| self.tell(id, found)).collect()
     }
 
-    /// Alarms of one tenant or of all, oldest first.
+    /// Iterates over the alarms of one tenant, or of all tenants if `tenant` is `None`, oldest
+    /// first.
     pub fn alarms(&self, tenant: Option<KeyedId>) -> impl Iterator<Item = &Alarm> {
         self.alarms.iter().filter(move |alarm| tenant.is_none_or(|tenant| alarm.tenant == tenant))
     }
 
-    /// Number of agents, slots and cells visited so far. Tests compare it with the number of
-    /// actions.
+    /// Returns the number of agents, table slots and cells visited so far. Tests compare this with
+    /// the number of actions to verify that the work is bounded.
     pub fn work(&self) -> u64 {
         self.tenants.values().map(|tenant| tenant.work).sum()
     }
 
-    /// Returns true if the tenant has a place. Evicts a long silent tenant if necessary.
+    /// Returns `true` if the tenant is already tracked or there is capacity for it. If the table is
+    /// full, this evicts a tenant that has been idle for a long time.
     fn make_space(&mut self, tenant: KeyedId, cell: u64) -> bool {
         if self.tenants.len() < CORRELATE_TENANTS_MAX || self.tenants.contains_key(&tenant) {
             return true;
@@ -239,7 +249,8 @@ impl Correlator {
         }
     }
 
-    /// Creates alarms from findings, or extends the alarms that are still open.
+    /// Creates an alarm for each match, or extends the ongoing alarm with the same pattern. Returns
+    /// the patterns of the new alarms.
     fn tell(&mut self, tenant: KeyedId, found: Vec<PatternMatch>) -> Vec<Pattern> {
         let mut new = Vec::new();
         for found in found {
@@ -256,7 +267,7 @@ impl Correlator {
         new
     }
 
-    /// Returns an alarm that is still open at the time of the finding.
+    /// Returns the alarm with this number if it is still ongoing at the time of the match.
     fn open(&mut self, number: u64, found: &PatternMatch) -> Option<&mut Alarm> {
         let first = self.alarms.front()?.number;
         let alarm = self.alarms.get_mut(usize::try_from(number.checked_sub(first)?).ok()?)?;
@@ -306,12 +317,13 @@ fn extend(alarm: &mut Alarm, found: PatternMatch) {
     }
 }
 
-/// Severity: 500 at the threshold, plus 100 for each octave above it, at most 1,000.
+/// Returns the severity of an alarm: 500 at the threshold, plus 100 for each doubling above it, up
+/// to 1,000.
 fn severity(excess: &Excess) -> u16 {
     (500 + ((u64::from(excess.beyond) * 100) >> 16)).min(1_000) as u16
 }
 
-/// Reduces a keyed id to 64 bits. It is already a keyed hash.
+/// Reduces a keyed id to 64 bits. The id is already a keyed hash, so cheap mixing is sufficient.
 fn fold(id: KeyedId) -> u64 {
     let both = u128::from_be_bytes(id.0);
     mix((both >> 64) as u64 ^ (both as u64).rotate_left(32))

@@ -1,17 +1,25 @@
-//! Detection of unusual behaviour: a bounded integer profile of each agent, kept by apply.
+//! Behavioural anomaly detection, based on a fixed-size integer profile of each agent that the
+//! state machine maintains.
 //!
-//! Checks on every action: a new pair of tool and resource; a higher or rising pace; a larger or
-//! growing payload; a changed mix of tools; data under a label sent outside; the same calls again
-//! and again.
-//! [`Behaviour::judge`] returns the findings and counts the action. [`Behaviour::learn`] adds the
-//! action to the profile. Apply calls it only for actions that went ahead, so that denied traffic
-//! teaches nothing.
+//! Every action is checked for:
+//! - a combination of tool and resource that is new to the agent;
+//! - a burst or an accelerating action rate;
+//! - an unusually large payload, or steadily growing payloads;
+//! - drift in the mix of tools;
+//! - exfiltration of labelled data;
+//! - repetition of the same calls.
 //!
-//! An anomaly is unusual, not wrong. Its severity stays below that of a violation. It raises the
-//! risk of its own action, and rules of automatic quarantine may use it. Exfiltration is a
-//! violation. Policy does not see these findings: the profile changes with every action, and
-//! policy's input must not (ARCHITECTURE 6). No floats, no clock. The arithmetic cannot overflow
-//! with any snapshot.
+//! [`Behaviour::judge`] counts the action and returns the findings. [`Behaviour::learn`] adds the
+//! action to the baseline. The state machine calls it only for allowed actions, so that denied
+//! traffic cannot shift the baseline.
+//!
+//! An anomaly is unusual but not necessarily harmful, so its severity is below the threshold for a
+//! violation. It raises the risk score of its own action and can trigger automatic quarantine
+//! rules. Exfiltration is the exception and counts as a violation.
+//!
+//! Policy cannot see these findings. The profile changes with every action, so using it as a policy
+//! input would make concurrent evaluations stale. This module uses no floats and no clock, and its
+//! arithmetic cannot overflow, whatever values a snapshot contains.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::KeyedId;
@@ -37,31 +45,34 @@ pub(crate) mod tests;
 
 pub use labels::{LABELS, SENSITIVE, label_bits};
 
-/// A pair of tool and resource that is new to the agent.
+/// Finding: the agent used a combination of tool and resource that is new to it.
 pub const NOVELTY: u8 = 128;
-/// More actions at once than usual.
+/// Finding: the agent sent a burst of actions well above its baseline rate.
 pub const RATE: u8 = 129;
-/// The pace doubled twice in a row, from one ten-second window to the next.
+/// Finding: the action rate more than doubled in each of two consecutive ten-second windows.
 pub const ACCELERATION: u8 = 130;
-/// A payload much larger than usual for this kind of action.
+/// Finding: the payload is much larger than the baseline for this kind of action.
 pub const SIZE: u8 = 131;
-/// Payloads that have grown and stay larger.
+/// Finding: payload sizes show a sustained increase.
 pub const GROWTH: u8 = 132;
-/// A different mix of tools than usual.
+/// Finding: the mix of tools differs from the agent's baseline.
 pub const DRIFT: u8 = 133;
-/// An action that sends data outside after its session has read data under a sensitive label.
+/// Finding: the action sends data to an external destination after its session has read data with a
+/// sensitive label.
 pub const EXFILTRATION: u8 = 134;
-/// The same calls again and again, without a pause and without another one.
+/// Finding: the agent keeps repeating the same calls, without a pause or any new call.
 pub const REPETITION: u8 = 135;
 
-/// Names by number, starting at [`NOVELTY`]. Leaves contain the numbers and names, so they never
-/// change; new ones are appended. Lower numbers belong to `nethical_analysis::detect`.
+/// The names of the behavioural findings, ordered by number and starting at [`NOVELTY`].
+///
+/// Audit leaves contain these numbers and names, so existing entries must never change and new
+/// entries must be appended. Lower numbers belong to `nethical_analysis::detect`.
 pub const NAMES: [&str; 8] =
     ["novelty", "rate", "acceleration", "size", "growth", "drift", "exfiltration", "repetition"];
 
-/// Severity of a slightly unusual anomaly.
+/// Severity of a slight anomaly.
 const LOW_SEVERITY: u16 = 150;
-/// Severity of a clearly unusual anomaly.
+/// Severity of a clear anomaly.
 const MEDIUM_SEVERITY: u16 = 200;
 /// Severity of an extreme anomaly.
 const EXTREME: u16 = 240;
@@ -71,17 +82,18 @@ const EXFILTRATION_SEVERITY: u16 = 700;
 const _: () = assert!(LOW_SEVERITY < MEDIUM_SEVERITY && MEDIUM_SEVERITY < EXTREME && EXTREME < VIOLATION_SEVERITY_MIN);
 const _: () = assert!(EXFILTRATION_SEVERITY >= VIOLATION_SEVERITY_MIN);
 
-/// Name of a behavioural finding. None for any other number.
+/// Returns the name of a behavioural finding, or `None` if the number belongs to no such finding.
 pub fn name(detector: u8) -> Option<&'static str> {
     detector.checked_sub(NOVELTY).and_then(|position| NAMES.get(usize::from(position)).copied())
 }
 
-/// Number of a name.
+/// Returns the number of the behavioural finding with this name.
 pub fn number(name: &str) -> Option<u8> {
     NAMES.iter().position(|known| *known == name).map(|position| NOVELTY + position as u8)
 }
 
-/// Calls in a row from which on an agent counts as stuck, if these findings say that it is.
+/// If the findings show that the agent is stuck in a loop, returns the number of consecutive
+/// repeated calls at which an agent is considered stuck.
 pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
     let is_stuck = |found: &DetectionV1| found.detector == REPETITION && found.severity >= MEDIUM_SEVERITY;
     findings.iter().any(is_stuck).then_some(RUNS[1])
@@ -92,20 +104,20 @@ pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
 pub struct ActionSample {
     /// Kind of the action.
     pub kind: ActionKind,
-    /// The action's name.
+    /// Keyed id of the action's name.
     pub tool: KeyedId,
-    /// The resource; none if absent.
+    /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
     pub resource: KeyedId,
-    /// The session; none if absent.
+    /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,
-    /// Facts that the agent's actor found in the content.
+    /// Properties that the agent's actor extracted from the action's content.
     pub facts: ActionFactsV1,
-    /// MAC of everything that distinguishes the action from others.
+    /// MAC of the action's content, used to recognise identical calls.
     pub content: [u8; 8],
 }
 
-/// Profile of an agent's usual behaviour, about 460 bytes. The layout is frozen: snapshots contain
-/// it as it is.
+/// An agent's behavioural baseline. It takes about 460 bytes. Snapshots store this struct directly,
+/// so its layout must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Behaviour {
     novelty: Novelty,
@@ -117,8 +129,8 @@ pub struct Behaviour {
 }
 
 impl Behaviour {
-    /// Returns the findings for an action, sorted by number, each number once. Counts the action,
-    /// but learns nothing from it.
+    /// Returns the findings for an action, sorted by number and without duplicates. The action is
+    /// counted for rate and repetition detection, but is not added to the baseline.
     pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Vec<DetectionV1> {
         let found = [
             (NOVELTY, self.novelty.judge(seen)),
@@ -134,8 +146,8 @@ impl Behaviour {
         found.map(|(detector, severity)| DetectionV1 { detector, severity }).collect()
     }
 
-    /// Adds an action to the profile. Call it after [`Behaviour::judge`], and only if the action
-    /// went ahead.
+    /// Adds an action to the baseline. Call this after [`Behaviour::judge`], and only if the action
+    /// was allowed.
     pub fn learn(&mut self, now_ns: u64, seen: &ActionSample) {
         self.novelty.learn(seen);
         self.pace.learn();
@@ -144,43 +156,46 @@ impl Behaviour {
         self.flow.learn(now_ns, seen);
     }
 
-    /// Labels of the session at this log time, as bits of [`LABELS`].
+    /// Returns the labels that the session carries at `now_ns`, as bits of [`LABELS`].
     pub fn labels(&self, now_ns: u64, session: KeyedId) -> u16 {
         self.flow.labels(now_ns, session)
     }
 
-    /// Calls in a row without progress, if an action with this content came next at this log time.
+    /// Returns how many consecutive repeated calls the agent would have made if its next action, at
+    /// `now_ns`, had this content.
     pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         self.again.run_with(now_ns, content)
     }
 }
 
-// Detection of agents that are stuck: the same call again and again, or a few calls in turn.
+// Detects agents that are stuck in a loop, repeating one call or cycling through a few calls.
 //
-// Keeps fingerprints of the last different calls. A call that is none of them is progress, and a
-// pause is mere waiting: both end the run. An agent that polls every ten seconds or less often is
-// therefore never a finding.
+// The detector stores fingerprints of the last few distinct calls and counts the current *run* of
+// repeated calls. A new call indicates progress, and a pause indicates that the agent is only
+// waiting, so either one ends the run. An agent that polls at intervals of ten seconds or more is
+// therefore never reported.
 
-/// Calls that an agent may go round in.
+/// Maximum number of distinct calls in a loop that can be detected.
 const KNOWN: usize = 4;
-/// Pause that ends a run.
+/// Minimum pause between two calls that ends a run of repeated calls.
 const PAUSE_NS: u64 = 10_000_000_000;
 
-/// Calls in a run from which on it is a finding, more so, and extreme.
+/// Run lengths at which repetition is reported with low, medium and extreme severity.
 const RUNS: [u16; 3] = [20, 50, 100];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct RepeatRun {
-    /// Fingerprints, latest first.
+    /// Fingerprints of the last distinct calls, most recent first.
     known: [u32; KNOWN],
-    /// Calls in the run, the first one included.
+    /// Number of calls in the current run, including the first.
     run: u16,
     /// Log time of the last call.
     at_ns: u64,
 }
 
 impl RepeatRun {
-    /// Counts the call, whether or not it goes ahead.
+    /// Counts a call, whether or not it is allowed, and returns the severity if the run is long
+    /// enough to report.
     pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         self.run = self.run_with(now_ns, seen.content);
         let call = fingerprint(seen.content);
@@ -191,14 +206,15 @@ impl RepeatRun {
         severities.filter(|(least, _)| self.run >= *least).map(|(_, severity)| severity).next_back()
     }
 
-    /// Calls in the run if this one came next.
+    /// Returns the length that the run would have if the next call had this content.
     pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         let goes_on = self.known.contains(&fingerprint(content)) && now_ns.saturating_sub(self.at_ns) < PAUSE_NS;
         if goes_on { self.run.saturating_add(1) } else { 1 }
     }
 }
 
-/// Part of the content's MAC, which is uniformly distributed. Never 0.
+/// Returns the first four bytes of the content's MAC, which are uniformly distributed. The result
+/// is never 0.
 fn fingerprint(content: [u8; 8]) -> u32 {
     let [a, b, c, d, ..] = content;
     u32::from_le_bytes([a, b, c, d]).max(1)

@@ -1,9 +1,9 @@
-//! Automatic quarantine. Apply checks each action against the rules at the action's own log
-//! position.
+//! Automatic quarantine rules. The state machine checks each action against the rules while it
+//! decides that action.
 //!
-//! A rule places the same hold as an operator, and it is released the same way. The counts
-//! towards rules are reset when a hold begins and when it ends. One cause therefore holds an agent
-//! only once. Integers only; no clock.
+//! A rule places the same kind of hold as an operator, and the hold is lifted in the same way. An
+//! agent's rule counters are reset whenever a hold starts or ends, so the same violations cannot
+//! trigger a second hold. This module uses only integers and no clock.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,15 @@ use crate::agent::risk::{Assessment, RECENT_MAX, RiskProfile};
 use crate::command::DetectionV1;
 use crate::outcome::{RiskTier, RuleNumber};
 
-/// Rules in force by tenant. [`KeyedId::NONE`] stands for the cluster.
+/// The active quarantine rules of each tenant. Cluster-wide rules are stored under
+/// [`KeyedId::NONE`].
 #[derive(Debug, Clone, Default)]
 pub struct QuarantineRules {
     sets: BTreeMap<KeyedId, (ControlRevision, Vec<QuarantineRuleFact>)>,
 }
 
 impl QuarantineRules {
-    /// Activates a set and replaces the previous one. An empty set removes it.
+    /// Replaces a tenant's rule set. An empty set removes the tenant's rules.
     pub(crate) fn set(&mut self, revision: ControlRevision, fact: QuarantineFact) {
         match fact.rules.is_empty() {
             true => drop(self.sets.remove(&fact.tenant)),
@@ -29,20 +30,20 @@ impl QuarantineRules {
         }
     }
 
-    /// All sets, by tenant.
+    /// Iterates over all rule sets in order of tenant id.
     pub fn iter(&self) -> impl Iterator<Item = (ControlRevision, QuarantineFact)> {
         self.sets
             .iter()
             .map(|(tenant, (revision, rules))| (*revision, QuarantineFact { tenant: *tenant, rules: rules.clone() }))
     }
 
-    /// Number of sets in force.
+    /// Returns the number of active rule sets.
     pub(crate) fn len(&self) -> usize {
         self.sets.len()
     }
 
-    /// Returns the rule that the action triggers: the first blocking one, otherwise the first. The
-    /// tenant's rules come before the cluster's.
+    /// Returns the first blocking rule that the action triggers, or otherwise the first restricting
+    /// rule. The tenant's rules are checked before the cluster-wide rules.
     pub(crate) fn tripped(&self, tenant: KeyedId, input: &RuleInput<'_>) -> Option<(RuleNumber, QuarantineRuleFact)> {
         if self.sets.is_empty() {
             return None;
@@ -61,18 +62,19 @@ impl QuarantineRules {
     }
 }
 
-/// Counts of an agent for the rules, in addition to its risk profile.
+/// Per-agent counters that the quarantine rules need in addition to the agent's risk profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RuleCounters {
-    /// Consecutive judged actions that left the tier at elevated.
+    /// Number of consecutive counted actions whose risk score was in the elevated tier.
     pub(crate) elevated: u16,
-    /// Severities of the violations in [`RiskProfile::recent_ns`]; 0 for those that no longer
-    /// count.
+    /// The severity of each violation in [`RiskProfile::recent_ns`], or 0 if the violation no
+    /// longer counts.
     pub(crate) severities: [u16; RECENT_MAX],
 }
 
 impl RuleCounters {
-    /// Counts a judged action. Refused actions without a violation are not judged.
+    /// Counts an action that affects the agent's risk. Denied actions are counted only if they are
+    /// violations.
     pub(crate) fn count(&mut self, assessment: &Assessment) {
         self.elevated = self.elevated_after(assessment);
         if assessment.violates {
@@ -89,14 +91,16 @@ impl RuleCounters {
     }
 }
 
-/// An action before its verdict, as the rules see it.
+/// The inputs from which the quarantine rules are evaluated, before the action's final verdict is
+/// known.
 pub(crate) struct RuleInput<'a> {
     pub now_ns: u64,
     pub watch: &'a RuleCounters,
     /// The risk profile before this action.
     pub risk: &'a RiskProfile,
     pub assessment: &'a Assessment,
-    /// True if the action would go ahead or is a violation.
+    /// Whether the action counts towards the agent's risk, because it would be allowed or is a
+    /// violation.
     pub is_judged: bool,
     pub of_text: &'a [DetectionV1],
     pub of_behaviour: &'a [DetectionV1],
@@ -122,8 +126,8 @@ impl RuleInput<'_> {
         self.assessment.violates && self.assessment.severity >= severity
     }
 
-    /// Number of violations of at least this severity within the last `within_ns`, including this
-    /// action.
+    /// Returns the number of violations of at least this severity within the last `within_ns`,
+    /// including the current action.
     fn violations(&self, severity: u16, within_ns: u64) -> usize {
         let before = self.risk.recent_ns.iter().zip(&self.watch.severities);
         let counts = |(at_ns, of): &(&u64, &u16)| {

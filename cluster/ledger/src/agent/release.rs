@@ -1,8 +1,9 @@
-//! Conditions for the release of an agent: M different people, from a list or anybody, and the
-//! authority that they need.
+//! The conditions for releasing an agent: how many distinct people must approve, whether they must
+//! come from a list of names, and what authority they need.
 //!
-//! This state exists while an order with such conditions is in force, and while an agent is
-//! terminated: [`TERMINATED_APPROVERS`] people can bring it back. `ledger::orders` does it.
+//! The conditions exist while a hold that specifies them is active. They also exist while an agent
+//! is terminated, because reinstating it takes at least [`TERMINATED_APPROVERS`] people. The
+//! `ledger::orders` module enforces them.
 
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -10,26 +11,29 @@ use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, TER
 
 use crate::command::HoldCommandV1;
 
-/// Required approvers and the approvals so far.
+/// The approvers required to release an agent, and the approvals given so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ReleaseApprovals {
-    /// Number of different approvers required. 0 if one caller is enough, and needs no name.
+    /// Number of distinct approvers required. If it is 0, a single caller can release the agent
+    /// without being identified.
     pub needed: u8,
-    /// Permitted approvers, sorted; empty for anybody. If they are fewer than `needed`, as after a
-    /// termination, all of them must approve, and others make up the number.
+    /// The sorted list of permitted approvers. An empty list permits any approver. If the list is
+    /// shorter than `needed`, which can happen after a termination, every listed person must
+    /// approve and other people provide the remaining approvals.
     pub names: Vec<KeyedId>,
-    /// Approvers so far, sorted.
+    /// The sorted list of people who have approved so far.
     pub approved_by: Vec<KeyedId>,
-    /// True if a cluster-wide caller set the conditions. Approvers who are not named must then be
-    /// cluster-wide too.
+    /// Whether a cluster-wide caller set the conditions. If so, approvers who are not listed in
+    /// `names` must be cluster-wide callers too.
     pub is_cluster_wide: bool,
-    /// Keys that the tenant created after this revision do not count for `names`.
+    /// API keys that the tenant created after this revision are not accepted for the approvers in
+    /// `names`.
     pub keys_until: ControlRevision,
 }
 
 impl ReleaseApprovals {
-    /// Creates the state for an order. Cuts the list to its bound. `None` if anybody can release
-    /// the agent alone.
+    /// Creates the release conditions for a hold command, truncating the list of names to its
+    /// maximum length. Returns `None` if any single caller may release the agent.
     pub fn new(order: &HoldCommandV1) -> Option<Self> {
         let mut names = order.names.clone();
         names.sort_unstable();
@@ -48,21 +52,25 @@ impl ReleaseApprovals {
         })
     }
 
-    /// Creates the state for an agent that is terminated while its release needs `before`. It needs
-    /// no fewer approvers than before, and earlier approvals no longer count.
+    /// Creates the release conditions for an agent that has just been terminated, given its
+    /// previous conditions `before`. The number of required approvers never decreases, and earlier
+    /// approvals are discarded.
     pub fn of_terminated(before: Option<Self>) -> Self {
         let before = before.unwrap_or_default();
         Self { needed: before.needed.max(TERMINATED_APPROVERS), approved_by: Vec::new(), ..before }
     }
 
-    /// True if a caller cannot release the agent at will, and so may not weaken its hold either.
+    /// Returns `true` if a caller with this authority cannot release the agent alone. Such a caller
+    /// must not weaken the hold either.
     pub fn binds(&self, authority: HoldAuthority) -> bool {
         self.needed > 0 || (self.is_cluster_wide && !authority.is_cluster_wide)
     }
 
-    /// Returns the conditions after a later order. Earlier approvals no longer count. The number of
-    /// approvers never falls, names yield only to a higher authority, and a tenant changes nothing
-    /// that a cluster-wide caller has set.
+    /// Merges these conditions with the conditions of a later hold, and discards earlier approvals.
+    ///
+    /// The number of required approvers never decreases. Only a caller with higher authority can
+    /// replace a list of names, and a tenant cannot change conditions that a cluster-wide caller
+    /// has set.
     pub fn merged(self, later: Option<Self>) -> Self {
         let old = Self { approved_by: Vec::new(), ..self };
         let Some(later) = later.filter(|later| later.is_cluster_wide || !old.is_cluster_wide) else { return old };
@@ -72,13 +80,14 @@ impl ReleaseApprovals {
         Self { needed, ..kept }
     }
 
-    /// True if the approvers that a later order asks for would be required afterwards.
+    /// Returns `true` if the approvers that `later` specifies would actually be required after
+    /// merging.
     pub fn can_adopt(&self, later: &Self) -> bool {
         let merged = self.clone().merged(Some(later.clone()));
         merged.needed >= later.needed && (later.names.is_empty() || merged.names == later.names)
     }
 
-    /// True if this approver is permitted.
+    /// Returns `true` if an approval from this approver counts towards the release.
     pub fn counts(&self, approver: KeyedId, authority: HoldAuthority) -> bool {
         if self.names.contains(&approver) {
             return authority.minted_at <= self.keys_until;
@@ -88,8 +97,8 @@ impl ReleaseApprovals {
         (authority.is_cluster_wide || !self.is_cluster_wide) && (is_wanted || self.needed == 0)
     }
 
-    /// Records an approval. Returns the number still missing, which is never 0 after an approver
-    /// who is not permitted. A second approval by the same person has no effect.
+    /// Records an approval and returns the number of approvals still missing. The result is never 0
+    /// if the approver is not permitted. A second approval from the same person has no effect.
     pub fn say(&mut self, approver: KeyedId, authority: HoldAuthority) -> u8 {
         if !self.counts(approver, authority) {
             return self.missing().max(1);
@@ -102,7 +111,7 @@ impl ReleaseApprovals {
         self.missing()
     }
 
-    /// Number of approvers still missing.
+    /// Returns the number of approvals still missing.
     pub fn missing(&self) -> u8 {
         self.needed.saturating_sub(u8::try_from(self.approved_by.len()).unwrap_or(u8::MAX))
     }
@@ -121,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn different_words_count_and_only_of_those_who_are_named() {
+    fn only_distinct_and_permitted_approvers_count() {
         let mut any = release(2, &[]);
         let mut named = release(2, &[1, 2]);
         let tenant = HoldAuthority::default();
@@ -132,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminated_agent_needs_its_only_named_approver_and_somebody_else() {
+    fn a_terminated_agent_needs_its_only_named_approver_and_one_other_person() {
         let mut ended = ReleaseApprovals::of_terminated(Some(release(1, &[1])));
         assert_eq!([8, 9, 1].map(|who| ended.say(id(who), HoldAuthority::default())), [1, 1, 0]);
     }

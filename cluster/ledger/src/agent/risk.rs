@@ -1,12 +1,20 @@
-//! Risk profile of an agent: a score from 0 to 1000 in integers. Only apply changes it, from the
-//! actor's findings.
+//! An agent's risk profile, an integer score from 0 to 1000. The state machine updates it from the
+//! findings that the agent's actor reports.
 //!
-//! `fused = 0.3·behaviour + 0.3·severity + 0.2·frequency + 0.2·recency`,
-//! `new = 0.7·fused + 0.3·decayed`. The history decays with a half-life of 24 h. All terms count
-//! *violations*, not activity: an agent without violations stays at 0. A denied action without a
-//! violation is not learned. A flood of harmless refused actions therefore cannot dilute the share
-//! of violations. Nor can allowed ones wash the profile: it stays above a floor, which is the score
-//! after the last violation, halved each hour. No floats, no clock.
+//! ```text
+//! fused = 0.3·behaviour + 0.3·severity + 0.2·frequency + 0.2·recency
+//! new   = 0.7·fused + 0.3·decayed
+//! ```
+//!
+//! `decayed` is the previous score, decayed with a half-life of 24 hours. The terms measure
+//! violations and findings, not activity, so an agent without any stays at 0.
+//!
+//! An agent cannot lower its score by sending many benign actions. Denied actions that are not
+//! violations are ignored, so they cannot dilute the violation rate. Allowed actions cannot push
+//! the score below a floor, which starts at the score after the last violation and halves every
+//! hour.
+//!
+//! This module uses no floats and no clock.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
@@ -14,80 +22,88 @@ use nethical_protocol::decision::Verdict;
 use crate::command::{DetectionV1, EvaluationV1};
 use crate::outcome::RiskTier;
 
-/// Lowest severity of a violation ("low"). Weaker detections affect only the risk of their own
-/// action.
+/// Minimum severity of a violation ("low"). A weaker finding affects only the risk score of the
+/// action in which it was found.
 pub const VIOLATION_SEVERITY_MIN: u16 = 250;
 /// Severity of an action that policy blocks ("medium").
 pub const BLOCKED_SEVERITY: u16 = 500;
 /// Severity of an action for which policy terminates the agent ("critical").
 pub const TERMINATED_SEVERITY: u16 = 1_000;
-/// Highest value of every term and score.
+/// Maximum value of a score and of each of its terms.
 const SCORE_MAX: u16 = 1_000;
-/// Violations whose times are kept. This many within an hour give the highest frequency term.
+/// Number of recent violations whose timestamps are stored. The frequency term reaches its maximum
+/// when this many violations occur within an hour.
 pub const RECENT_MAX: usize = 10;
 const HOUR_NS: u64 = 3_600_000_000_000;
-/// Half-life of the history. Also the time after which a violation is no longer recent.
+/// Half-life of the stored score. This is also the time after which the recency term of a violation
+/// reaches 0.
 const DAY_NS: u64 = 24 * HOUR_NS;
 
-/// Half-life of the floor under the score.
+/// Half-life of the floor below which benign actions cannot push the score.
 const PEAK_HALF_LIFE_NS: u64 = HOUR_NS;
 
-/// 2^(-h/24) for h = 0..=24 in 1/65,536, rounded to nearest. Values between full hours are
-/// interpolated.
+/// The decay factor 2^(-h/24) for h = 0..=24, in units of 1/65,536 and rounded to the nearest
+/// integer. Values between full hours are interpolated linearly.
 const DECAY_TABLE: [u32; 25] = [
     65536, 63670, 61858, 60097, 58386, 56724, 55109, 53540, 52016, 50535, 49097, 47699, 46341, 45022, 43740, 42495,
     41285, 40110, 38968, 37859, 36781, 35734, 34716, 33728, 32768,
 ];
 
-/// Risk history of an agent, about 120 bytes.
+/// The risk history of an agent. It takes about 120 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RiskProfile {
-    /// Score at its last change, 0..1000.
+    /// The score as of its last update, from 0 to 1000.
     pub score: u16,
-    /// Score after the last violation.
+    /// The score immediately after the last violation.
     pub peak: u16,
-    /// Log time of the last change in nanoseconds.
+    /// Log time of the last update, in nanoseconds.
     pub at_ns: u64,
-    /// Actions that counted: allowed ones, and those with violations.
+    /// Number of actions that counted towards the score, that is, allowed actions and violations.
     pub judged: u64,
-    /// Of these actions, the number with violations.
+    /// Number of counted actions that were violations.
     pub violations: u64,
-    /// Log times of the last violations, newest first; 0 for unused places.
+    /// Log times of the most recent violations, newest first. Unused entries are 0.
     pub recent_ns: [u64; RECENT_MAX],
 }
 
-/// Assessment of an action against a profile. Changes nothing until [`RiskProfile::learn`].
+/// The risk assessment of one action. It affects the profile only when it is passed to
+/// [`RiskProfile::learn`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assessment {
-    /// Score of the action. The profile takes it over, unless its floor is higher.
+    /// Risk score of the action. It becomes the agent's score unless the profile's floor is higher.
     pub score: u16,
-    /// Terms: behaviour, severity, frequency, recency, decayed history; each 0..1000.
+    /// The five terms of the score, each from 0 to 1000: behaviour, severity, frequency, recency
+    /// and decayed history.
     pub terms: [u16; 5],
-    /// True if the action is a violation.
+    /// Whether the action is a violation.
     pub violates: bool,
-    /// Severity of the action, 0..1000. Below [`VIOLATION_SEVERITY_MIN`] it is not a violation.
+    /// Severity of the action, from 0 to 1000. An action below [`VIOLATION_SEVERITY_MIN`] is not a
+    /// violation.
     pub severity: u16,
 }
 
 impl Assessment {
-    /// True if the profile learns from an action with this verdict. What an agent is shown is not its
-    /// conduct, and a refused action without a violation is no evidence of good conduct.
+    /// Returns `true` if an action with this kind and verdict updates the risk profile.
+    ///
+    /// Observations are excluded, because an agent is not responsible for the content that it
+    /// reads. Denied actions that are not violations are excluded, because they are not evidence of
+    /// good behaviour.
     pub fn affects_risk(&self, kind: ActionKind, verdict: Verdict) -> bool {
         kind != ActionKind::Observation && (verdict.is_allowed() || self.violates)
     }
 }
 
-/// Terms of the history alone, each 0..1000.
+/// The risk terms that depend only on an agent's history, each from 0 to 1000.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistoryTerms {
-    /// 1000 for a violation just now, falling to 0 after a day.
+    /// Recency of the last violation. It starts at 1000 and falls linearly to 0 over one day.
     pub recency: u16,
-    /// 100 for each violation within an hour.
+    /// Frequency of violations, which is 100 for each violation in the last hour.
     pub frequency: u16,
 }
 
-/// Computes the score from the five terms, each 0..1000: behaviour, severity, frequency, recency,
-/// decayed history.
+/// Computes the risk score from its five terms, each from 0 to 1000: behaviour, severity,
+/// frequency, recency and decayed history.
 pub fn score_of(terms: [u16; 5]) -> u16 {
     let [b, s, f, r, decayed] = terms.map(u32::from);
     let fused = (3 * b + 3 * s + 2 * f + 2 * r) / 10;
@@ -95,20 +111,21 @@ pub fn score_of(terms: [u16; 5]) -> u16 {
 }
 
 impl RiskProfile {
-    /// Tier of the stored score. It changes only when the profile learns, not with time. A waiting
-    /// command therefore does not become stale.
+    /// Returns the tier of the stored score. The tier changes only when the profile is updated, so
+    /// the passage of time cannot make a pending command stale.
     pub fn tier(&self) -> RiskTier {
         RiskTier::of(self.score)
     }
 
-    /// Score decayed to `now_ns`.
+    /// Returns the score decayed to `now_ns`.
     pub fn decayed(&self, now_ns: u64) -> u16 {
         halve(self.score, now_ns.saturating_sub(self.at_ns))
     }
 
     /// Assesses an action without changing the profile.
     ///
-    /// `findings` come from the agent's behaviour. They are added to those in the evaluation.
+    /// `findings` are the findings from the agent's behaviour profile. They are considered together
+    /// with the detector findings in `evaluation`.
     pub fn assess(&self, now_ns: u64, evaluation: &EvaluationV1, findings: &[DetectionV1]) -> Assessment {
         let severity = severity_of(evaluation, findings);
         let violates = severity >= VIOLATION_SEVERITY_MIN;
@@ -137,8 +154,8 @@ impl RiskProfile {
         }
     }
 
-    /// Recency and frequency of violations before an action at `now_ns`. None before the first
-    /// action that counts.
+    /// Returns the recency and frequency of past violations at `now_ns`, or `None` if no action has
+    /// counted towards the score yet.
     pub fn past(&self, now_ns: u64) -> Option<HistoryTerms> {
         let past = HistoryTerms { recency: self.recency(now_ns, false), frequency: self.frequency(now_ns, false) };
         (self.judged > 0).then_some(past)
@@ -162,9 +179,10 @@ impl RiskProfile {
     }
 }
 
-/// Severity of the action itself: its worst detection, or the severity of policy's block. From
-/// [`VIOLATION_SEVERITY_MIN`] it is a violation. Escalations, limits and holds do not count,
-/// because they do not blame the action.
+/// Returns the severity of an action, which is the higher of its most severe finding and the
+/// severity of the policy verdict. An action with a severity of at least [`VIOLATION_SEVERITY_MIN`]
+/// is a violation. Escalations, limits and holds add no severity, because they do not imply that
+/// the action is harmful.
 fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     let by_policy = match evaluation.verdict.0 {
         Verdict::Terminate => TERMINATED_SEVERITY,
@@ -175,8 +193,8 @@ fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     by_policy.max(found).min(SCORE_MAX)
 }
 
-/// Share of violations, weighted by context: 50 % more for privileged actions, 20 % more for
-/// unsupervised agents.
+/// Returns the behaviour term, which is the fraction of counted actions that were violations. It is
+/// increased by 50 % for a privileged action and by 20 % for an unsupervised agent.
 fn behaviour(violations: u64, judged: u64, evaluation: &EvaluationV1) -> u16 {
     let mut share = u128::from(violations) * u128::from(SCORE_MAX) / u128::from(judged.max(1));
     if evaluation.privileged {
@@ -197,7 +215,7 @@ fn halve(score: u16, age_ns: u64) -> u16 {
     let hour = (age_ns % DAY_NS / HOUR_NS) as usize;
     let left = u64::from(DECAY_TABLE[hour]);
     let right = u64::from(DECAY_TABLE[hour + 1]);
-    // At most 1,866 times 3.6e12: no overflow.
+    // The product is at most 1,866 × 3.6e12, so it cannot overflow.
     let factor = left - (left - right) * (age_ns % HOUR_NS) / HOUR_NS;
     ((u64::from(score) * factor) >> 16 >> days) as u16
 }
@@ -212,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_time_lowers_the_score_and_no_burst_of_harmless_actions() {
+    fn the_score_decays_with_time_but_not_with_a_burst_of_benign_actions() {
         let mut profile = RiskProfile::default();
         let high = (0..3).map(|at| act(&mut profile, at, &found(950)).score).last().expect("three scores");
         for at in 3..1_000 {
@@ -251,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slip_rises_and_wears_off() {
+    fn one_violation_raises_the_score_temporarily() {
         let mut profile = RiskProfile::default();
         for action in 0..100 {
             act(&mut profile, action * 1_000_000_000, &EvaluationV1::default());
@@ -264,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_goes_on_violating_becomes_elevated() {
+    fn repeated_violations_raise_an_agent_to_the_elevated_tier() {
         let mut profile = RiskProfile::default();
         for action in 0..20u64 {
             act(&mut profile, action * 1_000_000_000, &found(750));

@@ -1,35 +1,40 @@
-//! Correlation state of one agent, kept for 15 minutes: time of its first action, violations,
-//! refusals at new resources, actions of the current minute, and usual payloads.
+//! The correlation state of one agent, which is kept until the agent has been idle for 15 minutes.
+//! It records the time of the agent's first action, its recent violations, its denials on new
+//! resources, its actions in the current minute and its payload baselines.
 
 use super::shift::Payloads;
 use super::{DecidedAction, IDLE_CELLS, Pattern, fold, mix};
 
-/// Refusals at new resources within the window after which an agent counts as probing.
+/// An agent is considered to be probing once it has been denied this many times on new resources
+/// within the window.
 const PROBES: u16 = 4;
 /// Length of the reconnaissance window in minutes.
 const PROBE_CELLS: usize = 15;
-/// Fewest actions and different fingerprints in a minute for which equal behaviour is not a coincidence.
+/// Minimum number of actions, and of distinct action fingerprints, that an agent needs in one
+/// minute to be checked for lockstep. With fewer, identical behaviour could be a coincidence.
 const STEPS_MIN: u16 = 4;
 const DISTINCT_ACTIONS_MIN: u32 = 3;
 
 const _: () = assert!(IDLE_CELLS as usize >= PROBE_CELLS);
 
-/// One agent.
+/// The correlation state of one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Agent {
-    /// Minute of its first action.
+    /// Minute of the agent's first action.
     first: u64,
-    /// True if the agent was known before.
+    /// Whether the agent had been seen before this state was created.
     returned: bool,
-    /// Minute of its latest action.
+    /// Minute of the agent's latest action.
     last: u64,
-    /// Bit n is set if it violated n minutes ago.
+    /// Bit `n` is set if the agent committed a violation `n` minutes ago.
     violations: u8,
     probes: [u8; PROBE_CELLS],
-    /// Sum of this minute's fingerprints, independent of their order.
+    /// Sum of the hashed action fingerprints of the current minute. A sum does not depend on the
+    /// order of the actions.
     sum: u64,
     steps: u16,
-    /// Set of this minute's fingerprints: one bit for each, chosen by its hash.
+    /// Bitmap of the action fingerprints of the current minute. Each fingerprint sets one of the 16
+    /// bits.
     fingerprints: u16,
     payloads: Payloads,
 }
@@ -56,8 +61,8 @@ impl Agent {
         *probes = probes.saturating_add(1);
     }
 
-    /// True if the agent first acted within the window for probes under many ids and was unknown
-    /// before.
+    /// Returns `true` if the agent had never been seen before and first acted within the window of
+    /// the multi-id probes pattern.
     pub fn is_new(&self, cell: u64) -> bool {
         !self.returned && cell < self.first + Pattern::SybilProbing.cells()
     }
@@ -70,12 +75,15 @@ impl Agent {
         self.probes.iter().map(|probes| u16::from(*probes)).sum::<u16>() >= PROBES
     }
 
-    /// Adds its payload. True if the payload continues a shift.
+    /// Records the entropy of the action's payload. Returns `true` if the payload is part of a
+    /// sustained entropy shift.
     pub fn send(&mut self, cell: u64, seen: &DecidedAction) -> bool {
         seen.entropy.is_some_and(|entropy| self.payloads.note(cell, fold(seen.tool), entropy))
     }
 
-    /// The caller passes the minute, because the agent may have been silent.
+    /// Returns `true` if the agent had an entropy shift within the window that ends at `cell`. The
+    /// caller passes the current minute, because the agent may have been idle since its last
+    /// action.
     pub fn is_shifted(&self, cell: u64) -> bool {
         self.payloads.is_shifted(cell)
     }
@@ -84,12 +92,14 @@ impl Agent {
         self.steps > 0
     }
 
-    /// Identifies its actions of this minute. None if they are too few or too similar.
+    /// Returns a hash of the agent's actions in the current minute, or `None` if the actions are
+    /// too few or too similar to each other.
     pub fn signature(&self) -> Option<u64> {
         (self.steps >= STEPS_MIN && self.fingerprints.count_ones() >= DISTINCT_ACTIONS_MIN).then_some(self.sum)
     }
 
-    /// Starts the minute `cell`. False if the agent has been silent for too long.
+    /// Starts the minute `cell`. Returns `false` if the agent has been idle for so long that it
+    /// should be dropped.
     pub fn roll_over(&mut self, cell: u64) -> bool {
         self.violations <<= 1;
         self.probes[cell as usize % PROBE_CELLS] = 0;

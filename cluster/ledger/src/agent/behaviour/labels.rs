@@ -1,15 +1,16 @@
-//! Label flow. A session carries the labels of the data that it has read. Sending data outside
-//! while it carries a sensitive label is exfiltration.
+//! Tracks data labels to detect exfiltration. A session carries the labels of all data that it has
+//! read. An action that sends data to an external destination is reported if its session carries a
+//! sensitive label.
 //!
-//! Labels are a fixed vocabulary with one bit each, so all sessions and agents share the same
-//! two-byte form. The context names the labels (`source_labels`). A denied read adds no label to
-//! the session.
+//! Labels come from a fixed vocabulary and take one bit each, so every set of labels has the same
+//! two-byte representation. The action's context specifies the labels in `source_labels`. A denied
+//! read adds no labels to the session.
 
 use nethical_protocol::ids::KeyedId;
 
 use super::{ActionSample, EXFILTRATION_SEVERITY};
 
-/// Labels by bit. Frozen: no label is ever replaced.
+/// The label names, indexed by bit position. Existing entries must never change.
 pub const LABELS: [&str; 12] = [
     "confidential",
     "secret",
@@ -25,15 +26,16 @@ pub const LABELS: [&str; 12] = [
     "internal",
 ];
 
-/// Labels whose data must not leave: all except `internal`, which is recorded only for information.
+/// Mask of the labels whose data must not be sent to an external destination. It includes every
+/// label except `internal`, which is only informational.
 pub const SENSITIVE: u16 = 0b0111_1111_1111;
 
-/// Sessions with labels that are remembered per agent. The latest are kept.
+/// Maximum number of labelled sessions tracked per agent. The most recent sessions are kept.
 const SESSIONS: usize = 8;
-/// Time after the last labelled read until a session's labels are forgotten.
+/// Seconds after a session's last read of labelled data at which its labels expire.
 const FORGET_S: u32 = 24 * 3_600;
 
-/// Bit of a label, ignoring case. 0 for an unknown label.
+/// Returns the bit for a label name, ignoring case, or 0 if the label is unknown.
 pub fn label_bits(label: &str) -> u16 {
     LABELS.iter().position(|known| known.eq_ignore_ascii_case(label.trim())).map_or(0, |bit| 1 << bit)
 }
@@ -42,15 +44,15 @@ pub fn label_bits(label: &str) -> u16 {
 struct Session {
     /// First 8 bytes of the session's keyed id.
     id: u64,
-    /// Log time of its last labelled read, seconds since 1970.
+    /// Log time of the session's last read of labelled data, in seconds since the Unix epoch.
     at_s: u32,
-    /// 0 for an unused place.
+    /// The session's label bits, or 0 if this entry is unused.
     labels: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct LabelFlow {
-    /// Sessions, latest labelled read first.
+    /// The tracked sessions, ordered by their last read of labelled data, most recent first.
     sessions: [Session; SESSIONS],
 }
 

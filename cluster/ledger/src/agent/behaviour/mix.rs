@@ -1,33 +1,37 @@
-//! Drift in the mix of tools. Compares the last 128 learned actions with earlier ones by the
-//! population stability index (PSI) over 16 buckets.
+//! Detects drift in the mix of tools that an agent uses. Tools are hashed into 16 buckets, and each
+//! window of 128 allowed actions is compared with the baseline using the population stability index
+//! (PSI).
 //!
-//! `PSI = Σ (p - q) · ln(p / q)`. Two samples of the same mix differ by chance. The expected
-//! difference, (buckets - 1) · (1/n + 1/m), is subtracted; otherwise small windows would always
-//! show drift. The first 256 actions set the baseline. It adapts slowly, and faster after a drift,
-//! so that a permanent change is reported only a few times.
+//! `PSI = Σ (p - q) · ln(p / q)`. Even two samples from the same distribution differ by chance, so
+//! the expected difference, `(buckets - 1) · (1/n + 1/m)`, is subtracted. Without this correction,
+//! small windows would always show drift.
+//!
+//! The first 256 actions establish the baseline. It normally adapts slowly, but adapts faster after
+//! drift is detected, so that a permanent change is reported only a few times.
 
 use super::stats::log2;
 use super::{ActionSample, EXTREME, LOW_SEVERITY, MEDIUM_SEVERITY};
 
 const BUCKETS: usize = 16;
-/// Actions in a window.
+/// Number of actions in a window.
 const WINDOW: u32 = 128;
 const BASELINE_MIN: u32 = 256;
-/// PSI thresholds in thousandths: drift, warning, critical.
+/// PSI thresholds, in thousandths, for findings of low, medium and extreme severity.
 const DRIFT: i64 = 200;
 const WARNING: i64 = 300;
 const CRITICAL: i64 = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct ToolMix {
-    /// Usual number of actions by bucket, about 1,024 in total.
+    /// Baseline number of actions in each bucket. The counts add up to about 1,024.
     usual: [u16; BUCKETS],
-    /// Number of actions by bucket in the current window.
+    /// Number of actions in each bucket in the current window.
     window: [u16; BUCKETS],
 }
 
 impl ToolMix {
-    /// Closes a full window and returns its severity if it shows drift.
+    /// If the current window is full, merges it into the baseline and returns the severity of any
+    /// drift.
     pub fn judge(&mut self) -> Option<u16> {
         if total(&self.window) < WINDOW {
             return None;
@@ -57,8 +61,8 @@ fn total(counts: &[u16; BUCKETS]) -> u32 {
     counts.iter().map(|count| u32::from(*count)).sum()
 }
 
-/// Returns the PSI in thousandths, without the part expected by chance. Adds half an action to
-/// every bucket, so that no share is 0.
+/// Returns the PSI in thousandths, minus the amount expected by chance. Half an action is added to
+/// every bucket (additive smoothing), so that no proportion is 0.
 fn psi(window: &[u16; BUCKETS], usual: &[u16; BUCKETS]) -> i64 {
     let whole = |counts| 2 * u64::from(total(counts)) + BUCKETS as u64;
     let n = whole(window);
@@ -69,12 +73,14 @@ fn psi(window: &[u16; BUCKETS], usual: &[u16; BUCKETS]) -> i64 {
         used += i64::from(*p > 0 || *q > 0);
         let p = 2 * u64::from(*p) + 1;
         let q = 2 * u64::from(*q) + 1;
-        // Shares have 20 fractional bits, logarithms 16: at most 2^20 · 2^22 each.
+        // Proportions have 20 fractional bits and logarithms have 16, so each product is at most
+        // 2^20 · 2^22.
         let difference = ((p << 20) / n) as i64 - ((q << 20) / m) as i64;
         let ratio = i64::from(log2(p)) - i64::from(log2(n)) - i64::from(log2(q)) + i64::from(log2(m));
         sum += difference * ratio;
     }
-    // ln 2 = 0.693147. The sum has 36 fractional bits.
+    // Convert to natural logarithms by multiplying by ln 2 = 0.693147. The sum has 36 fractional
+    // bits.
     let thousandths = ((i128::from(sum) * 693_147 / 1_000) >> 36) as i64;
     let n = i64::from(total(window).max(1));
     let m = i64::from(total(usual).max(1));
@@ -86,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn psi_is_that_of_the_definition_less_chance() {
+    fn psi_matches_its_definition_minus_the_expected_sampling_noise() {
         let mut rng = 3u64;
         for _ in 0..500 {
             let mut counts = |most: u64| {

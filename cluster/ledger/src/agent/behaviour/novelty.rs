@@ -1,25 +1,25 @@
-//! Detection of new pairs of tool and resource. Keeps the last 64 pairs as 16-bit fingerprints,
-//! latest first.
+//! Detects pairs of tool and resource that are new to an agent. The 64 most recently used pairs are
+//! stored as 16-bit fingerprints.
 //!
-//! A new pair is a finding only if new pairs are rare for the agent. An agent with a new customer
-//! in every call is not unusual. By the arithmetic of the share, at most one of 130 learned actions
-//! is a finding. A new pair may have the fingerprint of a known one, in one of a thousand cases. It
-//! is then missed.
+//! A new pair is reported only if the agent rarely uses new pairs. For example, a new resource is
+//! not unusual for an agent that handles a different customer in every call. Each new pair raises
+//! the moving average of the new-pair rate, so at most one in 130 allowed actions is reported.
+//! About one in a thousand new pairs is missed, because its fingerprint collides with a known pair.
 
 use super::{ActionSample, LOW_SEVERITY};
 
 const PAIRS: usize = 64;
-/// Actions learned before the first finding.
+/// Number of actions that must be in the baseline before anything is reported.
 const LEARNING: u16 = 128;
-/// Scale of the share of new pairs: 2^24 is 100 %.
+/// Fixed-point scale of the new-pair rate, in which 2^24 represents 100 %.
 const WHOLE: u32 = 1 << 24;
 const WEIGHT: u32 = 64;
-/// Highest share at which new pairs count as rare.
+/// Maximum new-pair rate at which new pairs are considered rare.
 const RARE: u32 = WHOLE / 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Novelty {
-    /// Fingerprints, latest first; 0 for none.
+    /// Fingerprints of the known pairs, most recent first. Unused entries are 0.
     pairs: [u16; PAIRS],
     learned: u16,
     share: u32,
@@ -48,8 +48,8 @@ impl Novelty {
     }
 }
 
-/// Fingerprint of a pair, never 0. Keyed ids are uniformly distributed, so one multiplication mixes
-/// them well enough.
+/// Returns the fingerprint of the action's tool and resource, which is never 0. Keyed ids are
+/// uniformly distributed, so a single multiplication mixes them well enough.
 fn fingerprint(seen: &ActionSample) -> u16 {
     let word = |bytes: &[u8; 16]| {
         let mut word = [0; 8];

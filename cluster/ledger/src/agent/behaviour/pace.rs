@@ -1,32 +1,34 @@
-//! Detection of bursts and acceleration. Compares the actions in ten-second windows with the usual
-//! number in active windows.
+//! Detects bursts and acceleration. The number of actions in each ten-second window is compared
+//! with the baseline of the windows in which the agent was active.
 //!
-//! Denied actions count for the current pace, but only actions that went ahead count as usual. A
-//! burst is reported once, and again each time that it has doubled.
+//! Denied actions count towards the current rate, but only allowed actions are added to the
+//! baseline. A burst is reported once, and then again each time the number of actions in the window
+//! doubles.
 
 use super::stats::{Ewma, OCTAVE, log2};
 use super::{EXTREME, MEDIUM_SEVERITY};
 
 const WINDOW_NS: u64 = 10_000_000_000;
-/// Windows learned before the first finding.
+/// Number of windows that must be in the baseline before anything is reported.
 const LEARNING: u16 = 20;
 const WEIGHT: u16 = 64;
-/// Fewest actions in a window that can be a burst.
+/// Minimum number of actions in a window for a burst to be reported.
 const BURST_MIN: u32 = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct RateProfile {
-    /// Number of the current window since 1970.
+    /// Index of the current window, counted from the Unix epoch.
     window: u64,
-    /// Actions in the current window and the two before it.
+    /// Number of actions in the current window and in each of the two previous windows.
     seen: [u32; 3],
-    /// Actions of the current window that went ahead.
+    /// Number of allowed actions in the current window.
     learned: u32,
-    /// Number of actions at the last report of a burst in this window; 0 for none.
+    /// The action count at which a burst was last reported in this window, or 0 if none was
+    /// reported.
     reported: u32,
-    /// True if acceleration was reported in this window.
+    /// Whether acceleration has been reported in this window.
     growth_reported: bool,
-    /// Statistics of active windows: log2(1 + actions).
+    /// Mean and variance of `log2(1 + actions)` over the windows in which the agent was active.
     usual: Ewma,
 }
 
@@ -60,13 +62,14 @@ impl RateProfile {
         self.learned = self.learned.saturating_add(1);
     }
 
-    /// Octaves above the usual pace. None while learning, and for few actions.
+    /// Returns how far the current rate is above the baseline, in octaves (doublings). Returns
+    /// `None` while the baseline is still being learned, or if the window has too few actions.
     fn above(&self) -> Option<u32> {
         let known = self.usual.count >= LEARNING && self.seen[0] >= BURST_MIN;
         known.then(|| self.usual.above(log2(1 + u64::from(self.seen[0]))))
     }
 
-    /// Moves to the current window and learns from the previous one.
+    /// Advances to `window` and adds the finished window to the baseline.
     fn roll_over(&mut self, window: u64) {
         if window <= self.window {
             return;

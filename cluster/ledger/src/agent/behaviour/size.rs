@@ -1,8 +1,9 @@
-//! Detection of large and growing payloads, separately for each kind of action. Sudden changes are
-//! compared with mean and deviation, slow growth is found by CUSUM.
+//! Detects large and growing payloads, separately for each kind of action. A sudden spike is
+//! detected by its distance from the mean, and gradual growth is detected with CUSUM.
 //!
-//! CUSUM (Page, 1954): `sum = max(0, sum + score - slack)`, reported when it reaches the bar. After
-//! a report the profile adapts faster, so that a permanent change is reported only a few times.
+//! CUSUM (Page, 1954) computes `sum = max(0, sum + score - slack)` and reports growth when the sum
+//! reaches a threshold. After a report, the baseline adapts faster, so that a permanent change is
+//! reported only a few times.
 
 use nethical_protocol::action::ActionKind;
 
@@ -10,22 +11,23 @@ use super::stats::{Ewma, OCTAVE, log2};
 use super::{ActionSample, EXTREME, MEDIUM_SEVERITY};
 
 const KINDS: usize = ActionKind::ALL.len();
-/// Payloads learned before the first finding.
+/// Number of payloads that must be in the baseline before anything is reported.
 const LEARNING: u16 = 64;
 const WEIGHT: u16 = 512;
-/// Thresholds in deviations: size of a sudden change, highest score, slack and bar of CUSUM.
+/// Minimum size of a spike, in standard deviations. The next three constants are the maximum
+/// z-score of one payload, and the CUSUM slack and threshold (in 1/256 of a standard deviation).
 const SPIKE: u32 = 4;
 const SCORE_MAX: i32 = 3;
 const SLACK: i32 = 3 * 256 / 4;
 const CUSUM_THRESHOLD: u16 = 12 * 256;
-/// Payloads up to this size are never a finding.
+/// Payloads up to this size are never reported as a spike.
 const SMALL_BYTES: u32 = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct KindStats {
-    /// Statistics of log2(1 + bytes).
+    /// Mean and variance of `log2(1 + bytes)`.
     usual: Ewma,
-    /// CUSUM of the scores, 8 fractional bits.
+    /// CUSUM of the z-scores, with 8 fractional bits.
     sum: u16,
 }
 

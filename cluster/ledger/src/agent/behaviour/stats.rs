@@ -1,14 +1,16 @@
-//! Fixed-point logarithms, means and deviations. Values are base-2 logarithms with 16 fractional
-//! bits ("octaves").
+//! Fixed-point logarithms, means and standard deviations.
+//!
+//! Values are base-2 logarithms with 16 fractional bits. Their unit is the *octave*: a difference
+//! of one octave corresponds to a factor of two.
 
-/// One octave.
+/// One octave (a factor of two) in fixed-point representation.
 pub(crate) const OCTAVE: u32 = 1 << 16;
 
-/// `log2(x)` with 16 fractional bits, rounded down; 0 for 0. Uses repeated squaring (Knuth, TAOCP
-/// 1, 1.2.2, exercise 25).
+/// Returns `log2(x)` with 16 fractional bits, rounded down, or 0 if `x` is 0. Uses repeated
+/// squaring (Knuth, TAOCP volume 1, section 1.2.2, exercise 25).
 pub const fn log2(x: u64) -> u32 {
     let Some(whole) = x.checked_ilog2() else { return 0 };
-    // The mantissa in 1..2 with 31 fractional bits.
+    // Normalize the mantissa to the range 1..2, with 31 fractional bits.
     let mut mantissa = if whole > 31 { x >> (whole - 31) } else { x << (31 - whole) };
     // `for` is not allowed in a `const` function.
     let mut fraction = 0;
@@ -23,37 +25,38 @@ pub const fn log2(x: u64) -> u32 {
     whole << 16 | fraction
 }
 
-/// Exponentially weighted mean and variance. The first values have equal weights.
+/// An exponentially weighted moving average (EWMA) and variance. The first samples are weighted
+/// equally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ewma {
-    /// Number of values learned, up to the weight's limit.
+    /// Number of samples seen, capped at the `weight` passed to `learn`.
     pub count: u16,
     /// Mean in octaves.
     pub mean: u32,
-    /// Variance in octaves squared, 16 fractional bits.
+    /// Variance in octaves squared, with 16 fractional bits.
     variance: u32,
 }
 
 impl Ewma {
-    /// Distance of a value above the mean; 0 if it is below.
+    /// Returns how far `value` is above the mean, or 0 if it is below the mean.
     pub fn above(&self, value: u32) -> u32 {
         value.saturating_sub(self.mean)
     }
 
-    /// Standard deviation, at least a quarter of an octave: a value that never changed may change a
-    /// little.
+    /// Returns the standard deviation, but at least a quarter of an octave. The minimum prevents a
+    /// small change in a previously constant value from looking like an outlier.
     pub fn deviation(&self) -> u32 {
         ((u64::from(self.variance) << 16).isqrt() as u32).max(OCTAVE / 4)
     }
 
-    /// Returns (value - mean) / deviation with 8 fractional bits, limited to ±`most` deviations.
+    /// Returns the z-score `(value - mean) / deviation` with 8 fractional bits, clamped to ±`most`.
     pub fn score(&self, value: u32, most: i32) -> i32 {
         let difference = (i64::from(value) - i64::from(self.mean)) << 8;
         (difference / i64::from(self.deviation())).clamp(-i64::from(most) << 8, i64::from(most) << 8) as i32
     }
 
-    /// Adds a value with the weight 1/`weight`. A value far above the usual is cut, so that one
-    /// burst does not make bursts usual.
+    /// Adds a sample with a weight of 1/`weight`. A sample far above the mean is clamped, so that a
+    /// single burst cannot shift the baseline enough to hide later bursts.
     pub fn learn(&mut self, value: u32, weight: u16) {
         let settled = self.count >= weight.min(32);
         let most = self.mean.saturating_add(self.deviation().saturating_mul(3)).saturating_add(OCTAVE / 2);
@@ -62,7 +65,8 @@ impl Ewma {
         let delta = i64::from(value) - i64::from(self.mean);
         let count = i64::from(self.count);
         self.mean = (i64::from(self.mean) + delta / count).clamp(0, i64::from(u32::MAX)) as u32;
-        // Welford's method: the first value has no deviation from itself.
+        // Update the variance with Welford's method, in which the first sample contributes no
+        // variance.
         let after = i64::from(value) - i64::from(self.mean);
         let square = ((i128::from(delta) * i128::from(after)) >> 16).clamp(0, i128::from(u32::MAX)) as i64;
         let variance = i64::from(self.variance);
@@ -75,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logarithms_are_right_to_a_thirty_thousandth() {
+    fn logarithms_are_accurate_to_one_thirty_thousandth() {
         for x in (1..5_000u64).chain((0..64).map(|bit| 1 << bit)).chain([u64::MAX, u64::MAX / 3, 123_456_789_012]) {
             let ours = f64::from(log2(x)) / 65_536.0;
             let exact = (x as f64).log2();
@@ -85,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn mean_and_deviation_follow_a_model_with_all_values() {
+    fn mean_and_deviation_match_a_model_that_stores_all_samples() {
         let mut line = Ewma::default();
         let mut values = Vec::new();
         let mut rng = 7u64;
@@ -102,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn no_state_and_no_value_overflows() {
+    fn extreme_states_and_samples_do_not_overflow() {
         for state in [0, 1, u32::MAX / 2, u32::MAX] {
             for value in [0, 1, u32::MAX / 2, u32::MAX] {
                 for count in [0, 1, u16::MAX] {

@@ -1,5 +1,5 @@
-//! Tests of the behaviour profile: against models with unbounded state, with benign traffic, and
-//! with planted anomalies.
+//! Tests of the behaviour profile. They compare it with models that have unbounded state, and run
+//! it on benign traffic and on injected anomalies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use super::*;
 
 const START_NS: u64 = 1_767_225_600_000_000_000;
 
-/// Generates random benign or planted actions.
+/// A random generator for benign and anomalous actions.
 pub(crate) struct Maker {
     rng: u64,
     pub(crate) now_ns: u64,
@@ -37,7 +37,7 @@ impl Maker {
         self.now_ns += (-self.unit().ln() * mean_s * 1e9) as u64;
     }
 
-    /// Log-normal size, like real payloads.
+    /// Returns a log-normally distributed size, which resembles real payload sizes.
     fn size(&mut self, median: f64, spread: f64) -> u32 {
         let normal = (-2.0 * self.unit().ln()).sqrt() * (std::f64::consts::TAU * self.unit()).cos();
         ((normal * spread).exp() * median).clamp(2.0, 65_536.0) as u32
@@ -56,7 +56,8 @@ fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> ActionSample 
     ActionSample { kind, tool: id(tool), resource: id(1_000_000 + resource), session: id(7), facts, content: [0; 8] }
 }
 
-/// Judges and learns an action, as apply does if it goes ahead. Each has another content.
+/// Checks an action and adds it to the baseline, as the state machine does for an allowed action.
+/// Every call uses different content, so that none counts as a repetition.
 fn act(profile: &mut Behaviour, now_ns: u64, seen: &ActionSample) -> Vec<DetectionV1> {
     let seen = &ActionSample { content: now_ns.to_le_bytes(), ..*seen };
     let found = profile.judge(now_ns, seen);
@@ -64,8 +65,9 @@ fn act(profile: &mut Behaviour, now_ns: u64, seen: &ActionSample) -> Vec<Detecti
     found
 }
 
-/// Generates an action of one of four benign agents: a single purpose, sessions with a mix of
-/// tools, a batch job, or a new customer in every action.
+/// Generates an action for one of four kinds of benign agent, selected by `sort`: a single-purpose
+/// agent, an agent whose sessions mix several tools, a batch job, or an agent that handles a new
+/// customer in every action.
 pub(crate) fn benign(maker: &mut Maker, sort: u64, number: u64) -> ActionSample {
     use ActionKind::{DataAccess, Message, ToolCall};
     match sort {
@@ -92,7 +94,7 @@ pub(crate) fn benign(maker: &mut Maker, sort: u64, number: u64) -> ActionSample 
 }
 
 #[test]
-fn benign_agents_are_rarely_odd_and_never_wrong() {
+fn benign_agents_rarely_cause_anomalies_and_never_violations() {
     let mut all = BTreeMap::new();
     for sort in 0..4 {
         for seed in 1..=5 {
@@ -108,13 +110,14 @@ fn benign_agents_are_rarely_odd_and_never_wrong() {
                     *all.entry((sort, name(one.detector))).or_insert(0) += 1;
                 }
             }
-            assert!(odd <= 100, "sort {sort}, seed {seed}: {odd} of 10,000 were odd");
+            assert!(odd <= 100, "sort {sort}, seed {seed}: {odd} of 10,000 were anomalous");
         }
     }
     println!("findings in 50,000 actions of each sort of benign agent: {all:?}");
 }
 
-/// Findings in the first actions after 4,000 benign ones.
+/// Trains a profile on 4,000 benign actions, and returns the findings for the next `actions`
+/// actions, which `plant` generates.
 fn planted(sort: u64, actions: u64, mut plant: impl FnMut(&mut Maker, u64) -> ActionSample) -> Vec<u8> {
     let mut maker = Maker::new(17);
     let mut profile = Behaviour::default();
@@ -135,7 +138,7 @@ fn planted(sort: u64, actions: u64, mut plant: impl FnMut(&mut Maker, u64) -> Ac
 }
 
 #[test]
-fn each_planted_anomaly_is_found() {
+fn each_injected_anomaly_is_detected() {
     use ActionKind::ToolCall;
     let found = planted(0, 1, |maker, _| {
         maker.wait(1.0);
@@ -148,7 +151,7 @@ fn each_planted_anomaly_is_found() {
     });
     assert!(found.contains(&RATE), "a hundred times as fast: {found:?}");
     let found = planted(3, 30, |maker, number| {
-        // 3, 7 and 20 actions in three windows of ten seconds.
+        // Send 3, 7 and 20 actions in three consecutive ten-second windows.
         if [0, 3, 10].contains(&number) {
             maker.now_ns = (maker.now_ns + 1).next_multiple_of(10_000_000_000);
         }
@@ -174,7 +177,7 @@ fn each_planted_anomaly_is_found() {
 }
 
 #[test]
-fn what_was_denied_teaches_nothing() {
+fn denied_actions_do_not_change_the_baseline() {
     let mut maker = Maker::new(3);
     let mut profile = Behaviour::default();
     for number in 0..4_000 {
@@ -195,7 +198,7 @@ fn carrying(session: u64, labels: u16, outside: bool) -> ActionSample {
 }
 
 #[test]
-fn what_is_read_under_a_label_must_not_go_outside_in_the_same_session() {
+fn sending_data_out_after_a_sensitive_read_in_the_same_session_is_exfiltration() {
     let mut profile = Behaviour::default();
     let confidential = label_bits("Confidential");
     assert!(act(&mut profile, START_NS, &carrying(1, confidential, false)).is_empty());
@@ -211,10 +214,10 @@ fn what_is_read_under_a_label_must_not_go_outside_in_the_same_session() {
 }
 
 proptest! {
-    /// With up to eight sessions, the bounded flow equals an unbounded one. With more, it never
-    /// reports more labels.
+    /// With up to eight sessions, label tracking matches an unbounded model. With more sessions, it
+    /// may miss an exfiltration but never reports a false one.
     #[test]
-    fn flow_is_that_of_unbounded_sessions(
+    fn label_tracking_matches_an_unbounded_model(
         steps in prop::collection::vec((0..12u64, 0..4u16, any::<bool>(), any::<bool>(), 0..40_000u64), 1..200),
         sessions in 2..12u64,
     ) {
@@ -239,10 +242,10 @@ proptest! {
         }
     }
 
-    /// The fingerprints give the same results as a list of the last 64 whole pairs, except for rare
+    /// Fingerprints give the same results as an exact list of the last 64 pairs, except for rare
     /// collisions.
     #[test]
-    fn novelty_is_that_of_the_last_64_whole_pairs(
+    fn novelty_matches_an_exact_list_of_the_last_64_pairs(
         steps in prop::collection::vec((0..10_000u64, any::<bool>()), 200..900),
         pairs in 1..200u64,
     ) {
@@ -252,7 +255,7 @@ proptest! {
         let mut learned = 0;
         let mut differ = 0;
         for (pair, goes_ahead) in steps {
-            // Mostly a few pairs, sometimes any.
+            // Usually pick from a small set of pairs, and occasionally use a rare pair.
             let pair = if pair < 9_950 { pair % pairs } else { pair };
             let action = seen(ActionKind::ToolCall, pair, pair / 3, 10);
             let is_new = learned >= 128 && share <= 1.0 / 512.0 && !model.contains(&pair);
@@ -270,10 +273,10 @@ proptest! {
         prop_assert!(differ <= 2, "{differ} differ");
     }
 
-    /// Bursts are the same as in a model that keeps every window. Within a twentieth of an octave
-    /// of the bar, both results are accepted.
+    /// Burst detection matches a model that stores every window. Either result is accepted within a
+    /// twentieth of an octave of the threshold.
     #[test]
-    fn bursts_are_those_of_all_windows(counts in prop::collection::vec((0..60u64, 1..3u64), 30..80), burst in 0..800u64) {
+    fn bursts_match_an_exact_model(counts in prop::collection::vec((0..60u64, 1..3u64), 30..80), burst in 0..800u64) {
         let mut pace = RateProfile::default();
         let mut model = Vec::<u64>::new();
         let mut now_ns = START_NS;
@@ -301,7 +304,8 @@ proptest! {
     }
 }
 
-/// Mean and deviation over all windows in floats, with the weights and cuts of [`stats::Line`].
+/// Computes the mean and standard deviation of all windows in floating point, with the same
+/// weighting and clamping as [`stats::Ewma`].
 fn usual_of(windows: &[u64]) -> (f64, f64) {
     let mut mean = 0f64;
     let mut variance = 0f64;
@@ -318,7 +322,7 @@ fn usual_of(windows: &[u64]) -> (f64, f64) {
 }
 
 #[test]
-fn numbers_and_names_belong_together() {
+fn finding_numbers_and_names_round_trip() {
     for (position, text) in NAMES.iter().enumerate() {
         assert_eq!((number(text), name(NOVELTY + position as u8)), (Some(NOVELTY + position as u8), Some(*text)));
     }
@@ -326,8 +330,9 @@ fn numbers_and_names_belong_together() {
 }
 
 #[test]
-fn an_agent_that_is_stuck_is_found_and_one_that_polls_or_makes_progress_is_not() {
-    /// Calls by their content, `gap_s` apart. Returns the severities with the number of the call.
+fn a_stuck_agent_is_detected_but_polling_and_progress_are_not_reported() {
+    /// Makes one call per content value, `gap_s` seconds apart. Returns the call number and the new
+    /// severity for each change in severity.
     fn found(gap_s: u64, calls: impl Iterator<Item = u8>) -> Vec<(usize, u16)> {
         let mut profile = Behaviour::default();
         let mut now_ns = START_NS;
