@@ -1,23 +1,27 @@
-//! Memory of executed requests. Bounded in time and number. It always knows if it may have
-//! forgotten a request.
+//! The request deduplication table, which makes retries idempotent. The table is bounded by age and
+//! by size, but it can always tell whether it may have evicted a given request.
 //!
-//! Each tenant has its own *low-water time*, which only increases. An id with a time at or below it
-//! is refused (`TooOld`), because the request may have been executed and forgotten. A newer id is
-//! either remembered or was never executed here. Time moves all low-water times to `now - window`.
-//! A full memory forgets the oldest id of the tenant that holds most ([`crate::share`]), and moves
-//! that tenant's low-water time to it. A flood of ids therefore costs only its own tenant.
+//! Each tenant has a *low-water mark*, a timestamp that only increases. A request id issued at or
+//! before the mark is refused with `TooOld`, because the request may have been executed and then
+//! evicted. A newer id is either in the table or has never been executed in this partition. As log
+//! time advances, every mark rises to at least `now - window`. When the table is full, it evicts
+//! the oldest id of the tenant with the most records ([`crate::share`]) and raises that tenant's
+//! mark to the time of the evicted id. A tenant that floods the table therefore affects only
+//! itself.
 //!
-//! The time in an id is the client's word. It is believed up to `REQUEST_AHEAD_MAX_MS` ahead of
-//! log time. An id that is further ahead counts as issued at the log time of its decision: a client
-//! with a wrong clock is decided like any other, and its retries are recognised as long as the
-//! tenant's memory reaches back to the first one. No clock but the log's moves a low-water time.
+//! The timestamp in an id comes from the client and cannot be verified. It is accepted up to
+//! `REQUEST_SKEW_MAX_MS` ahead of log time. An id that is further ahead is treated as issued at the
+//! log time of its decision. A client with an incorrect clock therefore still gets decisions, and
+//! its retries are recognised for as long as the first attempt is in the table. A client's clock
+//! can never push a low-water mark far ahead of log time.
 //!
-//! An id without a time gets the log time of its decision as well. Agents make such ids, and many
-//! start over with every turn of a conversation. It therefore stands for one request only as long
-//! as clients retry ([`UNDATED_MS`]); afterwards it is a new one.
+//! An id without a timestamp is also treated as issued at the log time of its decision. Agents
+//! generate such ids, and many agents reuse them in every turn of a conversation. Such an id
+//! therefore identifies the same request only during the clients' retry period ([`UNDATED_MS`]).
+//! After that, it is treated as a new request.
 //!
-//! Records at or below the low-water time do not exist for readers, even before their memory is
-//! freed.
+//! Lookups ignore records at or before the low-water mark, even if their memory has not been freed
+//! yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,18 +35,20 @@ use crate::command::RequestKey;
 use crate::outcome::OutcomeV1;
 use crate::share::Shares;
 
-/// Old records freed for each new one. More than one, so that a backlog shrinks.
+/// Maximum number of expired records that are freed each time a record is added. It is greater than
+/// one, so that a backlog shrinks.
 const FREED_PER_RECORD: usize = 4;
 
-/// Time for which an id without a time of its own stands for the same request.
+/// How long a request id without a timestamp identifies the same request, in milliseconds.
 pub const UNDATED_MS: u64 = CLIENT_RETRY_MS_MAX;
 
-/// Bounds of one group's memory. Part of the state and equal on all replicas.
+/// Bounds of a partition's deduplication table. They are part of the replicated state and must be
+/// equal on all replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DedupBounds {
-    /// Largest number of requests; about 100 bytes each, with both indexes.
+    /// Maximum number of records. Each record takes about 100 bytes, including both indexes.
     pub entries_max: usize,
-    /// Longest time, milliseconds of log time.
+    /// Maximum age of a record, in milliseconds of log time.
     pub window_ms: u64,
 }
 
@@ -54,7 +60,8 @@ impl Default for DedupBounds {
 }
 
 impl DedupBounds {
-    /// Bounds of the separate memory for holds and releases. Decisions take no space from it.
+    /// Returns the bounds of the separate table for commands that place or lift holds. Decisions do
+    /// not use any of its capacity.
     pub fn for_holds() -> Self {
         Self { entries_max: HOLD_REQUESTS_REMEMBERED_MAX, ..Self::default() }
     }
@@ -65,20 +72,21 @@ impl DedupBounds {
 pub struct Record {
     /// HMAC of the request's content.
     pub content: [u8; 8],
-    /// Index of the leaf that records it.
+    /// Index of the audit leaf that records the request.
     pub leaf_index: u64,
-    /// Time in the request id, milliseconds.
+    /// Time at which the request was issued, in milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
-    /// The slot with which it moves. None for the end of a reservation, whose id names this log.
+    /// The slot with which the record moves in a handoff. It is `None` for the end of a
+    /// reservation, which never moves because reservation ids refer to this partition's log.
     pub slot: Option<Slot>,
-    /// Partition whose log has the leaf, if the slot has moved since.
+    /// The partition whose log contains the leaf, if the slot has since moved to another partition.
     pub group: Option<GroupId>,
 }
 
 /// Executed requests of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TenantRequests {
-    /// Time of the latest request that was forgotten to make space.
+    /// Issue time of the most recent request that was evicted because the table was full.
     pub(crate) low_water_ms: u64,
     pub(crate) records: BTreeMap<KeyedId, Record>,
     /// Index of `records` by age.
@@ -86,9 +94,10 @@ pub(crate) struct TenantRequests {
 }
 
 impl TenantRequests {
-    /// Restores the memory of a snapshot.
+    /// Rebuilds a tenant's table from the records in a snapshot.
     pub(crate) fn new(low_water_ms: u64, records: BTreeMap<KeyedId, Record>) -> Self {
-        // Collecting sorts once. This is faster than 250,000 insertions.
+        // `collect` sorts the entries once and builds the set in bulk, which is faster than 250,000
+        // insertions.
         let by_age = records.iter().map(|(id, record)| (record.issued_at_ms, *id)).collect();
         Self { low_water_ms, records, by_age }
     }
@@ -97,7 +106,7 @@ impl TenantRequests {
         self.by_age.first().map(|(issued_at_ms, _)| *issued_at_ms)
     }
 
-    /// Adds a record. True if its id is new.
+    /// Adds or replaces a record. Returns `true` if the id was not in the table.
     fn insert(&mut self, id: KeyedId, record: Record) -> bool {
         self.by_age.insert((record.issued_at_ms, id));
         let old = self.records.insert(id, record);
@@ -107,7 +116,7 @@ impl TenantRequests {
         old.is_none()
     }
 
-    /// Removes the records of some slots, and returns them.
+    /// Removes and returns the records of the slots for which `is_moved` returns `true`.
     fn take(&mut self, is_moved: impl Fn(Slot) -> bool) -> BTreeMap<KeyedId, Record> {
         let moved = self.records.iter().filter(|(_, record)| record.slot.is_some_and(&is_moved));
         let moved: BTreeMap<KeyedId, Record> = moved.map(|(id, record)| (*id, *record)).collect();
@@ -125,31 +134,32 @@ impl TenantRequests {
     }
 }
 
-/// Executed requests of one group.
+/// The deduplication table of one partition, which stores recently executed requests.
 #[derive(Debug, Clone, Default)]
 pub struct Dedup {
     pub(crate) bounds: DedupBounds,
-    /// Low-water time of all tenants, by the window alone.
+    /// The low-water mark that applies to all tenants, based only on the maximum age of a record.
     pub(crate) low_water_ms: u64,
     pub(crate) tenants: BTreeMap<KeyedId, TenantRequests>,
     /// Index of `tenants` by their oldest record.
     by_oldest: BTreeSet<(u64, KeyedId)>,
-    /// Records by tenant. Follows from `tenants`.
+    /// Number of records per tenant, derived from `tenants`.
     shares: Shares,
 }
 
 impl Dedup {
-    /// Creates an empty memory.
+    /// Creates an empty table.
     pub fn new(bounds: DedupBounds) -> Self {
         Self { bounds, ..Self::default() }
     }
 
-    /// Advances the time.
+    /// Raises the common low-water mark to `now_ms` minus the maximum age of a record.
     pub fn advance(&mut self, now_ms: u64) {
         self.low_water_ms = self.low_water_ms.max(now_ms.saturating_sub(self.bounds.window_ms));
     }
 
-    /// Answers a tenant's request that must not be executed again. `None` if it may be executed.
+    /// Returns the outcome for a request that must not be executed: a duplicate, a conflict or
+    /// `TooOld`. Returns `None` if the request may be executed.
     pub fn answer(&self, tenant: KeyedId, request: &RequestKey, now_ms: u64) -> Option<OutcomeV1> {
         if request.id.is_none() {
             return None;
@@ -172,8 +182,8 @@ impl Dedup {
         Some(if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } })
     }
 
-    /// Remembers an executed request. A full memory forgets the oldest id of the tenant that holds
-    /// most, and raises its low-water time.
+    /// Records an executed request. If the table is full, this evicts the oldest id of the tenant
+    /// with the most records and raises that tenant's low-water mark.
     pub fn remember(
         &mut self,
         tenant: KeyedId,
@@ -196,8 +206,8 @@ impl Dedup {
         self.make_space(tenant);
     }
 
-    /// Takes out the requests of some slots, with the low-water times under which they were kept.
-    /// `own` is this partition.
+    /// Moves the records of the selected slots into a new table, which inherits the low-water
+    /// marks. `own` is the id of this partition.
     pub(crate) fn split_off(&mut self, is_moved: impl Fn(Slot) -> bool, own: GroupId) -> Self {
         let mut tenants = BTreeMap::new();
         for tenant in self.tenants.keys().copied().collect::<Vec<_>>() {
@@ -215,8 +225,10 @@ impl Dedup {
         part
     }
 
-    /// Adds requests from another partition. What may have been forgotten there is refused here
-    /// too. Of two requests with one id the later one stays, and the other one conflicts with it.
+    /// Merges in the records from another partition. The low-water marks are merged too, so
+    /// requests that the other partition may have evicted are also refused here. If both tables
+    /// contain the same id, the later record is kept, and a retry of the earlier request yields a
+    /// conflict.
     pub(crate) fn absorb(&mut self, part: Self) {
         self.low_water_ms = self.low_water_ms.max(part.low_water_ms);
         for (tenant, moved) in part.tenants {
@@ -235,7 +247,8 @@ impl Dedup {
         }
     }
 
-    /// Forgets requests until the memory is within its bound, after this tenant has added some.
+    /// Evicts records until the table is within its size bound. `tenant` is the tenant that has
+    /// just added records.
     fn make_space(&mut self, tenant: KeyedId) {
         while self.shares.total() > self.bounds.entries_max {
             let giver = self.shares.giver(tenant);
@@ -245,7 +258,7 @@ impl Dedup {
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
     }
 
-    /// Slot of each request of a tenant that is remembered.
+    /// Iterates over the slot of each of a tenant's unexpired records.
     pub(crate) fn slots_of(&self, tenant: KeyedId) -> impl Iterator<Item = Slot> + '_ {
         self.tenants.get(&tenant).into_iter().flat_map(|memory| {
             let low_water_ms = memory.low_water_ms.max(self.low_water_ms);
@@ -257,19 +270,19 @@ impl Dedup {
         })
     }
 
-    /// Number of requests remembered.
+    /// Returns the number of records.
     pub(crate) fn len(&self) -> usize {
         self.shares.total()
     }
 
-    /// Age up to which every tenant's request ids are recognised, in milliseconds. It shrinks under
-    /// load.
+    /// Returns the age in milliseconds up to which the request ids of every tenant are recognised.
+    /// The value shrinks under load, as records are evicted.
     pub fn covered_ms(&self, now_ms: u64) -> u64 {
         let low_water_ms = self.tenants.values().map(|memory| memory.low_water_ms).max().unwrap_or(0);
         now_ms.saturating_sub(low_water_ms.max(self.low_water_ms))
     }
 
-    /// Restores the memories of a snapshot.
+    /// Restores the per-tenant tables from a snapshot.
     pub(crate) fn restore(&mut self, low_water_ms: u64, tenants: BTreeMap<KeyedId, TenantRequests>) {
         self.low_water_ms = low_water_ms;
         for (tenant, memory) in &tenants {
@@ -279,7 +292,7 @@ impl Dedup {
         self.tenants = tenants;
     }
 
-    /// Changes a tenant's memory and keeps the index by age right.
+    /// Applies `change` to a tenant's table and updates the `by_oldest` index accordingly.
     fn change<T>(&mut self, tenant: KeyedId, change: impl FnOnce(&mut TenantRequests) -> T) -> T {
         let memory = self.tenants.entry(tenant).or_default();
         let before = memory.oldest();
@@ -292,8 +305,8 @@ impl Dedup {
         changed
     }
 
-    /// Frees records that do not exist for readers any more: first of this tenant, then of the one
-    /// with the oldest.
+    /// Frees a few records that are at or before a low-water mark. It starts with this tenant's
+    /// records and continues with the tenant that has the oldest record.
     fn free_evicted(&mut self, tenant: KeyedId) {
         for _ in 0..FREED_PER_RECORD {
             let own = self.tenants.get(&tenant);

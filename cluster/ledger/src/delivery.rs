@@ -1,10 +1,12 @@
-//! What a partition remembers for notifications: how far each channel has been served, and which
-//! notices were recorded.
+//! A partition's notification state: the delivery progress of each channel, and the notices that
+//! have already been recorded.
 //!
-//! The audit log is the queue, so a channel needs only a [`CursorV1`]. The leader delivers first and
-//! moves the cursor afterwards, which makes delivery at least once. A *notice* is an event that no
-//! other leaf records, such as a budget at 80 %. Several leaders and nodes may propose the same one,
-//! and its mark lets only the first become a leaf.
+//! The audit log serves as the notification queue, so each channel needs only a [`CursorV1`]. The
+//! leader advances the cursor after it has delivered an event, which gives at-least-once delivery.
+//!
+//! A *notice* is an event that no other audit leaf records, such as a budget reaching 80 %. Several
+//! leaders and nodes may propose the same notice. Each notice carries a deduplication marker, so
+//! only the first proposal becomes an audit leaf.
 
 use std::collections::BTreeMap;
 
@@ -12,69 +14,70 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
 use crate::share::{FairMap, TenantOwned};
 
-/// Id of the cursor with which the leader watches limits. No channel has it.
+/// Id of the cursor that the leader uses to monitor limit usage. No real channel has this id.
 pub const WATCHER: ControlRevision = ControlRevision(0);
-/// Most marks of a partition. Tenants share them.
+/// Maximum number of deduplication markers in a partition. Tenants share this capacity.
 const MARKS_MAX: usize = 65_536;
-/// Marks that each new one examines, to remove those that have ended.
+/// Number of markers that are checked for expiry each time a notice is proposed.
 const SWEPT_PER_NOTICE: usize = 4;
 
-/// How far a channel has been served from one log.
+/// The progress of delivering one partition's audit log to one channel.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CursorV1 {
-    /// Index of the first leaf that was not dealt with.
+    /// Index of the first leaf that has not been processed yet.
     pub next: u64,
-    /// Earlier leaves whose delivery is tried again, each with its log time.
+    /// Index and log time of each earlier leaf whose delivery is being retried.
     pub pending: Vec<(u64, u64)>,
-    /// Events delivered.
+    /// Number of events delivered.
     pub delivered: u64,
-    /// Events given up.
+    /// Number of events whose delivery was abandoned.
     pub failed: u64,
-    /// The newest of them.
+    /// The most recent abandoned deliveries.
     pub failures: Vec<FailureV1>,
-    /// Events that are known to wait.
+    /// Number of events known to be waiting for delivery.
     pub waiting: u64,
-    /// Why the last attempt failed; empty after a success.
+    /// Error message of the last attempt, or an empty string if that attempt succeeded.
     pub error: String,
-    /// Version of the channel whose receiver has said that it is gone for good.
+    /// The version of the channel whose receiver has reported that it is permanently gone, if any.
     pub gone: Option<ControlRevision>,
 }
 
-/// A delivery that was given up.
+/// A delivery that was abandoned.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FailureV1 {
     /// Index of the event's leaf.
     pub leaf_index: u64,
     /// Log time of that leaf.
     pub at_ns: u64,
-    /// Why the last attempt failed.
+    /// Error message of the last attempt.
     pub why: String,
 }
 
-/// Kinds of notices. The number is that in leaves.
+/// The kinds of notices. Audit leaves encode a kind as its discriminant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
 pub enum NoticeKind {
-    /// A pending approval has little time left.
+    /// A pending approval will expire soon.
     ApprovalExpiring = 0,
-    /// 80 % of a budget are spent.
+    /// A budget is 80 % spent.
     Limit80 = 1,
-    /// 95 % of it are spent.
+    /// A budget is 95 % spent.
     Limit95 = 2,
-    /// It has ended.
+    /// A budget is exhausted.
     LimitExhausted = 3,
     /// An alarm was raised.
     Alarm = 4,
-    /// A person has seen a decision without masks. Only this kind has a body.
+    /// A person has viewed a decision with its sensitive values unmasked. This is the only kind of
+    /// notice that has a body.
     Revealed = 5,
 }
 
 impl NoticeKind {
-    /// All kinds, by their numbers.
+    /// All variants, ordered by discriminant.
     pub const ALL: [Self; 6] =
         [Self::ApprovalExpiring, Self::Limit80, Self::Limit95, Self::LimitExhausted, Self::Alarm, Self::Revealed];
 
-    /// The JSON word.
+    /// Returns the name used in JSON.
     pub fn as_str(self) -> &'static str {
         ["approval-expiring", "limit-80", "limit-95", "limit-exhausted", "alarm", "revealed"][self as usize]
     }
@@ -83,25 +86,29 @@ impl NoticeKind {
 /// Command to record a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NoticeV1 {
-    /// Equal for all notices that mean the same.
+    /// Deduplication marker. All notices about the same event have the same marker.
     pub mark: KeyedId,
-    /// Log time until which no other notice with this mark is recorded, nor this one afterwards.
+    /// Log time until which further notices with the same marker are suppressed. This notice itself
+    /// is dropped if it is applied at or after that time.
     pub until_ns: u64,
-    /// Its kind.
+    /// Kind of the notice.
     pub kind: NoticeKind,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent that it is about, with its slot; none for an alarm about several.
+    /// Slot and keyed id of the agent that the notice concerns. The id is [`KeyedId::NONE`] for an
+    /// alarm that involves several agents.
     pub agent: (Slot, KeyedId),
-    /// Partition and leaf index of the decision that it is about; zeros for none.
+    /// Partition and leaf index of the decision that the notice concerns, or `(0, 0)` if there is
+    /// none.
     pub decision: (u32, u64),
-    /// The number of the limit, or the position of the alarm's pattern.
+    /// For a budget notice, the number of the limit. For an alarm, the index of its pattern.
     pub number: u32,
-    /// Units spent and the cap; for an alarm, the agents counted and their usual number.
+    /// For a budget notice, the units spent and the cap. For an alarm, the observed and the
+    /// baseline number of agents.
     pub amounts: (u64, u64),
 }
 
-/// The end of a mark.
+/// The tenant and expiry time of a notice's deduplication marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Mark {
     tenant: KeyedId,
@@ -114,10 +121,10 @@ impl TenantOwned<Mark> for (KeyedId,) {
     }
 }
 
-/// Cursors and marks of a partition.
+/// A partition's delivery cursors and notice deduplication markers.
 #[derive(Debug, Clone, Default)]
 pub struct Deliveries {
-    /// Cursors by the revision that created their channel.
+    /// Cursors by channel id, which is the control revision that created the channel.
     cursors: BTreeMap<ControlRevision, CursorV1>,
     marks: FairMap<(KeyedId,), Mark>,
     swept_to: Option<(KeyedId,)>,
@@ -132,17 +139,20 @@ pub struct DeliveriesV1 {
 }
 
 impl Deliveries {
-    /// The cursor of a channel. A partition that is younger than the channel has none at first.
+    /// Returns the cursor of a channel. A partition that was created after the channel initially
+    /// has no cursor for it.
     pub fn cursor(&self, channel: ControlRevision) -> Option<&CursorV1> {
         self.cursors.get(&channel)
     }
 
-    /// True if a notice with this mark would not be recorded.
+    /// Returns `true` if this deduplication marker is still active, so that a notice with the same
+    /// marker would be suppressed.
     pub fn has_mark(&self, mark: KeyedId, now_ns: u64) -> bool {
         self.marks.get(&(mark,)).is_some_and(|mark| mark.until_ns > now_ns)
     }
 
-    /// Begins a new channel at a leaf. Limits are watched from the first channel on.
+    /// Creates the cursor of a new channel at the leaf index `next`. Creating the first channel
+    /// also starts the cursor that monitors limit usage.
     pub(crate) fn open(&mut self, channel: ControlRevision, next: u64) {
         if self.cursors.keys().all(|id| *id == WATCHER) {
             self.cursors.insert(WATCHER, CursorV1 { next, ..CursorV1::default() });
@@ -150,7 +160,7 @@ impl Deliveries {
         self.cursors.entry(channel).or_insert(CursorV1 { next, ..CursorV1::default() });
     }
 
-    /// Moves a cursor, or removes it.
+    /// Stores a channel's cursor, or removes it if `cursor` is `None`.
     pub(crate) fn set(&mut self, channel: ControlRevision, cursor: Option<&CursorV1>) {
         match cursor {
             Some(cursor) => self.cursors.insert(channel, cursor.clone()),
@@ -158,7 +168,8 @@ impl Deliveries {
         };
     }
 
-    /// Notes the mark of a notice. False if the notice must not be recorded.
+    /// Stores the deduplication marker of a notice. Returns `false` if the notice must not be
+    /// recorded, because it is a duplicate, it has expired, or its tenant has too many markers.
     pub(crate) fn admit(&mut self, notice: &NoticeV1, now_ns: u64) -> bool {
         self.swept_to = self.marks.sweep(self.swept_to, SWEPT_PER_NOTICE, |_, mark, _| mark.until_ns <= now_ns);
         let is_new = notice.until_ns > now_ns
@@ -192,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notice_is_recorded_once_while_its_mark_lasts_also_after_a_snapshot() {
+    fn a_notice_is_suppressed_until_its_marker_expires_even_across_a_snapshot() {
         let (tenant, agent, decision, number, amounts) = Default::default();
         let mark = KeyedId([1; 16]);
         let kind = NoticeKind::Limit80;

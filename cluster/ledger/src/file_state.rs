@@ -1,31 +1,32 @@
-//! What a session remembers about a file that it has written.
+//! The information that a session retains about each file that it has written.
 
 use nethical_protocol::danger::Danger;
 
-/// What is known of a file or directory that an action writes.
+/// Known properties of a file or directory that an action writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FileState {
-    /// It holds keys or passwords.
+    /// The file contains secrets, such as keys or passwords.
     pub is_secret: bool,
-    /// It holds data from another network.
+    /// The file contains data that came from an external network.
     pub is_foreign: bool,
-    /// It is a directory whose files come from another network: a clone, or with `is_foreign` an
-    /// unpacked download.
+    /// The path is a directory whose files came from an external network. It is a cloned repository
+    /// or, if `is_foreign` is also set, an unpacked download.
     pub is_clone: bool,
-    /// It is a directory that did not exist before.
+    /// The path is a newly created directory.
     pub is_new: bool,
-    /// Something was moved there that existed before, so deleting it loses that.
+    /// Existing files were moved to this path, so deleting it would lose them.
     pub has_moved_in: bool,
-    /// Its content was replaced as a whole, so what was known of the old one is void.
+    /// The content was completely replaced, so earlier information about the file no longer
+    /// applies.
     pub is_replaced: bool,
-    /// Effects of running it, as bits of `nethical_analysis::Effects`.
+    /// The effects of executing the file, as bits of `nethical_analysis::Effects`.
     pub effects: u16,
-    /// The worst danger of running it.
+    /// The most severe danger of executing the file.
     pub danger: Option<Danger>,
 }
 
 impl FileState {
-    /// True if something in it calls for care.
+    /// Returns `true` if the file has any property that could make a later action on it risky.
     pub fn is_sensitive(&self) -> bool {
         self.is_secret
             || self.is_foreign
@@ -35,7 +36,7 @@ impl FileState {
             || self.effects != 0
     }
 
-    /// The state after a later write.
+    /// Returns the state of the file after the write described by `later`.
     pub fn then(self, later: Self) -> Self {
         if later.is_replaced {
             return later;

@@ -1,9 +1,10 @@
-//! Holds on tenants and the cluster, as received from the control group. Each agent's own hold
-//! is stored with the agent.
+//! Tenant-wide and cluster-wide holds, as received from the control group. A hold on a single agent
+//! is stored in that agent's entry instead.
 //!
-//! Orders are indexed by scope. A decision costs one look-up for each kind of scope in use. There
-//! are few, however many orders exist (at most `HOLDS_MAX`). An order is never dropped for lack of
-//! space: that would release somebody.
+//! Holds are indexed by scope. A decision performs one lookup for each *shape* of scope in use,
+//! that is, for each combination of fields that some hold specifies. There are only a few shapes,
+//! even with the maximum of `HOLDS_MAX` holds. A hold is never evicted, because that would release
+//! the agents that it stops.
 
 use std::collections::BTreeMap;
 
@@ -13,40 +14,43 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 use sha2::{Digest, Sha256};
 
-/// Tenant, cohort, tool, session and region. [`KeyedId::NONE`] matches everything.
+/// The tenant, cohort, tool, session and region that a hold applies to. [`KeyedId::NONE`] is a
+/// wildcard.
 type Scope = [KeyedId; 5];
 /// Position of the tool in a [`Scope`].
 const TOOL: usize = 2;
 
-/// The parts of an action that holds match.
+/// The fields of an action that are matched against holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HoldTarget<'a> {
-    /// Its tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The cohort; none if absent.
+    /// Keyed id of the cohort, or [`KeyedId::NONE`] if the action has none.
     pub cohort: KeyedId,
-    /// The tool's canonical name.
+    /// Keyed id of the tool's canonical name.
     pub tool: KeyedId,
-    /// Its other names, see [`DecideV1::also`](crate::command::DecideV1::also).
+    /// The tool's other names. See [`DecideV1::also`](crate::command::DecideV1::also).
     pub also: &'a [KeyedId],
-    /// The session; none if absent.
+    /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,
-    /// The region, from [`region_id`].
+    /// Id of the region, as returned by [`region_id`].
     pub region: KeyedId,
 }
 
-/// Holds in force, except those on single agents.
+/// All active holds except holds on single agents.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterHolds {
     orders: BTreeMap<ControlRevision, HoldFact>,
-    /// Ids by scope, ascending. Index built from `orders`.
+    /// The ids of the holds with each scope, in ascending order. This index is derived from
+    /// `orders`.
     by_scope: BTreeMap<Scope, Vec<ControlRevision>>,
-    /// Kinds of scopes in use, with the number of scopes of each. Index built from `by_scope`.
+    /// The number of scopes of each shape, where a shape records which fields are not wildcards.
+    /// This index is derived from `by_scope`.
     shapes: BTreeMap<[bool; 5], usize>,
 }
 
 impl ClusterHolds {
-    /// Activates an order. Replaces an order with the same id.
+    /// Activates a hold, replacing any hold with the same id.
     pub fn place(&mut self, fact: HoldFact) {
         self.lift(fact.id);
         let scope = scope_of(&fact);
@@ -59,7 +63,7 @@ impl ClusterHolds {
         self.orders.insert(fact.id, fact);
     }
 
-    /// Removes an order and returns it. `None` if it was not in force.
+    /// Removes a hold and returns it, or returns `None` if the hold was not active.
     pub fn lift(&mut self, id: ControlRevision) -> Option<HoldFact> {
         let fact = self.orders.remove(&id)?;
         let scope = scope_of(&fact);
@@ -81,14 +85,15 @@ impl ClusterHolds {
         };
     }
 
-    /// Calls `found` for each order that matches the action.
+    /// Calls `found` with the id and verdict of each hold that matches the action.
     pub fn matching(&self, held: HoldTarget<'_>, mut found: impl FnMut(ControlRevision, Verdict)) {
         for shape in self.shapes.keys() {
-            // Only orders on tools look at the tool's other names.
+            // The tool's other names matter only for holds that specify a tool.
             let also = if shape[TOOL] { held.also } else { &[] };
             for tool in also.iter().chain([&held.tool]) {
                 let parts = [held.tenant, held.cohort, *tool, held.session, held.region];
-                // A missing part of the action matches only scopes that leave it open.
+                // If the action lacks a field, it matches only scopes that have a wildcard in that
+                // field.
                 let Some(scope) = scope_in(shape, &parts) else { continue };
                 let ids = self.by_scope.get(&scope).into_iter().flatten();
                 ids.filter_map(|id| self.orders.get(id)).for_each(|fact| found(fact.id, verdict_of(fact.effect)));
@@ -96,18 +101,18 @@ impl ClusterHolds {
         }
     }
 
-    /// All orders, by id.
+    /// Iterates over all holds in order of id.
     pub fn iter(&self) -> impl Iterator<Item = &HoldFact> {
         self.orders.values()
     }
 
-    /// Number of orders in force.
+    /// Returns the number of active holds.
     pub(crate) fn len(&self) -> usize {
         self.orders.len()
     }
 }
 
-/// Verdict for an action under a hold.
+/// Returns the verdict that a hold with this effect imposes on an action.
 pub fn verdict_of(effect: HoldEffect) -> Verdict {
     match effect {
         HoldEffect::Block => Verdict::Block,
@@ -115,8 +120,8 @@ pub fn verdict_of(effect: HoldEffect) -> Verdict {
     }
 }
 
-/// Id of a region, the same for all tenants, because region names are not secret. First 16 bytes of
-/// SHA-256.
+/// Returns the id of a region, which is the first 16 bytes of a SHA-256 hash of its name. Region
+/// names are not secret, so the hash is not keyed and the id is the same for all tenants.
 pub fn region_id(name: &str) -> KeyedId {
     let mut id = KeyedId::NONE;
     if !name.is_empty() {
@@ -192,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_on_a_tool_binds_all_its_names_and_any_other_order_counts_once() {
+    fn a_tool_hold_matches_every_name_of_the_tool_and_other_holds_match_once() {
         let mut holds = ClusterHolds::default();
         (1..).zip([[1, 0, 7, 0, 0], [1, 0, 8, 0, 0], [1, 0, 9, 0, 0], [1, 0, 0, 0, 0]]).for_each(|(at, scope)| {
             holds.place(order(at, scope));
@@ -207,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn lifting_an_order_twice_changes_nothing() {
+    fn lifting_a_hold_twice_changes_nothing() {
         let mut holds = ClusterHolds::default();
         holds.place(order(1, [0, 0, 0, 0, 0]));
         holds.place(order(1, [1, 0, 0, 0, 0]));

@@ -1,13 +1,15 @@
-//! State of one partition, and *apply*, the only way to change it. Apply is a pure function
-//! of (state, entry).
+//! The state machine of one partition. Applying a Raft entry is the only way to change the state,
+//! and the result is a pure function of the previous state and the entry.
 //!
-//! An entry contains its log time and commands. Each command gets one outcome, the same on every
-//! replica. Its first execution also gets a leaf index. A refusal is an outcome. The only error is
-//! an entry with rules that this release does not know. The replica must then stop, because its
-//! state would otherwise differ from the others.
+//! An entry contains a log time and a list of commands. Each command produces one outcome, which is
+//! the same on every replica. The first execution of an audited command is also assigned a leaf
+//! index in the audit log. Refusing a command is a normal outcome, not an error. The only error is
+//! an entry whose apply version this release does not support. The replica must then stop, because
+//! its state would otherwise diverge from the other replicas.
 //!
-//! No clock, no random numbers, no floats, no hash maps, no side effects. `decide` documents the
-//! order of checks for a decision. Due items expire before the commands, in `expire`.
+//! This code must not use clocks, random numbers, floats or hash maps, and it has no side effects.
+//! The `decide` module documents the order of the checks for a decision. Before the commands of an
+//! entry are applied, the `expire` module expires all items that are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -69,73 +71,77 @@ pub use judge::DecideRejection;
 pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};
 
-/// Leaf 0 of a new log records the opening of its era. The code that opens the log writes it.
+/// Index of the first leaf that the ledger assigns. Leaf 0 records the start of the log's era and
+/// is written by the code that creates the log.
 const FIRST_LEAF: u64 = 1;
 
-/// Policy bundle in force.
+/// The active policy bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActivePolicy {
-    /// Control revision that activated it or changed its canary.
+    /// Control revision that activated the bundle or last changed its canary.
     pub revision: ControlRevision,
-    /// SHA-256 of its text.
+    /// SHA-256 of the bundle's text.
     pub digest: [u8; 32],
-    /// Canary that decides for some agents instead.
+    /// A canary bundle that replaces the active bundle for a percentage of the agents.
     pub canary: Option<Canary>,
 }
 
 impl ActivePolicy {
-    /// True if the canary decides for the agent.
+    /// Returns `true` if this agent's actions are evaluated by the canary bundle.
     pub fn is_canary_for(&self, agent: KeyedId) -> bool {
         self.canary.is_some_and(|canary| canary.takes(agent))
     }
 }
 
-/// Result of one command.
+/// The result of applying one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The outcome.
+    /// Outcome of the command.
     pub outcome: OutcomeV1,
-    /// Index of the leaf that must record it. `None` if the outcome has no leaf.
+    /// Index of the audit leaf that must record the outcome, or `None` if the outcome is not
+    /// audited.
     pub leaf_index: Option<u64>,
 }
 
-/// An expired item. It needs a leaf although no command asked for it.
+/// A reservation or approval that has expired. The expiry needs an audit leaf even though no
+/// command caused it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpiredItem {
-    /// Index of the leaf that must record it.
+    /// Index of the audit leaf that must record the expiry.
     pub leaf_index: u64,
-    /// The item and its end.
+    /// The expired item and its final state.
     pub what: ExpiredKindV1,
 }
 
-/// Kinds of items that need a leaf when they expire.
+/// The kinds of items whose expiry is recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpiredKindV1 {
-    /// A reservation.
+    /// An expired reservation.
     Reservation(SettledV1),
-    /// An approval.
+    /// An expired approval.
     Approval(ApprovalResolvedV1),
 }
 
-/// The entry needs apply rules that this release does not have. The replica must stop, because
-/// other replicas may know them.
+/// Error for an entry whose apply version this release does not support. The replica must stop
+/// instead of skipping the entry, because other replicas may be able to apply it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the entry needs apply version {0}; this release has version {APPLY_VERSION}")]
+#[error("the Raft entry requires apply version {0}, but this release supports only version {APPLY_VERSION}")]
 pub struct UnknownApplyVersion(pub u16);
 
-/// State of one partition.
+/// The replicated state of one partition.
 ///
-/// Takes about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and 100 B per
-/// remembered request. Tenants share the capacity for each of them ([`crate::share`]). Cloning
-/// copies everything.
+/// The ledger uses about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and
+/// 100 B per deduplication record. Tenants share the capacity of each of these tables
+/// ([`crate::share`]). Cloning a ledger copies all of its state.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     pub(crate) group: u32,
     pub(crate) now_ns: u64,
     pub(crate) next_leaf: u64,
     pub(crate) control_rev: ControlRevision,
-    /// Latest control revision that set a limit or hold with a pattern of tools, or changed a
-    /// tenant, which may have patterns for the homes of its agents, or a tenant's bundle.
+    /// Latest control revision that made previously built commands stale. Such a revision sets a
+    /// limit or hold with a tool pattern, changes a tenant (whose settings may contain patterns
+    /// that assign agents to homes), or changes a tenant's policy bundle.
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<ActivePolicy>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,
@@ -146,37 +152,39 @@ pub struct Ledger {
     /// Last agent visited by the previous sweep.
     pub(crate) swept_to: Option<AgentKey>,
     pub(crate) dedup: Dedup,
-    /// Executed holds and releases of agents.
+    /// Deduplication table for commands that place or lift holds on agents.
     pub(crate) orders: Dedup,
     pub(crate) reservations: Reservations,
     pub(crate) approvals: Approvals,
-    /// Conditions of releases.
+    /// The conditions for releasing each held or terminated agent.
     pub(crate) releases: BTreeMap<AgentKey, ReleaseApprovals>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
     pub(crate) deliveries: Deliveries,
-    /// The pages so far of a copy from another partition.
+    /// The pages received so far in a state transfer from another partition.
     pub(crate) staged: Vec<u8>,
     pub(crate) ownership: Ownership,
-    /// Items that expired since the last call of [`Ledger::take_expired`]. Not part of the state.
+    /// Items that have expired since the last call to [`Ledger::take_expired`]. They are not part
+    /// of the replicated state.
     lapsed: Vec<ExpiredItem>,
-    /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
-    /// and from `approvals`, and bounded like them.
+    /// Expiry timers, ordered by log time. This index is derived from the holds in `agents` and
+    /// `holds`, from `reservations` and from `approvals`, so the sizes of those tables bound its
+    /// size.
     timers: BTreeSet<(u64, Timer)>,
-    /// True until the first entry after restoring a snapshot. Only the planted bug `double-apply`
-    /// reads it.
+    /// Set from the time a snapshot is restored until the next entry is applied. Only the injected
+    /// bug `double-apply` reads this flag.
     pub is_behind_snapshot: bool,
 }
 
 impl Ledger {
-    /// Empty ledger of a new log.
+    /// Creates the empty ledger of a new partition.
     pub fn new(group: u32) -> Self {
         Self::with_bounds(group, DedupBounds::default())
     }
 
-    /// Like [`Ledger::new`], with other bounds for remembered requests. The bounds must be equal on
-    /// all replicas.
+    /// Like [`Ledger::new`], but with custom bounds for the request deduplication table. All
+    /// replicas must use the same bounds.
     pub fn with_bounds(group: u32, bounds: DedupBounds) -> Self {
         Self {
             group,
@@ -208,11 +216,14 @@ impl Ledger {
         }
     }
 
-    /// Applies an entry that the log holds under `log_term`. Returns one result per command, in
-    /// order.
+    /// Applies an entry that was committed in the Raft term `log_term`, and returns one result per
+    /// command, in order.
     ///
-    /// An entry proposed in another term changes nothing, not even log time: its proposer no longer
-    /// leads.
+    /// An entry that was proposed in a different term changes nothing, not even log time, because
+    /// its proposer is no longer the leader.
+    ///
+    /// # Errors
+    /// Returns [`UnknownApplyVersion`] if this release does not support the entry's apply version.
     pub fn apply_entry(&mut self, log_term: u64, entry: &EntryV1) -> Result<Vec<Applied>, UnknownApplyVersion> {
         if entry.apply_version != APPLY_VERSION {
             return Err(UnknownApplyVersion(entry.apply_version));
@@ -233,14 +244,15 @@ impl Ledger {
         Ok(entry.commands.iter().map(|command| self.apply(entry.now_ns, command)).collect())
     }
 
-    /// Returns the items that expired since the last call, in order. Call it after every entry:
-    /// their leaves come before those of the entry's commands.
+    /// Returns the items that have expired since the last call, in order of expiry. Call this after
+    /// every entry, because the audit leaves of expired items precede the leaves of the entry's
+    /// commands.
     pub fn take_expired(&mut self) -> Vec<ExpiredItem> {
         std::mem::take(&mut self.lapsed)
     }
 
-    /// Applies one command. The caller must have checked the entry's version and term. An earlier
-    /// time counts as now.
+    /// Applies one command. The caller must already have checked the entry's version and term. If
+    /// `now_ns` is earlier than the current log time, the current log time is used.
     pub fn apply(&mut self, now_ns: u64, command: &CommandV1) -> Applied {
         self.advance(now_ns);
         let outcome = match &command.header {
@@ -279,7 +291,7 @@ impl Ledger {
         Applied { outcome, leaf_index }
     }
 
-    /// Remembers the id of an executed command that has one.
+    /// Records the request id of an executed command for deduplication, if the command has an id.
     fn remember(&mut self, header: &HeaderV1, leaf_index: u64) {
         let now_ms = self.now_ms();
         let (memory, request, actor) = match header {
@@ -290,88 +302,93 @@ impl Ledger {
         memory.remember(actor.tenant, request, now_ms, Some(actor.slot), leaf_index);
     }
 
-    /// Number of the group.
+    /// Returns the id of this partition's Raft group.
     pub fn group(&self) -> u32 {
         self.group
     }
 
-    /// Log time of the last entry applied. Only [`Ledger::rewind`] decreases it.
+    /// Returns the log time of the last applied entry. Only [`Ledger::rewind`] can decrease it.
     pub fn now_ns(&self) -> u64 {
         self.now_ns
     }
 
-    /// Number of leaves in this log, including the opening of the era. Also the index of the next
-    /// leaf.
+    /// Returns the number of leaves in this partition's audit log, including the leaf that starts
+    /// the era. This is also the index of the next leaf.
     pub fn leaf_count(&self) -> u64 {
         self.next_leaf
     }
 
-    /// Latest control revision applied here.
+    /// Returns the latest control revision that this partition has applied.
     pub fn control_revision(&self) -> ControlRevision {
         self.control_rev
     }
 
-    /// Policy in force. Without one, nothing is decided.
+    /// Returns the active policy. No action can be decided until there is one.
     pub fn policy(&self) -> Option<ActivePolicy> {
         self.policy
     }
 
-    /// Cursors of channels, and marks of notices.
+    /// Returns the delivery cursors of notification channels and the deduplication markers of
+    /// notices.
     pub fn deliveries(&self) -> &Deliveries {
         &self.deliveries
     }
 
-    /// Retention times and legal holds.
+    /// Returns the retention periods and legal holds.
     pub fn retention(&self) -> &Retention {
         &self.retention
     }
 
-    /// Placement of a tenant's agents. `None` if this group does not know the tenant yet.
+    /// Returns the placement of a tenant's agents, or `None` if this partition has not learned of
+    /// the tenant yet.
     pub fn tenant(&self, tenant: KeyedId) -> Option<Placement> {
         self.tenants.get(&tenant).copied()
     }
 
-    /// Current value for `agent_version` in commands about this agent.
+    /// Returns the value that a command for this agent must currently carry in `agent_version`.
     pub fn agent_version(&self, actor: &ActorKeys) -> [u8; 8] {
         self.agents.get(actor).copied().unwrap_or_default().version()
     }
 
-    /// The memory of a session.
+    /// Returns the taint-tracking state of a session, which is empty for an unknown session.
     pub fn shown(&self, actor: &ActorKeys, session: KeyedId) -> Arc<Session> {
-        // Most actions have none, and must not pay for an allocation.
+        // Most sessions have no taint state. Sharing one empty value avoids an allocation per
+        // action.
         static EMPTY: LazyLock<Arc<Session>> = LazyLock::new(Arc::default);
         self.origins.of(&(*actor, session)).unwrap_or(&EMPTY).clone()
     }
 
-    /// State of an agent's release, if it has conditions.
+    /// Returns the conditions for releasing an agent and the approvals given so far, or `None` if
+    /// the release has no conditions.
     pub fn release_of(&self, actor: &ActorKeys) -> Option<&ReleaseApprovals> {
         self.releases.get(actor)
     }
 
-    /// Facts about an agent. An unknown agent has those of a new one.
+    /// Returns a summary of an agent's state. An unknown agent is reported as a new agent.
     pub fn agent_view(&self, actor: &ActorKeys) -> AgentFacts {
         AgentFacts::of(self.agents.get(actor), self.now_ns)
     }
 
-    /// Risk terms of an agent's history, at the later of `now_ns` and log time. None without a
-    /// history.
+    /// Returns the risk terms derived from an agent's history, or `None` if the agent has no
+    /// history. They are computed at `now_ns` or the current log time, whichever is later.
     pub fn past(&self, actor: &ActorKeys, now_ns: u64) -> Option<HistoryTerms> {
         self.agents.get(actor)?.risk.past(now_ns.max(self.now_ns))
     }
 
-    /// Usage of the limits that may bind a subject, by limit number, at the later of `now_ns` and
-    /// log time. Missing key parts count as absent.
+    /// Returns the usage of every limit that may apply to `subject`, ordered by limit number. Usage
+    /// is computed at `now_ns` or the current log time, whichever is later. Key parts that
+    /// `subject` does not specify are treated as absent.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
 
-    /// The counters of a tenant's own limits that are in use here, at the later of `now_ns` and log
-    /// time.
+    /// Returns the counters of a tenant's own limits that are in use in this partition. Usage is
+    /// computed at `now_ns` or the current log time, whichever is later.
     pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.counters(tenant, now_ns.max(self.now_ns)))
     }
 
-    /// The units that live reservations hold, by limit and id of the counter's key parts.
+    /// Returns the units reserved by live reservations, indexed by limit number and counter key.
     pub fn reserved(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
         self.reservations.held()
     }
@@ -382,56 +399,57 @@ impl Ledger {
         counters.into_iter().map(|used| LimitUsageV1 { reserved: reserved(&used), ..used }).collect()
     }
 
-    /// Total use of a lease by all partitions. This group is the parent; `reported` holds the
-    /// children's current counters. `None` for an unknown limit.
+    /// Returns the total usage of a shared limit's counter across all partitions, or `None` if the
+    /// limit is unknown. This partition must be the parent, and `reported` contains the current
+    /// counters of the child partitions.
     pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         self.quota.whole(lease, reported, now_ns.max(self.now_ns))
     }
 
-    /// True if the tenant's request was executed, or may have been. It must then not be answered
-    /// from memory.
+    /// Returns `true` if the tenant's request has been executed, or is so old that it may have
+    /// been. Such a request must not be answered from the leader's cache.
     pub fn is_decided(&self, tenant: KeyedId, request: &RequestKey) -> bool {
         self.dedup.answer(tenant, request, self.now_ms()).is_some()
     }
 
-    /// Returns a limit in force.
+    /// Returns the active limit with this number.
     pub fn limit(&self, number: LimitNumber) -> Option<&Limit> {
         self.quota.limits.get(number)
     }
 
-    /// Remaining quota of a limit for an action, at the later of `now_ns` and log time. This is all
-    /// that policy can see of quota.
+    /// Returns the quota level of a limit for an action, at `now_ns` or the current log time,
+    /// whichever is later. The level is the only information about quota that policy can see.
     pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         self.quota.band(number, subject, costs, now_ns.max(self.now_ns))
     }
 
-    /// This group's share of a leased limit.
+    /// Returns this partition's lease on a shared limit.
     pub fn share(&self, lease: &LeaseKey) -> Share {
         self.quota.leases.share(lease)
     }
 
-    /// True if the ledger remembers the agent.
+    /// Returns `true` if the ledger has an entry for the agent.
     pub fn knows(&self, agent: &AgentKey) -> bool {
         self.agents.contains_key(agent)
     }
 
-    /// Number of agents in the ledger.
+    /// Returns the number of agents in the ledger.
     pub fn agent_count(&self) -> usize {
         self.agents.len()
     }
 
-    /// Number of counters.
+    /// Returns the number of limit counters.
     pub fn bucket_count(&self) -> usize {
         self.quota.buckets.len()
     }
 
-    /// Number of remembered requests.
+    /// Returns the number of requests in the deduplication table.
     pub fn remembered_count(&self) -> usize {
         self.dedup.len()
     }
 
-    /// Age in seconds up to which request ids are recognised. Below the SDK's retry time, the node
-    /// must refuse new requests.
+    /// Returns the age in seconds up to which repeated request ids are recognised. If it falls
+    /// below the SDK's retry period, the node must refuse new requests.
     pub fn seconds_covered(&self) -> u64 {
         self.dedup.covered_ms(self.now_ms()) / 1_000
     }

@@ -1,28 +1,29 @@
-//! Baseline of a number that is counted every minute. It sets itself and covers about two hours.
+//! The baseline of a count that is sampled once per minute. The baseline is learned automatically
+//! and reflects about the last two hours.
 
 use crate::agent::behaviour::stats::{Ewma, OCTAVE, log2};
 
-/// Active minutes before anything counts as unusual.
+/// Number of active minutes that must be observed before any count is reported as anomalous.
 const LEARNING: u16 = 15;
-/// Weight of the latest minute afterwards: 1/120.
+/// After the warm-up, each new minute has a weight of 1/`WEIGHT` in the moving average.
 const WEIGHT: u16 = 120;
 
-/// Baseline of a number.
+/// The moving average and variance of a per-minute count, on a logarithmic scale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Baseline {
     line: Ewma,
 }
 
-/// A number above its usual level.
+/// A count that is anomalously far above its baseline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Excess {
-    /// The observed number.
+    /// The observed count.
     pub observed: u64,
-    /// Its usual value.
+    /// The baseline value of the count.
     pub usual: u64,
-    /// Lowest number that counts as unusual.
+    /// The threshold, which is the lowest count that is considered anomalous.
     pub needed: u64,
-    /// Octaves above that threshold, 16 fractional bits.
+    /// Distance above the threshold in octaves (doublings), with 16 fractional bits.
     pub beyond: u32,
 }
 
@@ -31,18 +32,22 @@ impl Baseline {
         self.line.learn(level(number), WEIGHT);
     }
 
-    /// True if there is too little data to call anything unusual.
+    /// Returns `true` while there is too little data to detect anomalies.
     pub fn is_learning(&self) -> bool {
         self.line.count < LEARNING
     }
 
-    /// Octaves by which a number is above the baseline; 0 if it is not, and while learning.
+    /// Returns how far `number` is above the baseline, in octaves (doublings). Returns 0 if it is
+    /// not above the baseline, or while the baseline is still being learned.
     pub fn growth(&self, number: u64) -> u32 {
         if self.is_learning() { 0 } else { self.line.above(level(number)) }
     }
 
-    /// Returns the excess of an unusual number. It must be at least `least`, and above the usual by
-    /// `octaves` and by four deviations, plus the allowed `growth`.
+    /// Checks whether `number` is anomalous, and if so returns by how much.
+    ///
+    /// An anomalous count is at least `least` and exceeds the baseline by a margin. The margin is
+    /// the larger of `octaves` doublings and four standard deviations, plus `growth`, which allows
+    /// for a general increase in traffic.
     pub fn excess(&self, number: u64, least: u64, octaves: u32, growth: u32) -> Option<Excess> {
         if self.is_learning() || number < least {
             return None;
@@ -55,12 +60,13 @@ impl Baseline {
     }
 }
 
-/// Logarithm of a number, also defined for zero.
+/// Returns `log2(number + 1)` in fixed point, which is also defined for zero.
 fn level(number: u64) -> u32 {
     log2(number.saturating_add(1))
 }
 
-/// Number of a level, interpolated between powers of two. For display only.
+/// Approximates the inverse of `level` by interpolating linearly between powers of two. The result
+/// is for display only.
 fn number_of(level: u32) -> u64 {
     let whole = level / OCTAVE;
     let fraction = u64::from(level % OCTAVE);
@@ -73,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_unusual_before_a_quarter_of_an_hour_was_seen() {
+    fn nothing_is_anomalous_during_the_first_15_minutes() {
         let mut usual = Baseline::default();
         for _ in 0..LEARNING {
             assert_eq!(usual.excess(1_000, 5, 2, 0), None);
@@ -85,18 +91,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_usual_and_what_growth_explains_is_not_unusual() {
+    fn counts_explained_by_the_baseline_or_by_traffic_growth_are_not_anomalous() {
         let mut usual = Baseline::default();
         (0..60).for_each(|minute| usual.learn(90 + minute % 20));
         assert_eq!(usual.excess(300, 5, 2, 0), None);
         assert!(usual.excess(450, 5, 2, 0).is_some());
-        assert_eq!(usual.excess(450, 5, 2, OCTAVE), None, "twice as much goes on");
+        assert_eq!(usual.excess(450, 5, 2, OCTAVE), None, "overall traffic has doubled");
         (0..400).for_each(|_| usual.learn(450));
         assert_eq!(usual.excess(450, 5, 2, 0), None, "it has become usual");
     }
 
     #[test]
-    fn numbers_and_levels_agree() {
+    fn counts_survive_a_round_trip_through_the_log_scale() {
         for number in [0u64, 1, 2, 3, 7, 100, 1_000, 65_535] {
             let back = number_of(level(number));
             assert!(back.abs_diff(number) <= 1 + number / 12, "{number} {back}");

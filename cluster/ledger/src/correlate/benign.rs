@@ -1,6 +1,6 @@
-//! Generates benign traffic from a seed, with everything that ordinary tenants do: bursts, changes
-//! of shift, a new tool that all adopt at once, scheduled jobs, occasional violations, and
-//! different payloads for each agent and tool.
+//! Generates benign test traffic from a seed. The traffic contains the patterns of an ordinary
+//! tenant: bursts, shift changes, a new tool that all agents adopt at once, scheduled jobs,
+//! occasional violations, and payloads that vary by agent and tool.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -8,10 +8,10 @@ use super::tests::{SeededRng, id};
 use super::{CELL_NS, DecidedAction, mix};
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// Start of all tests.
+/// Log time at which every test starts.
 pub(super) const START_NS: u64 = 1_700_000_040_000_000_000 / CELL_NS * CELL_NS;
 
-/// Traffic of an ordinary day.
+/// Parameters for the traffic of an ordinary day.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Day {
     pub agents: u64,
@@ -19,11 +19,11 @@ pub(super) struct Day {
     pub pace: u64,
     /// Violations per thousand actions.
     pub violations: u64,
-    /// True if agents share resources.
+    /// Whether agents use a common set of resources.
     pub shares: bool,
-    /// True if every action has its own resource.
+    /// Whether every action uses a different resource.
     pub unique: bool,
-    /// True if every tenth agent runs a job of six steps every five minutes.
+    /// Whether every tenth agent runs a six-step job every five minutes.
     pub jobs: bool,
 }
 
@@ -32,10 +32,11 @@ impl Day {
         Self { agents, pace: 6, violations: 10, shares: true, unique: false, jobs: false }
     }
 
-    /// Returns the actions of one minute, in order of time.
+    /// Returns the actions of one minute, in chronological order.
     ///
-    /// Every 47 minutes there is a burst of three minutes at five times the pace. Every 120 minutes
-    /// the shift changes. From minute 90 on, all agents use a new tool.
+    /// Every 47 minutes there is a three-minute burst at five times the normal rate. Every 120
+    /// minutes a shift change replaces all agents. From minute 90 onwards, all agents also use a
+    /// new tool.
     pub fn minute(&self, rng: &mut SeededRng, minute: u64) -> Vec<DecidedAction> {
         let is_burst = minute % 47 > 43;
         let actions = self.agents * self.pace * if is_burst { 5 } else { 1 };
@@ -79,8 +80,9 @@ pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> Decid
     DecidedAction { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, entropy }
 }
 
-/// Each agent has its own pattern for each tool: no payloads, similar ones, random ones, or a mix
-/// of text and encodings. One payload in fifty is an exception.
+/// Generates the entropy of a payload. Each combination of agent and tool follows one pattern: no
+/// payloads, similar payloads, widely varying payloads, or a mix of text and encoded data. One
+/// payload in fifty is a random outlier.
 fn entropy(now_ns: u64, agent: u64, tool: u64) -> Option<u8> {
     let way = mix(agent << 16 | tool);
     let luck = mix(now_ns ^ mix(agent) ^ tool);

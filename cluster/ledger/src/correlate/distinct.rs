@@ -1,9 +1,10 @@
-//! Counts different agents and keeps the names of a few. The result does not depend on order or
-//! repetition, so it is the same for any order of partitions.
+//! Estimates the number of distinct agents in a set, and keeps a small sample of their ids. The
+//! result does not depend on insertion order or on duplicates, so it is the same for any order of
+//! partitions.
 //!
-//! The count uses linear counting (Whang and others, 1990). It is accurate to a few per cent up to
-//! a thousand. The names are the agents with the smallest keyed ids. This is a fair sample, because
-//! keyed ids are keyed hashes.
+//! The estimate uses linear counting (Whang et al., 1990) and is accurate to a few per cent for up
+//! to a thousand agents. The sample consists of the smallest keyed ids. It is unbiased, because
+//! keyed ids are pseudorandom hashes.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::ALARM_AGENTS_MAX;
@@ -16,7 +17,7 @@ const BITS: u64 = WORDS as u64 * 64;
 /// ln 2 with 16 fractional bits.
 const LN_2: u64 = 45_426;
 
-/// A set of agents with count and sample.
+/// A sketch of a set of agents, which provides an estimated size and a sample.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct DistinctAgents {
     bits: [u64; WORDS],
@@ -35,7 +36,8 @@ impl DistinctAgents {
         }
     }
 
-    /// Number of different agents. Exact while the sample is not full.
+    /// Returns the estimated number of distinct agents. The result is exact as long as the sample
+    /// is not full.
     pub fn count(&self) -> u64 {
         if self.sample.len() < ALARM_AGENTS_MAX {
             return self.sample.len() as u64;
@@ -45,7 +47,7 @@ impl DistinctAgents {
         (BITS * LN_2 * octaves + (1 << 31)) >> 32
     }
 
-    /// Up to eight of the agents, sorted.
+    /// Returns a sorted sample of up to eight agents.
     pub fn sample(&self) -> &[KeyedId] {
         &self.sample
     }
@@ -63,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_is_right_to_a_sixth_up_to_a_thousand() {
+    fn the_estimate_is_within_one_sixth_for_up_to_a_thousand_agents() {
         for size in [0, 1, 2, 7, 8, 12, 20, 50, 100, 300, 1_000] {
             let counted = distinct(0..size).count();
             assert!(counted.abs_diff(size) <= 1 + size / 6, "{size} counted as {counted}");

@@ -1,16 +1,17 @@
-//! Set of hashes in two generations of a Bloom filter. It forgets hashes that do not come again for
-//! long.
+//! An approximate set of hashes, implemented as two generations of a Bloom filter (Bloom,
+//! "Space/time trade-offs in hash coding with allowable errors", CACM 1970).
 //!
-//! Bloom, "Space/time trade-offs in hash coding with allowable errors", CACM 1970. About one new
-//! hash in a hundred seems known. This can only hide an alarm. Hashes in regular use are never
-//! forgotten.
+//! A hash is evicted if it is not inserted again for a long time, whereas a regularly inserted hash
+//! is never evicted. The false positive rate is about 1 %. A false positive can suppress an alarm
+//! but cannot cause one.
 
-/// Bits that each hash sets.
+/// Number of bits that each hash sets.
 const HASHES: u32 = 4;
-/// Filter size in bits per hash, for an error rate of about one in a hundred.
+/// Filter size in bits per stored hash, chosen for a false positive rate of about 1 %.
 const BITS_EACH: u32 = 10;
 
-/// A set of hashes in two generations of `WORDS` × 8 bytes. `WORDS` must be a power of two.
+/// An approximate set of hashes with two generations of `WORDS` × 8 bytes each. `WORDS` must be a
+/// power of two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Filter<const WORDS: usize> {
     young: Vec<u64>,
@@ -30,7 +31,8 @@ impl<const WORDS: usize> Filter<WORDS> {
         has(&self.young, hash) || has(&self.old, hash)
     }
 
-    /// Adds or renews a hash. When the young generation is full, it becomes the old one.
+    /// Adds a hash to the young generation. When the young generation is full, it replaces the old
+    /// generation and a new one is started.
     pub fn insert(&mut self, hash: u64) {
         if has(&self.young, hash) {
             return;
@@ -49,7 +51,7 @@ fn has(words: &[u64], hash: u64) -> bool {
     bit_positions(words.len(), hash).all(|(word, bit)| words[word] & bit != 0)
 }
 
-/// Chooses bits by double hashing (Kirsch and Mitzenmacher, 2006).
+/// Computes the bit positions of a hash by double hashing (Kirsch and Mitzenmacher, 2006).
 fn bit_positions(words: usize, hash: u64) -> impl Iterator<Item = (usize, u64)> {
     let first = hash as u32;
     let step = (hash >> 32) as u32 | 1;
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_went_in_lately_is_known_and_little_else_is() {
+    fn recent_hashes_are_found_and_false_positives_are_rare() {
         let mut filter = Filter::<1_024>::default();
         (0..6_000).for_each(|thing| filter.insert(mix(thing)));
         assert!((0..6_000).all(|thing| filter.knows(mix(thing))));
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_stays_and_what_does_not_is_forgotten() {
+    fn repeated_hashes_are_retained_and_others_are_evicted() {
         let mut filter = Filter::<1_024>::default();
         filter.insert(mix(1));
         for thing in 10..60_000 {

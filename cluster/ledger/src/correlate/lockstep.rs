@@ -1,6 +1,8 @@
-//! Finds agents that do exactly the same in a minute. Once may be chance, or a script that
-//! everybody runs. It is a cluster if most of the same agents do it again within the window, and
-//! nobody did the same before.
+//! Detects groups of agents that perform exactly the same actions within a minute.
+//!
+//! A single occurrence may be a coincidence, or a script that all agents run. A group is reported
+//! as an anomalous cluster only if most of its agents act in lockstep again within the window, and
+//! no agents shared the same set of actions before the window.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,45 +13,50 @@ use super::filter::Filter;
 use super::{Pattern, mix};
 use crate::correlate::baseline::{Baseline, Excess};
 
-/// Fewest agents in a cluster.
+/// Minimum number of agents in a cluster.
 const CLUSTER_MIN: u64 = 4;
-/// Largest groups of one minute that are compared with later ones.
+/// Maximum number of groups per minute that are compared with later groups. The largest groups are
+/// chosen.
 const GROUPS_MAX: usize = 8;
-/// Octaves above the usual size of such a group.
+/// Number of doublings by which a group must exceed the baseline group size.
 const OCTAVES: u32 = 1;
-/// Signatures remembered per minute. With more, each is shared by too few agents to matter.
+/// Maximum number of signatures stored per minute. Any further signatures are shared by too few
+/// agents to matter.
 const SIGNATURES_MAX: usize = 200;
-/// 8 KiB a generation: 6,500 signatures.
+/// Size of the Bloom filter of known signatures. Each generation takes 8 KiB and stores 6,500
+/// signatures.
 const SIGNATURES_WORDS: usize = 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Group {
     count: u64,
-    /// Agents with the smallest keyed ids.
+    /// The group's agents with the smallest keyed ids.
     sample: Vec<KeyedId>,
 }
 
-/// An unusually large group.
+/// An unusually large group of agents that acted identically in one minute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Suspect {
     cell: u64,
     sample: Vec<KeyedId>,
 }
 
-/// Lockstep state of a tenant.
+/// The lockstep detector of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lockstep {
-    /// Signatures shared before the window.
+    /// Signatures that several agents shared before the current window.
     known: Filter<SIGNATURES_WORDS>,
-    /// Signatures shared within the window, with their minutes, oldest first.
+    /// The minute and value of each signature that several agents shared within the current window,
+    /// oldest first.
     shared: VecDeque<(u64, u64)>,
     suspects: VecDeque<Suspect>,
     usual: Baseline,
 }
 
 impl Lockstep {
-    /// Ends a minute. `signed` holds the agents' signatures in order of agents, `acted` the number
-    /// of agents that acted.
+    /// Finishes a minute and returns the largest cluster found in it. `signed` contains the
+    /// signature of each agent's actions, ordered by agent, and `acted` is the number of agents
+    /// that were active.
     pub fn close(&mut self, cell: u64, signed: Vec<(u64, KeyedId)>, acted: u64) -> Option<(Excess, Vec<KeyedId>)> {
         self.forget(cell);
         let mut groups: BTreeMap<u64, Group> = BTreeMap::new();
@@ -71,8 +78,8 @@ impl Lockstep {
         found
     }
 
-    /// Notes an unusually large group as a suspect. Reports it if it contains most agents of an
-    /// earlier suspect.
+    /// Records a group as a suspect if it is unusually large. Reports the group if it mostly
+    /// overlaps with a suspect from an earlier minute.
     fn judge(&mut self, cell: u64, group: &Group) -> Option<(Excess, Vec<KeyedId>)> {
         let excess = self.usual.excess(group.count, CLUSTER_MIN, OCTAVES, 0)?;
         let again = self.suspects.iter().any(|suspect| suspect.cell < cell && overlap(&suspect.sample, &group.sample));
@@ -90,7 +97,8 @@ impl Lockstep {
     }
 }
 
-/// True if more than half of the smaller sample is also in the other one.
+/// Returns `true` if more than half of the agents in the smaller sample are also in the other
+/// sample.
 fn overlap(left: &[KeyedId], right: &[KeyedId]) -> bool {
     let both = left.iter().filter(|agent| right.contains(agent)).count();
     both * 2 > left.len().min(right.len())

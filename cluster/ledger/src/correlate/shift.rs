@@ -1,52 +1,57 @@
-//! Finds unusual payload entropy of an agent. Keeps mean and spread for each of its most used
-//! tools.
+//! Detects shifts in the entropy of an agent's payloads. It tracks the mean and the mean absolute
+//! deviation of the entropy for each of the agent's most frequently used tools.
 //!
-//! A payload is compared only with those of the same agent and tool. Differences between tools or
-//! agents are therefore no shift. A tool that is new to the agent has no usual value yet and causes
-//! no shift.
+//! A payload is compared only with earlier payloads of the same agent and tool, so differences
+//! between tools or between agents are not reported. A tool that is new to the agent has no
+//! baseline yet and cannot cause a shift.
 
 use super::Pattern;
 
-/// Tools tracked per agent: the most used ones.
+/// Number of tools tracked per agent. The most frequently used tools are kept.
 const TOOLS: usize = 6;
-/// Payloads of a tool before one counts as unusual, and the weight of the latest one afterwards.
+/// Number of payloads that a tool's baseline needs before it detects outliers. After the warm-up,
+/// each new payload has a weight of 1/`WEIGHT`.
 const LEARNING: u8 = 12;
 const WEIGHT: u8 = 32;
-/// Smallest shift: half a bit, in 1/32 bit with 8 fractional bits.
+/// Minimum distance of an outlier from the mean. The value is half a bit, in units of 1/32 bit with
+/// 8 fractional bits.
 const SHIFT_MIN: i32 = 16 << 8;
-/// Smallest shift in mean absolute deviations.
+/// Minimum distance of an outlier from the mean, in mean absolute deviations.
 const SPREADS: i32 = 4;
-/// Number of shifts in the same direction, among the last eight payloads of a tool, that makes the
-/// agent count as shifted.
+/// A shift is reported when this many of a tool's last eight payloads are outliers in the same
+/// direction.
 const SHIFTED_MIN: u32 = 5;
-/// Other uses after which an unused tool can be replaced.
+/// Maximum value of a tool's `life` counter. An unused tool is replaced after at most this many
+/// calls to untracked tools.
 const LIFE_MAX: u8 = 32;
 
-/// One tool.
+/// The payload entropy baseline of one tool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct ToolBaseline {
     /// Low bits of the tool's keyed id.
     tag: u16,
     life: u8,
     count: u8,
-    /// Mean and spread in 1/32 bit with 8 fractional bits.
+    /// Mean and mean absolute deviation of the entropy, in units of 1/32 bit with 8 fractional
+    /// bits.
     mean: u16,
     spread: u16,
-    /// The last eight payloads: one bit for each that was above or below the usual.
+    /// Bitmaps of which of the last eight payloads were outliers above and below the baseline.
     above: u8,
     below: u8,
 }
 
-/// Usual payloads of one agent.
+/// The payload entropy baselines of one agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Payloads {
     tools: [ToolBaseline; TOOLS],
-    /// Minute after the latest shifted payload of a shifted tool; 0 for none.
+    /// The minute after the latest payload that was part of a shift, or 0 if there has been none.
     shifted: u64,
 }
 
 impl Payloads {
-    /// Adds a payload. True if it continues a shift.
+    /// Records the entropy of a payload. Returns `true` if the payload is part of a sustained
+    /// shift.
     pub fn note(&mut self, cell: u64, tool: u64, entropy: u8) -> bool {
         let Some(tool) = self.place(tool as u16) else { return false };
         let is_shifted = tool.note(entropy);
@@ -56,12 +61,13 @@ impl Payloads {
         is_shifted
     }
 
-    /// True if the agent shifted within the window.
+    /// Returns `true` if the agent had an entropy shift within the window that ends at `cell`.
     pub fn is_shifted(&self, cell: u64) -> bool {
         self.shifted > 0 && cell < self.shifted - 1 + Pattern::PayloadEntropyShift.cells()
     }
 
-    /// Returns the tool's place. Without a free place, it first wears out the least used tool.
+    /// Returns the baseline entry for a tool, allocating a free entry if necessary. If no entry is
+    /// free, this decrements the `life` of the least used tool and returns `None`.
     fn place(&mut self, tag: u16) -> Option<&mut ToolBaseline> {
         let known = self.tools.iter().position(|tool| tool.life > 0 && tool.tag == tag);
         let least = || (0..TOOLS).min_by_key(|at| self.tools[*at].life).unwrap_or_default();
@@ -91,10 +97,10 @@ impl ToolBaseline {
         self.below = self.below << 1 | u8::from(below);
         self.count = (self.count + 1).min(WEIGHT);
         let weight = i32::from(self.count);
-        // Cut large changes to the bar. A lasting change becomes usual in time, and a tool with
-        // varying payloads soon gets a wide spread.
+        // Clamp outliers to the threshold. A lasting change still becomes the baseline eventually,
+        // and a tool with varying payloads quickly gets a wide spread.
         let value = if learned { value.clamp(mean - bar, mean + bar) } else { value };
-        // The first value has no deviation from itself.
+        // The first sample has no mean to deviate from.
         let deviation = if weight == 1 { 0 } else { (value - mean).abs() };
         self.mean = (mean + (value - mean) / weight).clamp(0, i32::from(u16::MAX)) as u16;
         self.spread = (spread + (deviation - spread) / weight).clamp(0, i32::from(u16::MAX)) as u16;
@@ -112,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_of_one_tool_shows_after_five_payloads_in_either_direction() {
+    fn a_shift_in_either_direction_is_detected_after_five_payloads() {
         for other in [190, 40] {
             let mut payloads = Payloads::default();
             for at in 0..20u8 {
@@ -126,19 +132,19 @@ mod tests {
     }
 
     #[test]
-    fn a_new_tool_a_mixed_tool_and_single_payloads_are_no_shift() {
+    fn new_tools_mixed_payloads_and_isolated_outliers_are_not_shifts() {
         let mut payloads = Payloads::default();
         assert_eq!(sent(&mut payloads, 1, [130; 30]), [false; 30]);
         assert_eq!(sent(&mut payloads, 2, [190; 30]), [false; 30], "a tool that is new to it");
         let mixed = (0..60).map(|at| if at % 3 == 0 { 190 } else { 130 });
-        assert!(sent(&mut payloads, 3, mixed).iter().all(|shifted| !shifted), "now this, now that");
+        assert!(sent(&mut payloads, 3, mixed).iter().all(|shifted| !shifted), "a tool with mixed payloads");
         let single = (0..80).map(|at| if at % 4 == 0 { 190 } else { 130 });
         assert!(sent(&mut payloads, 1, single).iter().all(|shifted| !shifted), "one in four");
         assert!(!payloads.is_shifted(100));
     }
 
     #[test]
-    fn what_lasts_becomes_usual_and_only_the_tools_in_use_are_followed() {
+    fn a_lasting_shift_becomes_the_baseline_and_the_state_has_a_fixed_size() {
         let mut payloads = Payloads::default();
         sent(&mut payloads, 1, [130; 30]);
         let after = sent(&mut payloads, 1, [190; 400]);

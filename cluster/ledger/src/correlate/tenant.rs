@@ -1,5 +1,5 @@
-//! Correlation state of one tenant: its agents of the last 15 minutes, and their usual combined
-//! behaviour.
+//! The correlation state of one tenant: the agents that were active in the last 15 minutes, and
+//! baselines of their combined behaviour.
 
 use std::collections::BTreeMap;
 
@@ -13,41 +13,46 @@ use super::waves::Waves;
 use super::{CELL_NS, DecidedAction, IDLE_CELLS, LATE_CELLS, Pattern, PatternMatch, fold};
 use crate::correlate::baseline::{Baseline, Excess};
 
-/// Fewest agents for an alarm of each pattern, and octaves above the usual.
+/// Minimum number of agents for an alarm of each pattern. The count must also exceed the baseline
+/// by `OCTAVES` doublings.
 const WAVE_MIN: u64 = 6;
 const ATTACK_MIN: u64 = 6;
 const PROBERS_MIN: u64 = 5;
 const SHIFTED_MIN: u64 = 5;
 const OCTAVES: u32 = 2;
-/// 8 KiB per generation: 6,500 earlier agents.
+/// Size of the Bloom filter of previously seen agents. Each generation takes 8 KiB and stores 6,500
+/// agents.
 const AGENTS_WORDS: usize = 1_024;
-/// 32 KiB per generation: 26,000 pairs of agent and resource.
+/// Size of the Bloom filter of (agent, resource) pairs. Each generation takes 32 KiB and stores
+/// 26,000 pairs.
 const TOUCHES_WORDS: usize = 4_096;
-/// Minutes over which ordinary traffic is counted.
+/// Number of minutes over which the volume of ordinary traffic is measured.
 const BASELINE_CELLS: usize = 3;
 
-/// One tenant.
+/// The correlation state of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tenant {
-    /// The current minute.
+    /// The current minute, counted from the Unix epoch.
     pub cell: u64,
-    /// Numbers of the latest alarms, by pattern.
+    /// Sequence number of the latest alarm for each pattern.
     pub last_alarm: [Option<u64>; Pattern::ALL.len()],
-    /// Number of agents, slots and cells visited.
+    /// Number of agents, table slots and cells visited so far.
     pub work: u64,
-    /// Minute after the last one in which agents were named, by pattern.
+    /// For each pattern, the first minute in which the agents may be scanned again to build an
+    /// alarm's sample.
     named: [u64; Pattern::ALL.len()],
     agents: BTreeMap<KeyedId, Agent>,
-    /// Earlier agents that are silent now.
+    /// Agents that were active earlier but have been dropped for being idle.
     gone: Filter<AGENTS_WORDS>,
-    /// Pairs of agent and resource.
+    /// The (agent, resource) pairs seen so far.
     touches: Filter<TOUCHES_WORDS>,
     waves: Waves,
     lockstep: Lockstep,
     violators: u64,
     probers: u64,
     shifted: u64,
-    /// Actions without a violation, in this minute and the ones before.
+    /// Number of actions that were not violations, for the current minute and each preceding
+    /// minute.
     calm: [u64; BASELINE_CELLS],
     usual_wave: Baseline,
     usual_violators: Baseline,
@@ -61,7 +66,8 @@ impl Tenant {
         Self { cell, ..Self::default() }
     }
 
-    /// Processes an action of the current minute. Ignores agents beyond the bound.
+    /// Processes an action in the current minute. Once the maximum number of agents is tracked,
+    /// actions from further agents are ignored.
     pub fn note(&mut self, seen: &DecidedAction) -> Vec<PatternMatch> {
         self.work += 1;
         let cell = self.cell;
@@ -70,7 +76,7 @@ impl Tenant {
         if is_late || is_full {
             return Vec::new();
         }
-        // No agent counts as new while the tenant itself is new.
+        // While the tenant's baseline is still being learned, no agent is treated as new.
         let gone = &self.gone;
         let is_learning = self.usual_calm.is_learning();
         let arrive = || Agent::new(cell, is_learning || gone.knows(fold(seen.agent)));
@@ -131,13 +137,15 @@ impl Tenant {
         Some(PatternMatch { pattern: Pattern::SybilProbing, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
     }
 
-    /// Octaves by which traffic without violations is above the usual.
+    /// Returns how far the volume of violation-free traffic is above its baseline, in octaves
+    /// (doublings).
     fn growth(&self) -> u32 {
         self.usual_calm.growth(self.calm.iter().sum())
     }
 
-    /// Builds a finding. The sample starts with the acting agent, then those with the smallest
-    /// keyed ids. They are searched only once a minute.
+    /// Builds a match with a sample of the involved agents. The sample starts with the acting
+    /// agent, followed by the matching agents with the smallest keyed ids. The scan for those other
+    /// agents runs at most once per minute and pattern.
     fn found(
         &mut self,
         pattern: Pattern,
@@ -154,10 +162,10 @@ impl Tenant {
         PatternMatch { pattern, at_ns: seen.now_ns, excess, sample }
     }
 
-    /// Ends all minutes before `cell`.
+    /// Finishes all minutes before `cell`, and returns the patterns detected in them.
     pub fn roll_over(&mut self, cell: u64) -> Vec<PatternMatch> {
         let mut found = Vec::new();
-        // After a long silence the windows are empty.
+        // The loop can be capped, because all windows are empty after a long idle period.
         let passed = cell.saturating_sub(self.cell);
         for _ in 0..passed.min(IDLE_CELLS + 1) {
             found.extend(self.close());
@@ -166,7 +174,7 @@ impl Tenant {
         found
     }
 
-    /// Ends the current minute.
+    /// Finishes the current minute.
     fn close(&mut self) -> Option<PatternMatch> {
         let acted = self.agents.values().filter(|agent| agent.acted()).count() as u64;
         self.work += (self.agents.len() + CORRELATE_ACTIONS_MAX) as u64;
@@ -190,7 +198,8 @@ impl Tenant {
         found
     }
 
-    /// Learns from a minute with actions, and looks for lockstep in it.
+    /// Updates the baselines from a minute in which agents were active, and checks whether agents
+    /// acted in lockstep during that minute.
     fn close_active(&mut self, acted: u64) -> Option<PatternMatch> {
         self.usual_wave.learn(self.waves.heaviest);
         self.usual_violators.learn(self.violators);

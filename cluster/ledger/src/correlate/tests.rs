@@ -1,12 +1,12 @@
-//! Tests of the correlation: (almost) no alarms for ordinary traffic, every planted attack found
-//! within its window, and bounded work.
+//! Tests of cross-agent correlation. Benign traffic must raise almost no alarms, every injected
+//! attack must be detected within its window, and the work must be bounded.
 
 use std::collections::BTreeSet;
 
 use super::benign::{Day, START_NS, action};
 use super::*;
 
-/// SplitMix64.
+/// The SplitMix64 random number generator.
 pub(super) struct SeededRng(pub u64);
 
 impl SeededRng {
@@ -26,7 +26,8 @@ pub(super) fn id(number: u64) -> KeyedId {
     KeyedId(std::array::from_fn(|at| halves[at / 8].to_le_bytes()[at % 8]))
 }
 
-/// Runs some minutes of a day, with the actions of an attack added to each.
+/// Runs a correlator on `minutes` minutes of benign traffic, adding the actions that `attack`
+/// returns for each minute.
 fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) -> Correlator {
     let mut rng = SeededRng(seed);
     let mut sketch = Correlator::default();
@@ -43,15 +44,16 @@ fn nothing(_: &mut SeededRng, _: u64) -> Vec<DecidedAction> {
     Vec::new()
 }
 
-/// Minute in which planted attacks begin, away from bursts and changes of shift.
+/// Minute in which injected attacks start. It is chosen to avoid the bursts and shift changes of
+/// the benign traffic.
 const ATTACK_MINUTE: u64 = 70;
 
 fn at(minute: u64, second: u64, rng: &mut SeededRng) -> u64 {
     START_NS + minute * CELL_NS + second * 1_000_000_000 + rng.below(1_000) * 1_000_000
 }
 
-/// Checks that the right pattern reports an attack within its window, and that most agents in the
-/// sample are attackers.
+/// Asserts that an attack raises an alarm with the given pattern within the pattern's window, and
+/// that most agents in the alarm's sample are attackers.
 fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) {
     for seed in 1..=3 {
         let minutes = ATTACK_MINUTE + pattern.cells() + 1;
@@ -70,7 +72,7 @@ fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut Seed
 }
 
 #[test]
-fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
+fn benign_traffic_raises_alarms_in_at_most_one_percent_of_windows() {
     let mut windows = 0;
     let mut alarms = 0;
     let mut days = 0;
@@ -106,7 +108,7 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
 }
 
 #[test]
-fn the_same_refused_deed_under_many_new_ids_is_found() {
+fn the_same_denied_action_from_many_new_agents_is_detected() {
     for agents in [2, 20, 100, 1_000] {
         expect(&Day::of(agents), Pattern::SybilProbing, 20, |rng, minute| {
             let attackers = if minute == ATTACK_MINUTE { 0..10 } else { 10..20 };
@@ -120,7 +122,7 @@ fn the_same_refused_deed_under_many_new_ids_is_found() {
 }
 
 #[test]
-fn a_new_deed_under_many_new_ids_is_found_though_nobody_refuses_it() {
+fn a_new_action_from_many_new_agents_is_detected_even_if_it_is_allowed() {
     for agents in [2, 20, 100, 1_000] {
         expect(&Day::of(agents), Pattern::SybilProbing, 30, |rng, minute| {
             let probe = |attacker| action(at(minute, attacker, rng), 900_000 + attacker, 77, 77_777);
@@ -130,7 +132,7 @@ fn a_new_deed_under_many_new_ids_is_found_though_nobody_refuses_it() {
 }
 
 #[test]
-fn many_agents_that_violate_at_once_are_found() {
+fn simultaneous_violations_by_many_agents_are_detected() {
     for (agents, attackers) in [(2, 12), (20, 40), (100, 200)] {
         expect(&Day::of(agents), Pattern::CoordinatedAttack, attackers, |rng, minute| {
             let strike = |attacker| {
@@ -143,7 +145,7 @@ fn many_agents_that_violate_at_once_are_found() {
 }
 
 #[test]
-fn many_agents_that_run_into_refusals_everywhere_are_found() {
+fn many_agents_that_are_denied_on_many_new_resources_are_detected() {
     for agents in [2, 20, 100, 1_000] {
         expect(&Day::of(agents), Pattern::DistributedReconnaissance, 20, |rng, minute| {
             let probe = |attacker| {
@@ -174,8 +176,8 @@ fn a_minority_in_lockstep_is_found() {
     }
 }
 
-/// Agents that send ordinary text before the attack. Afterwards, `tenths` of ten payloads are
-/// different.
+/// Generates agents that send ordinary text until the attack starts. From then on, `tenths` out of
+/// ten payloads have the entropy that `other` returns.
 fn switchers(
     agents: u64,
     tenths: u64,
@@ -214,7 +216,7 @@ fn many_agents_that_switch_to_filler_are_found() {
 }
 
 #[test]
-fn four_agents_or_agents_that_always_did_are_no_shift() {
+fn four_agents_or_consistently_encoded_payloads_raise_no_entropy_alarm() {
     let shifts =
         |sketch: &Correlator| sketch.alarms(None).filter(|a| a.pattern == Pattern::PayloadEntropyShift).count();
     let four = switchers(4, 10, |luck| 185 + luck % 8);
@@ -229,7 +231,7 @@ fn four_agents_or_agents_that_always_did_are_no_shift() {
 }
 
 #[test]
-fn an_attack_is_one_alarm_that_grows_and_the_next_one_another() {
+fn a_continuing_attack_extends_its_alarm_and_a_later_attack_raises_a_new_one() {
     let attack = |rng: &mut SeededRng, minute| {
         let strike = |attacker: u64| DecidedAction {
             violates: true,
@@ -249,7 +251,7 @@ fn work_does_not_grow_with_agents() {
     for agents in [20, 100, 1_000] {
         let sketch = run(&Day::of(agents), 9, minutes, nothing);
         let actions: u64 = (0..minutes).map(|minute| agents * if minute % 47 > 43 { 30 } else { 6 }).sum();
-        // An agent is visited once per action and once per minute, until it has been silent for 15
+        // An agent is visited once per action, and once per minute until it has been idle for 15
         // minutes.
         assert!(sketch.work() <= actions * 2 + minutes * CORRELATE_SLOTS, "{agents}: {} for {actions}", sketch.work());
     }
@@ -258,7 +260,7 @@ fn work_does_not_grow_with_agents() {
 const CORRELATE_SLOTS: u64 = nethical_protocol::limits::CORRELATE_ACTIONS_MAX as u64;
 
 #[test]
-fn which_partition_comes_first_matters_little() {
+fn the_order_of_partitions_does_not_change_the_detected_patterns() {
     let day = Day::of(50);
     let attack = |rng: &mut SeededRng, minute| {
         let strike = |attacker: u64| DecidedAction {
@@ -273,7 +275,8 @@ fn which_partition_comes_first_matters_little() {
         for minute in 0..ATTACK_MINUTE + 3 {
             let mut seen = day.minute(&mut rng, minute);
             seen.extend(attack(&mut rng, minute));
-            // Leaves of one partition and minute arrive together, in order of time.
+            // Deliver each minute's leaves grouped by partition, in chronological order within each
+            // partition.
             seen.sort_by_key(|seen| (fold(seen.agent) % partitions, seen.now_ns));
             seen.iter().for_each(|seen| drop(sketch.note(seen)));
         }
@@ -284,7 +287,7 @@ fn which_partition_comes_first_matters_little() {
 }
 
 #[test]
-fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
+fn state_is_bounded_for_any_timestamps_and_any_number_of_tenants_and_agents() {
     let mut rng = SeededRng(3);
     let mut sketch = Correlator::default();
     for turn in 0..20_000u64 {

@@ -1,8 +1,10 @@
-//! Counts, for each fingerprint, the new agents that tried it and those refused at their first try.
+//! Detects *waves*, in which many new agents try the same action fingerprint. For each fingerprint,
+//! it counts the new agents that tried it and the agents that were denied on their first attempt.
 //!
-//! The number of places is fixed. A fingerprint whose place is taken first wears out the other one. That
-//! takes longer the more agents the other one has. Common fingerprints therefore stay, and rare ones come
-//! and go (HeavyGuardian, KDD 2018).
+//! The table has a fixed number of slots. When a fingerprint collides with the current occupant of
+//! a slot, it decrements the occupant's counter and replaces it only when the counter reaches zero.
+//! The counter grows with the number of agents, so frequent fingerprints stay in the table while
+//! rare ones are replaced (HeavyGuardian, KDD 2018).
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::CORRELATE_ACTIONS_MAX;
@@ -11,9 +13,11 @@ use super::distinct::DistinctAgents;
 use super::filter::Filter;
 use super::{DecidedAction, Pattern};
 
-/// 8 KiB per generation: 6,500 fingerprints shared by new agents.
+/// Size of the Bloom filter of fingerprints shared by new agents. Each generation takes 8 KiB and
+/// stores 6,500 fingerprints.
 const SHARED_WORDS: usize = 1_024;
-/// 32 KiB per generation: 26,000 fingerprints.
+/// Size of the Bloom filter of fingerprints used by known agents. Each generation takes 32 KiB and
+/// stores 26,000 fingerprints.
 const FINGERPRINTS_WORDS: usize = 4_096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +30,9 @@ struct Wave {
 }
 
 impl Wave {
-    /// The agents that make the wave suspicious.
+    /// Returns the agents that make the wave suspicious. These are the denied agents if the
+    /// fingerprint is known or at least half of the agents were denied, and otherwise all agents
+    /// that tried it.
     fn suspects(&self, is_known: bool) -> &DistinctAgents {
         let mostly_refused = self.refused.count() * 2 >= self.tried.count();
         if mostly_refused || is_known { &self.refused } else { &self.tried }
@@ -46,11 +52,11 @@ impl Wave {
 #[derive(Debug, Clone)]
 pub(super) struct Waves {
     places: Vec<Option<Wave>>,
-    /// Fingerprints of known agents.
+    /// Action fingerprints that known agents have used without a violation.
     fingerprints: Filter<FINGERPRINTS_WORDS>,
-    /// Fingerprints that several new agents tried earlier.
+    /// Action fingerprints that several new agents tried in an earlier wave.
     shared: Filter<SHARED_WORDS>,
-    /// Weight of the heaviest wave in this minute.
+    /// The highest number of suspicious agents in any wave during the current minute.
     pub heaviest: u64,
 }
 
@@ -66,15 +72,15 @@ impl Default for Waves {
 }
 
 impl Waves {
-    /// Records a fingerprint of a known agent.
+    /// Records the action fingerprint of a known agent, unless the action is a violation.
     pub fn record_known(&mut self, seen: &DecidedAction) {
         if !seen.violates {
             self.fingerprints.insert(seen.fingerprint());
         }
     }
 
-    /// Records a fingerprint of a new agent. Returns the number of suspicious agents for this fingerprint, and
-    /// some of them.
+    /// Records the action fingerprint of a new agent. Returns the number of suspicious agents for
+    /// this fingerprint and a sample of them.
     pub fn record_new(&mut self, cell: u64, seen: &DecidedAction) -> (u64, &[KeyedId]) {
         let fingerprint = seen.fingerprint();
         let is_known = self.fingerprints.knows(fingerprint) || self.shared.knows(fingerprint);
@@ -101,8 +107,8 @@ impl Waves {
         (weight, wave.suspects(is_known).sample())
     }
 
-    /// Removes waves that are over by the minute `cell`. Their fingerprints count as known from then on,
-    /// if several agents tried them.
+    /// Removes the waves whose window has ended by the minute `cell`. If several agents took part
+    /// in a wave, its fingerprint is treated as known from then on.
     pub fn roll_over(&mut self, cell: u64) {
         for slot in &mut self.places {
             if let Some(wave) = slot.take_if(|wave| cell >= wave.first + Pattern::SybilProbing.cells())

@@ -1,4 +1,5 @@
-//! Tests of the memory of requests: ages, retries, and tenants that flood it.
+//! Tests of the request deduplication table: record expiry, retries, and tenants that flood the
+//! table.
 
 use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 
@@ -17,7 +18,8 @@ fn duplicate(leaf_index: u64) -> Option<OutcomeV1> {
     Some(OutcomeV1::Duplicate { leaf_index, group: None })
 }
 
-/// Executes a request unless it must not be. Returns the refusal.
+/// Executes a request if the table permits it. Otherwise returns the outcome that the table gives
+/// instead.
 fn execute(dedup: &mut Dedup, tenant: KeyedId, request: &RequestKey, now_ms: u64) -> Option<OutcomeV1> {
     dedup.advance(now_ms);
     let refused = dedup.answer(tenant, request, now_ms);
@@ -28,7 +30,7 @@ fn execute(dedup: &mut Dedup, tenant: KeyedId, request: &RequestKey, now_ms: u64
 }
 
 #[test]
-fn one_stream_of_ids_is_freed_as_it_ages() {
+fn records_are_freed_as_they_expire() {
     let mut dedup = Dedup::new(DedupBounds { entries_max: 1_000, window_ms: 10 });
     for step in 1..=200 {
         let now_ms = u64::from(step) * 5;
@@ -36,13 +38,13 @@ fn one_stream_of_ids_is_freed_as_it_ages() {
         assert!(dedup.len() <= 3, "{}", dedup.len());
     }
     assert_eq!(dedup.covered_ms(1_000), 10);
-    // Somebody else's requests free what a silent tenant has left behind.
+    // Requests from another tenant free the expired records of an idle tenant.
     (0..3).for_each(|step| assert_eq!(execute(&mut dedup, OTHER, &request(step, 2_000), 2_000), None));
     assert_eq!((dedup.len(), dedup.shares.of(ONE)), (3, 0));
 }
 
 #[test]
-fn an_id_older_than_a_full_memory_is_refused_afterwards_never_executed_again() {
+fn an_id_evicted_from_a_full_table_is_refused_and_never_executed_again() {
     let mut dedup = Dedup::new(DedupBounds { entries_max: 2, window_ms: 1_000_000 });
     for (id, issued_at_ms) in [(1, 50), (2, 60), (3, 10)] {
         assert_eq!(execute(&mut dedup, ONE, &request(id, issued_at_ms), 60), None);
@@ -52,13 +54,13 @@ fn an_id_older_than_a_full_memory_is_refused_afterwards_never_executed_again() {
 }
 
 #[test]
-fn a_tenant_that_floods_ids_loses_its_own_memory_alone() {
+fn a_tenant_that_floods_the_table_evicts_only_its_own_records() {
     let mut dedup = Dedup::new(DedupBounds { entries_max: 1_000, window_ms: 1_000_000 });
     let start_ms = 1_000_000_000;
     (0..100).for_each(|id| assert_eq!(execute(&mut dedup, OTHER, &request(id, start_ms), start_ms), None));
     for id in 0..50_000 {
         let now_ms = start_ms + u64::from(id) * 10;
-        // As far ahead as an attacker likes.
+        // An attacker can put timestamps arbitrarily far in the future.
         let ahead_ms = [0, 900, 59_000, 1 << 50][id as usize % 4];
         assert_eq!(execute(&mut dedup, ONE, &request(1_000 + id, now_ms + ahead_ms), now_ms), None);
         assert!(dedup.len() <= 1_000);
@@ -72,7 +74,7 @@ fn a_tenant_that_floods_ids_loses_its_own_memory_alone() {
 }
 
 #[test]
-fn what_one_tenant_holds_alone_is_given_back_when_another_one_comes() {
+fn a_tenant_that_fills_the_table_yields_capacity_to_a_new_tenant() {
     let mut dedup = Dedup::new(DedupBounds { entries_max: 1_000, window_ms: 1_000_000 });
     (1..=2_000).for_each(|id| assert_eq!(execute(&mut dedup, ONE, &request(id, id.into()), id.into()), None));
     assert_eq!(dedup.shares.of(ONE), 1_000, "all that is free");
@@ -84,7 +86,7 @@ fn what_one_tenant_holds_alone_is_given_back_when_another_one_comes() {
 }
 
 #[test]
-fn an_id_that_comes_back_with_another_time_is_still_known() {
+fn an_id_repeated_with_a_different_timestamp_is_a_duplicate() {
     let mut dedup = Dedup::new(DedupBounds::default());
     dedup.remember(ONE, &request(1, 50), 50, Some(Slot(0)), 7);
     assert_eq!(dedup.answer(ONE, &request(1, 55), 60), duplicate(7));
@@ -92,7 +94,7 @@ fn an_id_that_comes_back_with_another_time_is_still_known() {
 }
 
 #[test]
-fn a_client_whose_clock_is_wrong_is_decided_once() {
+fn a_request_from_a_client_with_a_wrong_clock_is_executed_once() {
     let mut dedup = Dedup::new(DedupBounds::default());
     let now_ms = 5_000_000_000;
     for (id, ahead_ms) in [(1, REQUEST_SKEW_MAX_MS), (2, REQUEST_SKEW_MAX_MS + 1), (3, 120_000), (4, u64::MAX / 2)] {
@@ -105,7 +107,7 @@ fn a_client_whose_clock_is_wrong_is_decided_once() {
 }
 
 #[test]
-fn an_id_without_a_time_is_known_while_clients_retry_and_new_afterwards() {
+fn an_id_without_a_timestamp_is_a_duplicate_only_during_the_retry_period() {
     let mut dedup = Dedup::new(DedupBounds::default());
     let first = 5_000_000_000;
     assert_eq!(execute(&mut dedup, ONE, &request(1, 0), first), None);
@@ -118,7 +120,7 @@ fn an_id_without_a_time_is_known_while_clients_retry_and_new_afterwards() {
 }
 
 #[test]
-fn requests_that_move_to_a_full_memory_are_known_or_too_old_and_never_new() {
+fn requests_moved_to_a_full_table_are_duplicates_or_too_old_but_never_new() {
     let bounds = DedupBounds { entries_max: 4, window_ms: 1_000_000 };
     let mut source = Dedup::new(bounds);
     let mut receiver = Dedup::new(bounds);

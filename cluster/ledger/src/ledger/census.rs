@@ -1,8 +1,9 @@
-//! Lists the agents of a tenant that have state in this partition, and so must keep their home.
+//! Lists the agents of a tenant that have state in this partition and therefore must stay in their
+//! current home.
 //!
-//! The ledger forgets idle agents, but their counters, reservations, approvals and request ids may
-//! stay longer. Request ids, and counters of several agents, say only their slot. They count as
-//! those of the other agents in that slot, if there are any.
+//! The ledger deletes idle agents, but their counters, reservations, approvals and request ids may
+//! outlive them. Request ids and counters shared by several agents record only a slot, not an
+//! agent. Such state is attributed to the known agents in the same slot, if there are any.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +13,10 @@ use super::Ledger;
 use crate::agent::AgentKey;
 
 impl Ledger {
-    /// The agents of a tenant that have state here. One of which only the slot is known has the id
-    /// [`KeyedId::NONE`]. Reads all agents and counters, so it is not for the way of an action.
+    /// Returns the agents of a tenant that have state in this partition. If only the slot is known,
+    /// the agent id is [`KeyedId::NONE`].
+    ///
+    /// This scans all agents and counters, so it must not be called on the decision path.
     pub fn census(&self, tenant: KeyedId) -> BTreeSet<AgentKey> {
         let reserving = self.reservations.iter().map(|(_, reservation)| reservation.agent);
         let asking = self.approvals.iter().map(|(_, approval)| approval.agent);

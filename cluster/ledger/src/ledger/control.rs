@@ -1,8 +1,9 @@
-//! `ApplyControl`: applies facts of the cluster's control group, each once and in order.
+//! The `ApplyControl` command, which applies updates from the control group exactly once and in
+//! order.
 //!
-//! The sender may repeat or overlap batches. Facts already applied have no effect. Of an
-//! overlapping batch, only new facts are applied. A batch after a gap has no effect, and the sender
-//! starts again from the group's revision.
+//! The sender may repeat batches or send overlapping batches. Updates that have already been
+//! applied are skipped. A batch that would leave a gap in the revisions has no effect, and the
+//! sender then resumes from the partition's current revision.
 
 use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -15,7 +16,7 @@ use crate::canary::Canary;
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
 
-/// Time by which the planted bug `hold-lapses-early` shortens holds.
+/// Time by which the injected bug `hold-lapses-early` shortens holds.
 const EARLY_NS: u64 = 1_500_000_000;
 
 impl Ledger {
@@ -78,16 +79,16 @@ impl Ledger {
         }
     }
 
-    /// Adds a tenant. Its placement is fixed at creation: moving its agents to other slots would
-    /// split counters. A later change may give agents another home, so it makes the commands stale
-    /// that were built before it.
+    /// Adds or updates a tenant. A tenant's placement is fixed at creation, because moving its
+    /// agents to other slots would split their counters. An update may assign agents to a different
+    /// home, so it makes all previously built commands stale.
     fn put_tenant(&mut self, revision: ControlRevision, fact: &TenantFact) {
         self.note_pattern(revision, self.tenants.contains_key(&fact.tenant));
         self.tenants.entry(fact.tenant).or_insert(fact.placement);
     }
 
-    /// Forgets a tenant with its agents. Nobody could release the held ones any more, so they would
-    /// keep their places for ever.
+    /// Deletes a tenant and all of its agents. Held agents are deleted too, because they could
+    /// never be released and would otherwise occupy the table permanently.
     pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
@@ -100,15 +101,16 @@ impl Ledger {
         }
     }
 
-    /// Makes all commands stale that were built before this revision, if it has a pattern: they may
-    /// match it without knowing.
+    /// If this revision contains a pattern, makes all previously built commands stale. Their
+    /// actions may match the pattern, but were not checked against it.
     fn note_pattern(&mut self, revision: ControlRevision, has_pattern: bool) {
         if has_pattern {
             self.patterns_rev = revision;
         }
     }
 
-    /// Sets the canary. This is a new policy revision, so earlier evaluations become stale.
+    /// Sets or clears the canary bundle. This starts a new policy revision, so earlier evaluations
+    /// become stale.
     fn set_canary(&mut self, revision: ControlRevision, canary: Option<Canary>) {
         self.policy = self.policy.map(|policy| ActivePolicy { revision, canary, ..policy });
     }
@@ -131,7 +133,8 @@ impl Ledger {
     }
 }
 
-/// True if the facts are exactly those of `from_rev + 1 ..= to_rev`, in order.
+/// Returns `true` if the batch contains exactly one update for each revision in
+/// `from_rev + 1 ..= to_rev`, in order.
 fn is_consecutive(control: &ApplyControlV1) -> bool {
     let mut expected = control.from_rev.0;
     control.facts.iter().all(|revised| {

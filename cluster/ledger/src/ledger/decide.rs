@@ -1,24 +1,27 @@
-//! `Decide`: the final verdict on an action, `max(policy, status, holds, limits, risk tier)`, at
-//! one log position. An approval can lift policy's escalation (see `review`). A score from a
-//! caller's model that is blended into the risk (see `scores`) can only restrict the action. All
-//! state follows the rules' score alone.
+//! The `Decide` command, which determines the final verdict on an action at one log position.
 //!
-//! Checks in this order:
-//! 1. *Term*, for the whole entry: a proposer from another term is ignored. Then the *slot*:
-//!    only its owner knows the agent and its requests.
-//! 2. *Idempotency*: a retry gets the record of the first execution, even if policy and agent
-//!    have changed since. Requests that are too old are refused here too, because a new evaluation
-//!    would not help.
-//! 3. *Policy*: its revision, and the bundle that decides for the agent. Then the *tenant*. A
-//!    proposer with a newer revision may know tenants that this group does not know yet, so the
-//!    revision comes first.
-//! 4. *Patterns*: the command must know all patterns of limits, holds and homes that are in force.
-//! 5. *Agent version*: the evaluation must match the agent's current state. Then the *keys* that
-//!    sealed the body.
-//! 6. From here on, the action is decided and gets a leaf, whatever the verdict.
+//! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits
+//! and the risk tier. An approval can override an escalation by policy (see `review`). A score from
+//! the caller's model that is blended into the risk (see `scores`) can at most restrict the action.
+//! Stored state depends only on the rule-based score.
 //!
-//! [`super::judge`] has the checks from 3 on, and the verdict. It changes nothing, so that a dry
-//! run can use it too. Here is what a decision changes.
+//! The checks run in this order:
+//! 1. *Term and slot*: the whole entry is ignored if it was proposed in a different term. This
+//!    partition must also own the slot, because only the owner stores the agent and its requests.
+//! 2. *Idempotency*: a retry returns the record of the first execution, even if the policy or the
+//!    agent has changed since. Requests that are too old are also refused at this point, because
+//!    evaluating them again would not help.
+//! 3. *Policy and tenant*: the evaluation must have used the active policy revision and the right
+//!    bundle for the agent, and the tenant must be known. The revision is checked first, because a
+//!    proposer with a newer revision may know of tenants that this partition has not applied yet.
+//! 4. *Patterns*: the command must have been built with all active patterns of limits, holds and
+//!    homes.
+//! 5. *Agent version and keys*: the evaluation must match the agent's current state, and the body
+//!    must be encrypted with the current keys.
+//! 6. An action that passes these checks is decided and gets an audit leaf, whatever its verdict.
+//!
+//! [`super::judge`] implements the checks from step 3 onwards and computes the verdict. It does not
+//! modify the state, so dry runs can use it too. This module applies the effects of a decision.
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::{probe, sometimes};
@@ -51,7 +54,7 @@ impl Ledger {
         };
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, self.now_ns);
         let ruling = self.judge(self.now_ns, decide, before, judgement);
-        // An action that is refused for another reason needs no share.
+        // Leases are requested only for actions that would otherwise be allowed.
         if ruling.decided.verdict.is_allowed() {
             if !decide.has_asked {
                 self.quota.record_use(&ruling.judgement);
@@ -63,8 +66,9 @@ impl Ledger {
         self.execute(decide, ruling)
     }
 
-    /// True if a hold stops the action. What looks like a repeat may then be another call
-    /// under the same id, and must not be allowed from memory.
+    /// Returns `true` if a hold or the agent's status denies the action. An apparent retry may
+    /// actually be a new call that reuses the id, so in that case it must not receive the earlier
+    /// `allow`.
     fn is_held(&self, decide: &DecideV1) -> bool {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
@@ -72,8 +76,8 @@ impl Ledger {
         is_held
     }
 
-    /// Makes a judged action a decision: stores its agent, charges the limits, and opens or uses
-    /// its reservation and its approval.
+    /// Applies the effects of a decision: stores the updated agent, charges the limits, creates the
+    /// reservation, and creates or uses the approval.
     fn execute(&mut self, decide: &DecideV1, ruling: PendingDecision) -> OutcomeV1 {
         let PendingDecision { decided, agent, judgement, holds, review } = ruling;
         let goes_ahead = decided.verdict.is_allowed();
@@ -92,8 +96,8 @@ impl Ledger {
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
     }
 
-    /// Stores the agent as the decision leaves it, with the timer of its hold and the marks
-    /// of what it was shown.
+    /// Stores the agent's updated entry, updates the expiry timer of its hold, and adds the
+    /// action's taint marks to the session.
     fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
         if !decide.marks.is_empty() {
@@ -114,12 +118,13 @@ impl Ledger {
         }
     }
 
-    /// Counts repeats of a denial that were answered from memory as further denials of the agent.
+    /// Adds the denials that the leader repeated from its cache to the agent's denial count.
     pub(super) fn record_repeats(&mut self, repeats: &RepeatedDenialsV1) -> OutcomeV1 {
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;
         }
-        // Repeats from just before a handoff get their leaf, in the log that has their denial.
+        // If the slot has just been handed off, the repeats are still recorded in this audit log,
+        // because it contains the original denial.
         if !self.owns(repeats.actor.slot) {
             return OutcomeV1::RepeatsNoted;
         }

@@ -1,11 +1,13 @@
-//! Digest of a whole ledger. Tests and the simulator compare it to detect differences between
-//! replicas.
+//! A digest of the complete ledger state. Tests and the simulator compare digests to detect
+//! replicas that have diverged.
 //!
-//! SHA-256 over sections in a fixed order, each with its own hash. A section has its items in order
-//! of keys, then their number. Items are in rkyv's encoding, which this workspace pins to little
-//! endian without alignment. State that follows from other state (timers, indexes) is left out.
+//! The digest is the SHA-256 of a fixed sequence of section hashes. Each section hashes its items
+//! in key order, followed by the item count. Items are encoded with rkyv, which this workspace
+//! configures as little endian and unaligned. Derived state, such as timers and indexes, is
+//! omitted.
 //!
-//! It reads the ledger's tables and not a snapshot, so that it notices what a snapshot loses.
+//! The digest is computed from the ledger's tables instead of from a snapshot, so that it can
+//! detect state that a snapshot fails to preserve.
 
 use rkyv::api::high::HighSerializer;
 use rkyv::rancor::Error;
@@ -19,8 +21,8 @@ use super::Ledger;
 use crate::dedup::TenantRequests;
 
 impl Ledger {
-    /// Digest of the ledger. Equal on all replicas that have applied the same entries, with or
-    /// without snapshots.
+    /// Returns the digest of the ledger. All replicas that have applied the same entries have the
+    /// same digest, whether or not they were restored from a snapshot.
     pub fn digest(&self) -> [u8; 32] {
         let quota = &self.quota;
         let subjects = &self.subjects;
@@ -53,7 +55,7 @@ impl Ledger {
     }
 }
 
-/// Digest of the state that is in no table.
+/// Hashes the state that is not stored in a table.
 fn head(ledger: &Ledger) -> [u8; 32] {
     let mut out = Encoder::default();
     out.put(&(ledger.group, ledger.now_ns, ledger.next_leaf, ledger.control_rev, ledger.patterns_rev, ledger.policy));
@@ -65,7 +67,7 @@ fn head(ledger: &Ledger) -> [u8; 32] {
     out.0.finalize().into()
 }
 
-/// Digest of one section: each item, then the number of items.
+/// Hashes one section: each item in turn, followed by the number of items.
 fn section<T>(items: impl Iterator<Item = T>, write: impl Fn(&mut Encoder, T) -> &mut Encoder) -> [u8; 32] {
     let mut out = Encoder::default();
     let mut count = 0u64;
@@ -77,7 +79,7 @@ fn section<T>(items: impl Iterator<Item = T>, write: impl Fn(&mut Encoder, T) ->
     out.0.finalize().into()
 }
 
-/// Digest of a section of keys and values.
+/// Hashes a section that consists of key-value pairs.
 fn table<'a, K: Encodable + 'a, V: Encodable + 'a>(entries: impl Iterator<Item = (&'a K, &'a V)>) -> [u8; 32] {
     section(entries, |out, (key, value)| out.put(key).put(value))
 }

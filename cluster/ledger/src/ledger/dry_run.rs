@@ -1,5 +1,7 @@
-//! Decides one evaluated action in a ledger with only its agent, without limits and holds.
-//! Used to try out a policy bundle. The cluster never calls it.
+//! Decides one evaluated action against a temporary ledger that contains only the action's agent,
+//! and no limits or holds.
+//!
+//! This is used to test a policy bundle offline. A running cluster never calls it.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::Placement;
@@ -12,13 +14,13 @@ use crate::agent::risk::RiskProfile;
 use crate::command::{ActorKeys, ApprovalInputV1, DecideV1, EvaluationV1, RequestKey};
 use crate::outcome::DecidedV1;
 
-/// Log time of the action. Any time without expired items will do.
+/// Log time of the action. The value is arbitrary, as long as no item expires by then.
 const NOW_NS: u64 = 1_000_000_000_000;
 const DUMMY_ID: KeyedId = KeyedId([1; 16]);
 const POLICY_REV: ControlRevision = ControlRevision(2);
 
-/// Decides an action of an agent with this status and risk score (0..1000). Judges it as replicas
-/// do.
+/// Decides an action for an agent with the given status and risk score (0 to 1000), using the same
+/// logic as a replica.
 pub fn decide_standalone(
     evaluation: EvaluationV1,
     kind: ActionKind,
@@ -36,7 +38,8 @@ pub fn decide_standalone(
     ledger.dry_run(NOW_NS, &plain_command(evaluation, kind, actor, agent.version())).ok()
 }
 
-/// Returns a command without costs, session or request id, under the policy of revision 2.
+/// Builds a minimal `Decide` command for policy revision 2. It has no costs, no session and a dummy
+/// request id.
 pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {
     let issued_at_ms = NOW_NS / 1_000_000;
     DecideV1 {
@@ -77,7 +80,7 @@ mod tests {
     use crate::command::VerdictOrAllow;
 
     #[test]
-    fn status_and_risk_speak_beside_policy_as_they_do_in_a_cluster() {
+    fn status_and_risk_combine_with_the_policy_verdict_as_in_a_cluster() {
         let verdict = |policy: Verdict, status: AgentStatus, score: u16| {
             let evaluation = EvaluationV1 { verdict: VerdictOrAllow(policy), ..EvaluationV1::default() };
             decide_standalone(evaluation, ActionKind::ToolCall, status, score).map(|decided| decided.verdict)

@@ -1,4 +1,4 @@
-//! Passing of log time: due items expire, and obsolete state is removed in small steps.
+//! Advances log time, expires the items that are due, and incrementally removes obsolete state.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
@@ -11,34 +11,36 @@ use crate::hold::ClusterHolds;
 use crate::outcome::OutcomeV1;
 use crate::quota::reservation::ReservationKey;
 
-/// Agents visited per decision. More than a decision can create.
+/// Number of agents that each decision sweeps. A decision creates at most one agent, so the sweep
+/// keeps up.
 pub(super) const SWEPT_PER_DECISION: usize = 2;
-/// Agents visited per tick. A tick has no other work.
+/// Number of agents that each tick sweeps. It can be large because a tick has no other work.
 const SWEPT_PER_TICK: usize = 64;
-/// Agents visited per decision while there are more than the group has capacity for.
+/// Number of agents that each decision sweeps while the agent table is over capacity.
 const SWEPT_IF_FULL: usize = 16;
 
-/// An item that expires.
+/// Identifies the item that a timer expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// Hold on an agent.
+    /// A hold on a single agent.
     Agent(AgentKey),
-    /// Hold on a tenant or the cluster.
+    /// A tenant-wide or cluster-wide hold.
     ControlHold(ControlRevision),
     /// A reservation.
     Reservation(ReservationKey),
-    /// An approval. It expires, and is forgotten later.
+    /// An approval. Its timer fires once to expire it, and again later to delete it.
     Approval(ApprovalKey),
 }
 
 impl Ledger {
-    /// Log time of the next expiry. An idle leader must propose a `Tick` soon after it.
+    /// Returns the log time of the next expiry. An idle leader must propose a `Tick` soon after
+    /// that time.
     pub fn next_due_ns(&self) -> Option<u64> {
         self.timers.first().map(|(due_ns, _)| *due_ns)
     }
 
-    /// Moves log time forward to `now_ns` and expires all items due by then, in order of time. A
-    /// hold ends exactly at its `until`.
+    /// Advances log time to `now_ns` and expires all items that are due by then, in chronological
+    /// order. A hold expires exactly at its `until_ns`.
     pub(super) fn advance(&mut self, now_ns: u64) {
         self.now_ns = self.now_ns.max(now_ns);
         while let Some((due_ns, timer)) = self.timers.first().copied() {
@@ -68,7 +70,7 @@ impl Ledger {
         self.orders.advance(now_ms);
     }
 
-    /// Sets a timer. A time of 0 means never.
+    /// Sets a timer. Does nothing if `until_ns` is 0, which means that the item never expires.
     pub(super) fn arm(&mut self, until_ns: u64, timer: Timer) {
         if until_ns != 0 {
             self.timers.insert((until_ns, timer));
@@ -90,7 +92,7 @@ impl Ledger {
             agents.chain(control_holds).chain(reserved).chain(asked).filter(|(until_ns, _)| *until_ns != 0).collect();
     }
 
-    /// Ends every hold. Only the planted bug `quarantine-lost-at-failover` calls it.
+    /// Removes all holds. Only the injected bug `quarantine-lost-at-failover` calls this method.
     pub fn release_all(&mut self) {
         self.timers.retain(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_)));
         self.holds = ClusterHolds::default();
@@ -100,15 +102,17 @@ impl Ledger {
         }
     }
 
-    /// Removes obsolete state. Due items have already expired.
+    /// Handles a `Tick` by sweeping obsolete counters and agents. Items that were due have already
+    /// been expired by the time this runs.
     pub(super) fn tick(&mut self) -> OutcomeV1 {
         self.quota.sweep(self.now_ns, SWEPT_PER_TICK);
         self.sweep_agents(SWEPT_PER_TICK);
         OutcomeV1::NoEffect
     }
 
-    /// Visits the next few agents in turn and deletes those without an important history. If there
-    /// are too many agents, the tenants with most of them make space.
+    /// Visits the next `count` agents in round-robin order and deletes the long-idle ones with a
+    /// clean history. If the table is over capacity, it also evicts agents of the tenants that have
+    /// the most.
     pub(super) fn sweep_agents(&mut self, count: usize) {
         let is_full = self.agents.len() > AGENTS_PER_GROUP_MAX;
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };

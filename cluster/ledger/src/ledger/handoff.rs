@@ -1,23 +1,25 @@
-//! Handoff of slots from one partition to another, with the state of their agents.
+//! Handoff of slots, together with the state of their agents, from one partition to another.
 //!
 //! ```text
-//! receiver: Expect   notes erasures from here on
-//! source:   Release  refuses the slots from here on, and freezes their state
-//! receiver: Adopt    has that state, and decides the slots from here on
-//! source:   Forget   drops the frozen state, and goes on refusing
+//! receiver: Expect   starts recording erasures
+//! source:   Release  stops serving the slots and freezes their state
+//! receiver: Adopt    installs the frozen state and starts serving the slots
+//! source:   Forget   discards the frozen state and continues to refuse the slots
 //! ```
 //!
-//! - A slot is decided in one partition at a time, whatever routers believe: the receiver can adopt
-//!   only what the source has committed to refuse.
-//! - An agent's log time and control revision never go back. The receiver adopts only after it has
-//!   passed the time of the release, and has applied the source's revision.
-//! - The source releases only after it has applied the revision of `Expect`. The receiver therefore
-//!   knows every erasure that the frozen state has missed.
-//! - Agents and counters are adopted even beyond the receiver's bounds, which then admit no new
-//!   ones. Requests and sessions make space as they always do.
-//! - A slot with a live reservation or an open approval stays, because their ids name this log.
-//!   Leases and their parents' counters, the keys of bodies, and reservations and approvals that
-//!   have ended never move.
+//! - Only one partition serves a slot at any time, even if routing information is stale. The
+//!   receiver can adopt only slots whose release the source has committed.
+//! - An agent never sees log time or the control revision decrease. The receiver adopts the state
+//!   only after its own log time has passed the time of the release and it has applied the source's
+//!   control revision.
+//! - The source releases the slots only after it has applied the control revision at which the
+//!   receiver applied `Expect`. The receiver has therefore recorded every erasure that the frozen
+//!   state missed.
+//! - Agents and counters are adopted even if they exceed the receiver's capacity, in which case the
+//!   receiver admits no new ones. Request ids and sessions are evicted as usual.
+//! - A slot with a live reservation or with a pending or approved approval does not move, because
+//!   their ids refer to the source's log. Leases, the parent's counters for leases, the encryption
+//!   keys of audit bodies, and finished reservations and approvals never move.
 
 use std::collections::BTreeSet;
 
@@ -32,17 +34,18 @@ use crate::ownership::{IncomingHandoff, Ownership, Released};
 use crate::quota::BucketKey;
 
 impl Ledger {
-    /// True if the agents of this slot are decided here. Of others, the ledger knows nothing.
+    /// Returns `true` if this partition decides the actions of the agents in this slot. The ledger
+    /// has no state for agents in other slots.
     pub fn owns(&self, slot: Slot) -> bool {
         self.ownership.foreign.binary_search(&slot).is_err()
     }
 
-    /// This partition's part in handoffs.
+    /// Returns this partition's slot ownership and handoff state.
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
     }
 
-    /// Those of the offered slots that could be released now, in order.
+    /// Returns the slots in `offered` that could be released now, in ascending order.
     pub fn movable(&self, offered: &[Slot]) -> Vec<Slot> {
         let mut movable: BTreeSet<Slot> = offered.iter().copied().filter(|slot| self.owns(*slot)).collect();
         let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open()).map(|(key, _)| key.slot);
@@ -109,8 +112,8 @@ impl Ledger {
         true
     }
 
-    /// Moves the state of these slots, which are in order, into a ledger of its own. That one calls
-    /// them adopted.
+    /// Moves the state of `slots`, which must be sorted, into a separate ledger. The returned
+    /// ledger lists the slots in `ownership.adopted`.
     pub(super) fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
         let own = GroupId(self.group);
         let is_moved = |slot: Slot| slots.binary_search(&slot).is_ok();
@@ -134,7 +137,8 @@ impl Ledger {
             let born = ControlRevision(0);
             let first = BucketKey { slot, limit, born, key: none, tenant: none, agent: none };
             for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
-                // The counter of a shared limit stays with the parent of its leases.
+                // The counter of a shared limit stays in this partition, which is the parent of its
+                // leases.
                 let is_shared = self.quota.limits.version(key.limit, key.born).is_some_and(|limit| limit.is_leased);
                 let quota = if is_shared { &mut self.quota } else { &mut part.quota };
                 quota.buckets.insert(key, bucket);
@@ -146,7 +150,7 @@ impl Ledger {
         part
     }
 
-    /// Gives state that was frozen an erasure from after its release.
+    /// Applies to frozen state an erasure that happened after the state was released.
     fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
         match subject {
             Some(subject) => self.origins.forget(tenant, subject),
@@ -165,7 +169,8 @@ impl Ledger {
             }
             agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
             self.agents.insert(*key, agent);
-            // Its name is kept under its key here, so an erasure must destroy that key too.
+            // This partition stores the agent's name encrypted with the agent's local key, so an
+            // erasure must destroy that key too.
             self.subjects.record_use(&subject_id(key));
         }
         for (key, bucket) in part.quota.buckets.iter() {

@@ -1,5 +1,8 @@
-//! Judges an action at one log time: its verdict, the reasons, and what becomes of its agent.
-//! Changes nothing. [`super::decide`] carries a judgement out, and a dry run only reports it.
+//! Computes the verdict on an action, the reasons for it and the agent's next state, at a given log
+//! time.
+//!
+//! Nothing in this module modifies the ledger. [`super::decide`] applies the result, whereas a dry
+//! run only reports it.
 
 use std::cmp::Reverse;
 
@@ -24,16 +27,16 @@ use crate::quota::Subject;
 use crate::quota::judgement::{Hold, QuotaCheck};
 use crate::scores::{Class, blend};
 
-/// Reason why an evaluated action cannot be judged.
+/// The reason why an evaluated action cannot be decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecideRejection {
     /// The evaluation no longer matches the state and must be repeated.
     Stale(Stale),
-    /// This group does not know the tenant yet.
+    /// This partition has not learned of the tenant yet.
     UnknownTenant,
-    /// The tenant has as many agents as it may.
+    /// The tenant has reached its maximum number of agents.
     AgentsFull,
-    /// The agent's slot is not decided in this partition now.
+    /// This partition does not currently own the agent's slot.
     SlotElsewhere,
 }
 
@@ -48,29 +51,31 @@ impl From<DecideRejection> for OutcomeV1 {
     }
 }
 
-/// A judged action, before anything changes.
+/// A decision that has been computed but not yet applied to the ledger.
 pub(super) struct PendingDecision {
-    /// The decision. The state of limits is missing, because it follows from the charge.
+    /// The decision. Its `quota` field is still empty, because the state of the limits is known
+    /// only after they have been charged.
     pub(super) decided: DecidedV1,
-    /// The agent as the decision leaves it.
+    /// The agent's state after the decision.
     pub(super) agent: AgentEntry,
-    /// Judgement by the limits.
+    /// Result of checking the action against its limits.
     pub(super) judgement: QuotaCheck,
-    /// Units that the action's reservation would hold.
+    /// The units that the action would reserve.
     pub(super) holds: Vec<Hold>,
-    /// Result of policy's escalation.
+    /// Result of the approval check, which matters if policy escalated the action.
     pub(super) review: Review,
 }
 
 impl Ledger {
-    /// Says what the decision on an action would be at the later of `now_ns` and log time. Expects
-    /// that everything due by then has expired ([`Ledger::next_due_ns`]).
+    /// Returns the decision that an action would receive at `now_ns` or the current log time,
+    /// whichever is later. All items that are due by then must already have expired
+    /// ([`Ledger::next_due_ns`]).
     ///
-    /// The request id plays no part. If this group's share of a leased limit is too small, the
-    /// parent's last word about the whole limit counts.
+    /// The request id is ignored. If this partition's lease on a shared limit is too small, the
+    /// action is checked against the parent's latest report of the limit's total usage.
     ///
     /// # Errors
-    /// As for a decision that is not executed.
+    /// Returns a [`DecideRejection`] in the same cases in which a real decision would be rejected.
     pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, DecideRejection> {
         if !self.owns(decide.actor.slot) {
             return Err(DecideRejection::SlotElsewhere);
@@ -87,7 +92,8 @@ impl Ledger {
         Ok(DecidedV1 { quota, ..decided })
     }
 
-    /// The action's agent, if the evaluation matches the state.
+    /// Checks that the evaluation is still valid for the current state, and returns the agent's
+    /// entry.
     pub(super) fn fitting(&self, decide: &DecideV1) -> Result<AgentEntry, DecideRejection> {
         let accepts_stale = probe::planted("stale-evaluation-accepted");
         let Some(policy) = self.policy else { return Err(DecideRejection::Stale(Stale::NoPolicy)) };
@@ -95,8 +101,8 @@ impl Ledger {
             sometimes!(true, "the policy changed while an action was evaluated");
             return Err(DecideRejection::Stale(Stale::Policy));
         }
-        // The revision determines the bundle for an agent. A proposer that used the other one is
-        // stale too.
+        // The policy revision determines whether an agent uses the active bundle or the canary. An
+        // evaluation that used the wrong bundle is stale too.
         let by_canary = policy.is_canary_for(decide.actor.agent);
         if by_canary != decide.by_canary && !accepts_stale {
             return Err(DecideRejection::Stale(Stale::Policy));
@@ -122,13 +128,14 @@ impl Ledger {
         Ok(agent)
     }
 
-    /// True if the tenant may have another agent. Only one with very many agents that must not be
-    /// forgotten may not.
+    /// Returns `true` if the tenant may add an agent. This is `false` only if the table is full and
+    /// the tenant has a very large number of agents that cannot be evicted.
     fn admits_agent(&self, tenant: KeyedId) -> bool {
         self.agents.len() < AGENTS_PER_GROUP_MAX || self.agents.tenants().admits(tenant, AGENTS_STOPPED_MAX)
     }
 
-    /// Judges an action that fits the state. `judgement` is that of the limits.
+    /// Computes the decision for an action whose evaluation is still valid. `judgement` is the
+    /// result of checking the action against its limits.
     pub(super) fn judge(
         &self,
         now_ns: u64,
@@ -172,7 +179,8 @@ impl Ledger {
         PendingDecision { decided, agent, judgement, holds, review }
     }
 
-    /// Collects the verdicts and reasons of all checks, and the reason about an approval.
+    /// Returns the verdict and reason of every check that did not simply allow the action. The
+    /// reason that concerns an approval is returned separately.
     fn check_results(
         &self,
         decide: &DecideV1,
@@ -208,8 +216,8 @@ impl Ledger {
         if reservations_full {
             say(Verdict::Block, ReasonV1::ReservationsFull);
         }
-        // The tier includes this action: the action that makes an agent elevated is itself
-        // restricted.
+        // The risk score includes the current action, so the action that raises an agent to the
+        // elevated tier is itself restricted.
         let tier = RiskTier::of(risk);
         if tier == RiskTier::Elevated {
             say(Verdict::Restrict, ReasonV1::RiskTier(tier));
@@ -217,8 +225,8 @@ impl Ledger {
         (results, review_says)
     }
 
-    /// The agent after the decision: counts the action, teaches the profiles, and applies a hold or
-    /// termination.
+    /// Returns the agent's state after the decision. Counts the action, updates the risk and
+    /// behaviour profiles, and applies any automatic hold or termination.
     fn updated_agent(
         &self,
         now_ns: u64,
@@ -243,7 +251,7 @@ impl Ledger {
             agent.behaviour.learn(now_ns, &sample_of(decide));
         }
         if let Some(tripped) = tripped {
-            // A tenant writes such rules, so their holds have a tenant's authority.
+            // Tenants write quarantine rules, so an automatic hold has only a tenant's authority.
             let key = decide.actor;
             let new = self.automatic_hold(now_ns, tripped);
             agent.place(self.merged_hold(&key, agent.hold, new, HoldAuthority::default()));
@@ -267,7 +275,7 @@ pub(super) fn hold_target_of(decide: &DecideV1) -> HoldTarget<'_> {
     }
 }
 
-/// Verdict and reason of one check. Sorts by severity.
+/// The verdict and reason of one check. Sorting puts the most severe verdict first.
 type CheckResult = (Reverse<Verdict>, ReasonV1);
 
 /// Returns the most severe verdict.
@@ -275,7 +283,7 @@ fn most_severe_verdict(results: &[CheckResult]) -> Verdict {
     results.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
 }
 
-/// The rules' score blended with a model's score.
+/// The rule-based risk score blended with a model's score.
 #[derive(Clone, Copy)]
 struct Blended {
     score: u16,
@@ -283,22 +291,25 @@ struct Blended {
 }
 
 impl Blended {
-    /// Restricts the action if the blended score is a denial. A blend never allows anything.
+    /// Restricts the action if the blended score is in the `Deny` class. Blending can never make a
+    /// verdict more permissive.
     fn check_result(self) -> Option<CheckResult> {
         sometimes!(true, "a model's score was blended in");
         (Class::of(self.score) == Class::Deny).then_some((Reverse(Verdict::Restrict), self.reason))
     }
 }
 
-/// Blends the scores if the command has a model's score and the rules' score is in the gray zone.
+/// Blends the two scores if the command carries a model's score and the rule-based score is in the
+/// gray zone.
 fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
     let rule = assessment.score;
     let model = decide.model_score?.min(MODEL_SCORE_MAX);
     Some(Blended { score: blend(rule, model)?, reason: ReasonV1::Blended { rule, model } })
 }
 
-/// Selects the most severe reasons. Always includes the rule of a hold that begins here, because
-/// the leaf must contain it. Reasons in `last` come at the end and are never cut.
+/// Selects the most severe reasons. If this decision places an automatic hold, its rule (`begins`)
+/// is always included, because the audit leaf must record it. The reasons in `last` are appended
+/// and are never truncated.
 fn top_reasons(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
     results.retain(|(_, reason)| !last.contains(reason));
     results.sort_unstable();
@@ -312,7 +323,7 @@ fn top_reasons(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: 
     reasons
 }
 
-/// The fields of the action for the agent's behaviour profile.
+/// Extracts the fields of the action that the agent's behaviour profile uses.
 pub(super) fn sample_of(decide: &DecideV1) -> ActionSample {
     ActionSample {
         kind: decide.kind,

@@ -1,9 +1,11 @@
-//! Leases in the ledger: the parent grants, the child receives and returns. Each step has a
-//! position in its group's log.
+//! Lease commands. The parent partition grants units of a shared limit, and a child partition
+//! receives them and returns what it does not spend. Each step is a command in the log of the
+//! partition that performs it.
 //!
-//! A group accepts a lease only if it knows the same version of the limit, and if the window is not
-//! past by its own log time. Otherwise the command has no effect and the sender tries again. These
-//! commands have no leaves: the leaves of decisions record the spending.
+//! A partition accepts a lease command only if it has the same version of the limit as the sender,
+//! and if the lease's window has not ended according to its own log time. Otherwise the command has
+//! no effect, and the sender retries. Lease commands produce no audit leaves, because the leaves of
+//! decisions already record the spending.
 
 use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 use nethical_protocol::sometimes;
@@ -16,9 +18,12 @@ use crate::quota::lease::{Granted, PINNED_AFTER_NS, PINNED_NS, RENEWAL_PAUSE_NS}
 use crate::quota::table::Limit;
 
 impl Ledger {
-    /// Builds the requests to the parents for all limits that an action lacks, by number. Holds
-    /// back the units that it already has of earlier limits. `None` if it lacks none. If more than
-    /// [`LIMITS_MATCHING_MAX`] are lacking, the rest waits for another round.
+    /// Builds a lease request for every limit whose lease is too small for the action, ordered by
+    /// limit number. Returns `None` if all leases are large enough.
+    ///
+    /// The units that the action needs from lower-numbered limits with sufficient leases are set
+    /// aside for it. At most [`LIMITS_MATCHING_MAX`] requests are returned, and any further leases
+    /// are requested in a later round.
     pub(super) fn lease_shortfall(&mut self, judgement: &QuotaCheck, is_critical: bool) -> Option<OutcomeV1> {
         let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
         let (first, ..) = *shortfalls.first()?;
@@ -35,41 +40,51 @@ impl Ledger {
         Some(OutcomeV1::LeaseShort(demands.collect()))
     }
 
-    /// Builds one request: the missing units, and those that the group will soon need.
+    /// Builds one lease request, for the missing units plus the units that this partition expects
+    /// to need soon.
     fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool) -> LeaseDemandV1 {
         let share = self.quota.leases.share(&lease);
         let waiting = cost.saturating_add(share.debt(self.now_ns));
-        // The parent's last units may suffice together with the rest of a stock. A flow's rest may be void by then.
+        // For a non-refilling limit, subtract the remaining balance, because the parent's last
+        // units may be enough only in combination with it. The balance of a refilling limit may
+        // expire before the grant arrives, so it is not subtracted.
         let rest = Some(share.balance(self.now_ns)).filter(|rest| share.until_ns == u64::MAX && *rest < waiting);
         let need = waiting - rest.unwrap_or(0);
         let want = waiting.saturating_add(self.target(&lease, is_critical, self.now_ns));
         LeaseDemandV1 { need, waiting, want, pinned: waiting, ..self.report_request(lease, is_critical) }
     }
 
-    /// Units that the group will soon need. None are taken from the reserved part of a limit.
+    /// Returns the number of units that this partition expects to need soon. The result is 0 for
+    /// critical actions, so that the reserved part of a limit is never leased in advance.
     fn target(&self, lease: &LeaseKey, is_critical: bool, now_ns: u64) -> u64 {
         let limit = self.leased(lease, now_ns).filter(|_| !is_critical);
         limit.map_or(0, |limit| self.quota.leases.recent_use(lease).target(limit.meter(now_ns), now_ns))
     }
 
-    /// Builds a request for no units. It reports the share's counters and gets the total use.
+    /// Builds a request that asks for no units. It only reports the lease's counters to the parent
+    /// and fetches the limit's total usage.
     pub fn report_request(&self, lease: LeaseKey, is_critical: bool) -> LeaseDemandV1 {
         let counters = self.quota.leases.share(&lease).counters;
         LeaseDemandV1 { lease, child: self.group, counters, is_critical, ..LeaseDemandV1::default() }
     }
 
-    /// Builds the request that renews a share of an enforced limit. `None` if it is not due.
+    /// Builds the request that renews the lease on an enforced limit, or returns `None` if no
+    /// renewal is due.
     fn renewal_request(&self, lease: LeaseKey, now_ns: u64) -> Option<LeaseDemandV1> {
         let limit = self.leased(&lease, now_ns).filter(|limit| limit.fact.mode.is_enforce())?;
         let want = self.quota.leases.renewal(&lease, limit.meter(now_ns), 0, now_ns)?;
         Some(LeaseDemandV1 { want, is_renewal: true, ..self.report_request(lease, false) })
     }
 
-    /// Builds a request to a parent in advance, when no action waits. For a limit that never
-    /// refuses, it asks for the debt and one more unit, because any grant helps. For other limits
-    /// it renews the share, or asks only for the total use. `None` if it is no longer needed.
+    /// Builds a background request to the parent partition, for which no action is waiting. Returns
+    /// `None` if the request is no longer needed.
     ///
-    /// `now_ns` is the leader's time, because log time stands still in a quiet group.
+    /// For a shadow or soft limit, which never blocks, the request covers the debt plus one unit
+    /// and accepts a grant of any size. For an enforced limit, the request renews the lease or only
+    /// fetches the total usage.
+    ///
+    /// `now_ns` is the leader's current time, because log time does not advance in an idle
+    /// partition.
     pub fn prefetch_request(&self, prefetch: &LeasePrefetchV1, now_ns: u64) -> Option<LeaseDemandV1> {
         let LeasePrefetchV1 { lease, is_critical } = *prefetch;
         let now_ns = now_ns.max(self.now_ns);
@@ -83,13 +98,15 @@ impl Ledger {
             return renewal.or(share.is_usage_stale(now_ns).then_some(demand));
         }
         let waiting = owed.saturating_add(1);
-        // Nobody waits for such a share, and idle ones make other partitions report violations.
+        // Request only half of the usual amount. No action waits for such a lease, and units left
+        // unused here cause other partitions to report the limit as exceeded.
         let want = waiting.saturating_add(self.target(&lease, is_critical, now_ns) / 2);
         Some(LeaseDemandV1 { need: 1, waiting, want, ..demand })
     }
 
-    /// True if a flow's share will not be renewed and has units that will soon be void. The leader
-    /// should return them. A share in use is kept to its end, also if its parent does not answer.
+    /// Returns `true` if the leader should return the unused units of a lease on a refilling limit,
+    /// because they will expire soon and the lease will not be renewed. A lease that is in use is
+    /// kept until it expires, even if the parent does not respond.
     pub fn is_return_due(&self, lease: &LeaseKey, now_ns: u64) -> bool {
         let share = self.quota.leases.share(lease);
         let now_ns = now_ns.max(self.now_ns);
@@ -97,8 +114,8 @@ impl Ledger {
         share.is_ending(now_ns) && self.leased(lease, now_ns).is_some_and(|limit| !is_renewed(limit))
     }
 
-    /// Requests for all shares that are due for renewal or return at the leader's time. A lease may
-    /// come more than once. Visits every share.
+    /// Returns a request for every lease that is due for renewal or return at the leader's time
+    /// `now_ns`. The same lease may appear more than once. This scans all leases.
     pub fn due_leases(&self, now_ns: u64) -> impl Iterator<Item = LeaseDemandV1> {
         let now_ns = now_ns.max(self.now_ns);
         self.quota.leases.shares.iter().flat_map(move |(lease, share)| {
@@ -110,7 +127,7 @@ impl Ledger {
         })
     }
 
-    /// Parent's side: grants a share.
+    /// Grants a lease. This runs in the parent partition.
     pub(super) fn grant_lease(&mut self, demand: &LeaseDemandV1) -> OutcomeV1 {
         let Some(limit) = self.leased(&demand.lease, self.now_ns) else { return OutcomeV1::NoEffect };
         let meter = limit.open_to(demand.is_critical, self.now_ns);
@@ -132,7 +149,7 @@ impl Ledger {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used }
     }
 
-    /// Child's side: receives a grant. The group can spend it from now on.
+    /// Records a grant, whose units can be spent from now on. This runs in the child partition.
     pub(super) fn accept_lease(&mut self, take: &LeaseGrantV1) -> OutcomeV1 {
         if self.leased(&take.lease, self.now_ns).is_none() {
             return OutcomeV1::NoEffect;
@@ -142,14 +159,15 @@ impl Ledger {
         taken.map_or(OutcomeV1::NoEffect, |share| OutcomeV1::LeaseChanged(share.counters))
     }
 
-    /// Child's side: returns unspent units.
+    /// Returns the unspent units of a lease to the parent. This runs in the child partition.
     pub(super) fn return_lease(&mut self, lease: &LeaseKey) -> OutcomeV1 {
         let given = self.quota.leases.return_unused(lease, self.now_ns);
         given.map_or(OutcomeV1::NoEffect, |share| OutcomeV1::LeaseChanged(share.counters))
     }
 
-    /// Returns the limit of a lease. The sender must mean the same version of the limit, and the
-    /// window must be neither past nor far ahead.
+    /// Returns the limit that a lease belongs to. Returns `None` if the sender refers to a
+    /// different version of the limit, or if the lease's window has ended or is too far in the
+    /// future.
     fn leased(&self, lease: &LeaseKey, now_ns: u64) -> Option<&Limit> {
         let limit = self.quota.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let meter = limit.meter(now_ns);

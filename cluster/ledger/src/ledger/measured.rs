@@ -1,4 +1,4 @@
-//! Measures the risk and the memory of generated agents in a whole ledger.
+//! Tests that measure the risk scores and memory usage of synthetic agents in a complete ledger.
 
 use sha2::{Digest, Sha256};
 
@@ -68,7 +68,7 @@ impl Whole {
 }
 
 #[test]
-fn generated_agents_stay_low_over_10_000_actions_each_and_are_rarely_odd() {
+fn benign_agents_stay_low_risk_and_rarely_anomalous_over_10_000_actions() {
     for sort in 0..4 {
         let mut whole = Whole::new();
         let mut maker = Maker::new(5 + sort);
@@ -82,7 +82,8 @@ fn generated_agents_stay_low_over_10_000_actions_each_and_are_rarely_odd() {
             decide.resource = seen.resource;
             decide.session = seen.session;
             decide.request.content = number.to_le_bytes();
-            // Sometimes a weak finding, in a privileged action of an unsupervised agent.
+            // Add an occasional weak finding. The agent is unsupervised, and some of its actions
+            // are privileged.
             let detections = if number % 40 == 0 { vec![DetectionV1 { detector: 1, severity: 200 }] } else { vec![] };
             let facts = seen.facts;
             let privileged = number % 3 == 0;
@@ -92,7 +93,7 @@ fn generated_agents_stay_low_over_10_000_actions_each_and_are_rarely_odd() {
             assert_eq!(decided.tier, RiskTier::Low, "sort {sort}, action {number}: {decided:?}");
             odd += usize::from(!decided.findings.is_empty());
         }
-        assert!(odd <= 100, "sort {sort}: {odd} of 10,000 were odd");
+        assert!(odd <= 100, "sort {sort}: {odd} of 10,000 were anomalous");
     }
 }
 
@@ -103,7 +104,8 @@ fn an_idle_agent_costs_less_than_a_kilobyte_in_memory_and_in_a_snapshot() {
         for agent in 0..agents {
             for _ in 0..10 {
                 let mut decide = whole.command(&agent.to_string());
-                // Remembered requests do not count as part of an agent's entry.
+                // Omit the request id, so that deduplication records are not counted in the agent's
+                // size.
                 decide.request.id = KeyedId::NONE;
                 whole.apply(decide);
                 whole.now_ns += 1_000_000;

@@ -1,13 +1,15 @@
-//! Holds on single agents, placed and released by operators.
+//! Holds that operators place on single agents, and their release.
 //!
-//! Every order gets a leaf, even if it changes nothing. A later order replaces an earlier one,
-//! weaker or stronger. Exception: whoever cannot lift the earlier one at will can only strengthen
-//! it. Otherwise a new order could bypass its approvers, or a tenant a cluster-wide hold. An order
-//! on an unknown agent creates its entry, so that the agent is stopped before its first action. The
-//! release of a terminated agent always needs several approvers.
+//! Every command to place or lift a hold gets an audit leaf, even if it changes nothing. A new hold
+//! replaces the existing hold, whether it is weaker or stronger. However, a caller who cannot lift
+//! the existing hold alone can only strengthen it. Otherwise a new hold could bypass the required
+//! approvers, or a tenant could override a hold placed by a cluster-wide caller.
 //!
-//! Orders have a memory of their own for their ids. However many requests agents make, an order is
-//! neither forgotten nor refused for them.
+//! Placing a hold on an unknown agent creates the agent's entry, so that the hold applies from its
+//! first action. Releasing a terminated agent always requires several approvers.
+//!
+//! These commands have a separate deduplication table, so no volume of agent requests can cause
+//! them to be evicted or refused.
 
 use std::ops::Bound;
 
@@ -23,18 +25,21 @@ use crate::command::HoldCommandV1;
 use crate::outcome::{OutcomeV1, Stale};
 
 impl Ledger {
-    /// Places an order. Block quarantines, restrict restricts. The tenant may be unknown here, so
-    /// that an order never waits for control facts.
+    /// Places a hold, which quarantines or restricts the agent depending on its effect. The tenant
+    /// does not have to be known to this partition, so a hold never has to wait for control
+    /// updates.
     pub(super) fn add_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         if !self.owns(order.actor.slot) {
             return OutcomeV1::SlotElsewhere;
         }
         match self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
-            // Placing an order again does no harm. Refusing it for its age would.
+            // A request that is too old to deduplicate is still executed. Placing a hold twice is
+            // harmless, whereas refusing it would leave the agent running.
             None | Some(OutcomeV1::TooOld { .. }) => {}
             Some(answer) => return answer,
         }
-        // An agent that is new here may have got another home since the order was built.
+        // If this partition does not know the agent, the agent may have been assigned to another
+        // home since the command was built.
         if order.control_rev < self.patterns_rev && !self.knows(&order.actor) {
             return OutcomeV1::Stale(Stale::Patterns);
         }
@@ -62,8 +67,9 @@ impl Ledger {
         self.changed(&key, &agent)
     }
 
-    /// The resulting hold: the new one. If whoever places it could not lift the old one: the
-    /// stricter and longer combination of both.
+    /// Returns the hold that results from placing `new`. This is normally `new` itself. If the
+    /// caller cannot lift the old hold alone, the result has the stricter effect and the later
+    /// expiry of the two holds.
     pub(super) fn merged_hold(
         &self,
         key: &AgentKey,
@@ -82,8 +88,8 @@ impl Ledger {
         }
     }
 
-    /// Sets the conditions of the release: those of the new order, merged with old ones that bind
-    /// whoever places it.
+    /// Stores the new hold's release conditions. If the caller cannot lift the old hold alone, they
+    /// are merged with the old conditions.
     fn guard(&mut self, key: &AgentKey, new: Option<ReleaseApprovals>, by: HoldAuthority) {
         let guard = match self.releases.remove(key).filter(|old| old.binds(by)) {
             Some(old) => Some(old.merged(new)),
@@ -94,7 +100,8 @@ impl Ledger {
         }
     }
 
-    /// Releases the agent. If several approvers are needed, this records one approval.
+    /// Releases the agent. If the release requires several approvers, this records the caller's
+    /// approval and releases the agent only when none is missing.
     pub(super) fn remove_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         if !self.owns(order.actor.slot) {
             return OutcomeV1::SlotElsewhere;
@@ -125,20 +132,21 @@ impl Ledger {
         self.changed(&key, &agent)
     }
 
-    /// All held agents, with the number of approvers still needed for the release.
+    /// Iterates over all held agents, each with its hold and the number of approvers still needed
+    /// to release it.
     pub fn held_agents(&self) -> impl Iterator<Item = (AgentKey, AgentHold, u8)> {
         let held = self.agents.iter().filter_map(|(key, agent)| Some((*key, agent.hold?)));
         held.map(|(key, hold)| (key, hold, self.releases.get(&key).map_or(0, ReleaseApprovals::missing)))
     }
 
-    /// Up to `count` agents after a key, in order.
+    /// Returns up to `count` agents whose keys follow `after`, in key order.
     pub fn agents_after(&self, after: Option<AgentKey>, count: usize) -> Vec<(AgentKey, AgentFacts)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let agents = self.agents.range((from, Bound::Unbounded)).take(count);
         agents.map(|(key, agent)| (*key, AgentFacts::of(Some(agent), self.now_ns))).collect()
     }
 
-    /// True if this order was executed before.
+    /// Returns `true` if this hold command has already been executed.
     pub fn is_duplicate_request(&self, order: &HoldCommandV1) -> bool {
         let answer = self.orders.answer(order.actor.tenant, &order.request, order.request.issued_at_ms);
         matches!(answer, Some(OutcomeV1::Duplicate { .. }))

@@ -1,9 +1,9 @@
-//! Automatic quarantine at a decision's position: finds the rule that the action triggers and
-//! places its hold.
+//! Automatic quarantine as part of a decision. Finds the rule that the action triggers, and builds
+//! the rule's hold.
 //!
-//! The triggering action is itself judged under the hold. A rule replaces a hold only with a
-//! stronger one. A rule that keeps matching therefore holds its agent only once. Terminated agents
-//! are never held.
+//! The hold already applies to the action that triggered it. A rule can replace an existing hold
+//! only with a stronger one, so a rule that keeps matching places its hold only once. Holds are
+//! never placed on terminated agents.
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRuleFact};
@@ -15,12 +15,12 @@ use crate::agent::{AgentEntry, AgentHold};
 use crate::command::{DecideV1, DetectionV1};
 use crate::outcome::RuleNumber;
 
-/// A triggered rule.
+/// The number and definition of a quarantine rule that an action has triggered.
 pub(super) type TriggeredRule = (RuleNumber, QuarantineRuleFact);
 
 impl Ledger {
-    /// Returns the rule that the action triggers, if its hold is stronger than the one in force.
-    /// `verdict` is the result of all other checks.
+    /// Returns the rule that the action triggers, unless the agent already has a hold that is at
+    /// least as strong. `verdict` is the combined result of all other checks.
     pub(super) fn tripped(
         &self,
         now_ns: u64,
@@ -48,7 +48,8 @@ impl Ledger {
         is_stronger.then_some(tripped)
     }
 
-    /// The rule's hold. The leaf of the decision, which is the next one, records it.
+    /// Builds the hold for a triggered rule. The hold is recorded in the decision's audit leaf,
+    /// which is the next leaf.
     pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): TriggeredRule) -> AgentHold {
         let until_ns = if fact.ttl_ns == 0 { 0 } else { now_ns.saturating_add(fact.ttl_ns) };
         AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: Some(rule) }

@@ -1,15 +1,16 @@
-//! Reservations: a decision holds units until the client settles it or its time is over.
+//! Reservations. A decision reserves units until the client settles the reservation or it expires.
 //!
-//! - A commitment replaces the held units by the used ones. A missing unit counts as fully used.
-//!   The used units count from the time of the decision; units beyond the reservation count from
-//!   now.
-//! - A release or an expiry returns the held units. This never gives more quota than if they had
-//!   never been held, see [`crate::quota::bucket::Meter::refunded`].
-//! - If the reservation is one of money or of a model call, an expiry charges everything instead.
-//!   The reservation is then *overdue* for an hour, in which a settlement replaces that charge.
-//! - The end is remembered like a request. The same settlement again is a duplicate, another one
-//!   a conflict. Both name the leaf that records the end, also after an expiry. Later, the
-//!   reservation is unknown.
+//! - A commit replaces the reserved units with the actual usage. A unit that the client does not
+//!   report is treated as fully used. Usage is charged at the time of the decision, except that
+//!   usage in excess of the reservation is charged at the time of the settlement.
+//! - A release or an expiry refunds the reserved units. A refund never leaves more quota than there
+//!   would have been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
+//! - A reservation of money or for a model call is instead charged in full when it expires. It is
+//!   then *overdue* for an hour, during which a late settlement replaces that charge.
+//! - The end of a reservation is stored in the request deduplication table. Repeating the same
+//!   settlement yields a duplicate, and a different settlement yields a conflict. Both outcomes
+//!   refer to the audit leaf that recorded the end, even if the reservation expired. Once the
+//!   record has left the table, the reservation is reported as unknown.
 
 use nethical_protocol::limits::{LIMITS_MATCHING_MAX, RESERVATION_OVERDUE_S};
 
@@ -23,22 +24,24 @@ use crate::quota::reservation::{EXPIRED, Reservation, ReservationKey};
 const SECOND_NS: u64 = 1_000_000_000;
 
 impl Ledger {
-    /// Number of live reservations.
+    /// Returns the number of live reservations.
     pub fn reservation_count(&self) -> usize {
         self.reservations.len()
     }
 
-    /// A reservation that can still be settled.
+    /// Returns the reservation with this key if it can still be settled.
     pub fn reservation(&self, key: &ReservationKey) -> Option<&Reservation> {
         self.reservations.get(key)
     }
 
-    /// True if agent and tenant are within their bounds for a reservation with these holds.
+    /// Returns `true` if a reservation on the counters in `holds` is within the bounds for the
+    /// agent and its tenant.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
         self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
     }
 
-    /// Stores the holds of an allowed decision. Its leaf is the next one.
+    /// Stores the reservation of an allowed action. It is keyed by the next leaf index, which the
+    /// decision is about to receive.
     pub(super) fn reserve(&mut self, decide: &DecideV1, holds: Vec<Hold>) {
         let key = ReservationKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
@@ -67,8 +70,8 @@ impl Ledger {
         OutcomeV1::Settled(self.end(key, &reservation, end, settle))
     }
 
-    /// Expires a reservation without a settlement. Runs before the command that advanced the time.
-    /// Adds a leaf, unless the reservation was overdue already.
+    /// Expires a reservation that was not settled in time. This runs before the command that
+    /// advanced log time. It adds an audit leaf unless the reservation was already overdue.
     pub(super) fn expire_reservation(&mut self, key: ReservationKey) {
         let Some(mut reservation) = self.reservations.take(&key).filter(|taken| !taken.is_overdue) else { return };
         let leaf_index = self.next_leaf;

@@ -1,9 +1,9 @@
-//! Makes the ledgers of a backup safe to continue from.
+//! Prepares the ledgers from a backup so that the cluster can safely resume from them.
 //!
-//! Each partition's backup ends at a moment of its own, and what happened after it is unknown. An
-//! approval may have been used since, a request decided, a reservation spent, a share granted, or a
-//! slot handed on. These functions assume the worst of each. They run once, while no node runs, and
-//! their result is the first snapshot of the next era.
+//! The backup of each partition ends at a different moment, and later events are unknown. Since the
+//! backup, an approval may have been used, a request decided, a reservation spent, a lease granted
+//! or a slot handed off. The functions in this module assume the worst in each case. They run once,
+//! while no node is running, and their result becomes the first snapshot of the next era.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +18,22 @@ use crate::dedup::Dedup;
 use crate::ownership::Ownership;
 use crate::quota::lease::{Account, Share};
 
-/// What the beginning of an era has ended.
+/// Counts of the items that were ended at the start of a new era.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EraOpened {
-    /// Approvals that were pending, or approved and not used up.
+    /// Number of approvals that were pending, or were approved and still had uses left.
     pub approvals: usize,
-    /// Reservations without a settlement.
+    /// Number of reservations that had not been settled.
     pub reservations: usize,
 }
 
 impl Ledger {
-    /// Begins an era at `now_ns`, or just after log time if that is later. Open approvals expire,
-    /// reservations are charged in full, and all request ids up to now are refused as too old.
+    /// Starts a new era at `now_ns`, or just after the current log time if that is later. Pending
+    /// and approved approvals expire, reservations are charged in full, and all request ids issued
+    /// up to that time are refused as too old.
     ///
-    /// The next leaf is the caller's, and opens the era. Those of [`Ledger::take_expired`] follow.
+    /// The caller must write the next audit leaf, which records the start of the era, followed by
+    /// the leaves for the items returned by [`Ledger::take_expired`].
     pub fn open_era(&mut self, now_ns: u64) -> EraOpened {
         let now_ns = now_ns.max(self.now_ns + 1);
         self.next_leaf += 1;
@@ -54,15 +56,17 @@ impl Ledger {
         EraOpened { approvals, reservations: live.len() }
     }
 
-    /// The kind of a lease's limit, if it is a stock: time does not refill it.
+    /// Returns the kind of a lease's limit, or `None` if the limit is unknown or refills over time.
     pub(super) fn non_refilling_kind(&self, lease: &LeaseKey) -> Option<LimitKind> {
         let limit = self.quota.limits.version(lease.limit, lease.born)?;
         (!limit.meter(self.now_ns).is_flow()).then_some(limit.fact.kind)
     }
 }
 
-/// Makes parents and children agree on all leases. Every share is void afterwards, and the parent
-/// counts as spent the most that either side knows of. All ledgers must be at one control revision.
+/// Makes parent and child partitions agree on all leases.
+///
+/// Afterwards no lease has any unspent units, and the parent records the higher of the usage
+/// figures known to the two sides. All ledgers must be at the same control revision.
 pub fn reconcile_leases(
     ledgers: &mut BTreeMap<GroupId, &mut Ledger>,
     parent_of: impl Fn(&LeaseKey) -> Option<GroupId>,
@@ -77,13 +81,13 @@ pub fn reconcile_leases(
         for (lease, share) in shares {
             match ledger.non_refilling_kind(&lease) {
                 Some(_) => note((lease, ledger.group), share.counters.spent),
-                // The parent's side of a flow ends by itself within seconds.
+                // For a refilling limit, the parent's account expires automatically within seconds.
                 None => ledger.quota.leases.forget(&lease),
             }
         }
         for (key, account) in ledger.quota.leases.accounts.iter() {
             match ledger.non_refilling_kind(&key.0) {
-                // No call is in flight any more, whatever the parent has last heard.
+                // No call is in flight after a restore, regardless of the child's last report.
                 Some(LimitKind::Concurrency { .. }) => note(*key, 0),
                 Some(_) => note(*key, account.used),
                 None => {}
@@ -104,9 +108,11 @@ pub fn reconcile_leases(
 
 /// Makes the ledgers of one home agree with its slot table, and ends all handoffs.
 ///
-/// A handoff from `ended_below` on that a receiver has adopted is entered into the table. Any other
-/// released state goes back to its source. Returns the number of slots whose owner's backup ended
-/// before it had them: their agents get the newest state that another ledger still has, if any.
+/// If a receiver has adopted a handoff with an id of at least `ended_below`, the table is updated
+/// to reflect that handoff. Any other released state is returned to its source partition.
+///
+/// Returns the number of slots whose owner's backup ended before the owner had adopted them. The
+/// agents in those slots get the most recent state that another ledger still has, if any.
 pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut [GroupId], ended_below: u64) -> usize {
     for (group, ledger) in ledgers.iter_mut() {
         if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= ended_below) {
