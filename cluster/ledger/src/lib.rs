@@ -1,11 +1,14 @@
-//! The ledger: replicated state about agents, their limits, holds, approvals and sessions.
+//! The ledger is the replicated state machine of a partition. It stores agents and their limit
+//! counters, holds, approvals and sessions.
 //!
-//! The state changes only in [`ledger::Ledger::apply_entry`]. It uses integers and fixed orders, but
-//! no clock, random numbers, floats or hash-map iteration. [`share`] divides its tables among
-//! tenants, and [`correlate`] looks for patterns in decided actions.
+//! The state changes only in [`ledger::Ledger::apply_entry`]. To keep all replicas identical, that
+//! code uses only integers and ordered collections. It never uses a clock, random numbers, floats
+//! or hash-map iteration. The [`share`] module divides the capacity of the ledger's tables among
+//! tenants, and [`correlate`] looks for suspicious patterns in decided actions.
 //!
-//! The ledger parses no action and evaluates no policy. The agent's actor does that with
-//! `nethical-analysis` and `nethical-policy`, and the command that it proposes carries the results.
+//! The ledger does not parse actions or evaluate policy. Each agent's actor does that work with
+//! `nethical-analysis` and `nethical-policy`, and includes the results in the command that it
+//! proposes.
 
 pub mod agent;
 pub mod approval;

@@ -1,5 +1,5 @@
-//! Outcomes of commands. Apply gives the same outcome on every replica. A refusal is an outcome,
-//! not an error.
+//! The outcomes of ledger commands. Applying a command produces the same outcome on every replica.
+//! Refusing a command is a normal outcome, not an error.
 
 use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
@@ -10,99 +10,110 @@ use crate::subject::ErasedV1;
 /// The outcome of one command.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum OutcomeV1 {
-    /// A decision was executed for the first time. Adds a leaf.
+    /// An action was decided for the first time. Adds an audit leaf.
     Decided(DecidedV1),
-    /// The request was executed before. No new leaf.
+    /// The request has already been executed. No audit leaf is added.
     Duplicate {
         /// Leaf index of the first execution.
         leaf_index: u64,
-        /// Partition whose log has that leaf, if the agent has moved since.
+        /// The partition whose log contains that leaf, if the agent has since moved to another
+        /// partition.
         group: Option<GroupId>,
     },
-    /// The same request id came with another content. No leaf.
+    /// The request id was already used with different content. No audit leaf is added.
     Conflict {
         /// Leaf index of the first execution.
         leaf_index: u64,
-        /// Partition whose log has that leaf, if the agent has moved since.
+        /// The partition whose log contains that leaf, if the agent has since moved to another
+        /// partition.
         group: Option<GroupId>,
     },
-    /// The request's time is older than the tenant's memory. No leaf.
+    /// The request is too old for the deduplication table to tell whether it was already executed.
+    /// No audit leaf is added.
     TooOld {
-        /// Requests at or before this time are refused, milliseconds since 1970.
+        /// Requests issued at or before this time, in milliseconds since the Unix epoch, are
+        /// refused.
         low_water_ms: u64,
     },
-    /// The evaluation no longer matches the state and must be repeated. No leaf, no charge.
+    /// The evaluation no longer matches the state and must be repeated. Nothing is charged, and no
+    /// audit leaf is added.
     Stale(Stale),
-    /// This group does not know the tenant yet. No leaf.
+    /// This partition has not learned of the tenant yet. No audit leaf is added.
     UnknownTenant,
-    /// The agent is new, and its tenant has so many held or terminated agents that it gets no new
-    /// one. No leaf.
+    /// A new agent cannot be admitted, because its tenant has too many held or terminated agents,
+    /// which cannot be evicted. No audit leaf is added.
     AgentsFull,
-    /// A hold was placed or lifted. Adds a leaf.
+    /// A hold was placed or lifted. Adds an audit leaf.
     HoldChanged {
         /// Status of the agent after the change.
         status: AgentStatus,
         /// Epoch of the agent after the change.
         epoch: u64,
-        /// Approvers still needed for the release; 0 without a hold, or if one is enough.
+        /// Number of approvers still needed to release the agent. It is 0 if the agent has no hold,
+        /// or if one caller can lift the hold alone.
         missing: u8,
     },
-    /// Control facts were applied. Adds a leaf.
+    /// Control updates were applied. Adds an audit leaf.
     ControlApplied {
-        /// Control revision of the group after the change.
+        /// Control revision of the partition after the change.
         revision: ControlRevision,
     },
-    /// Nothing changed (a tick, or control facts already applied). No leaf.
+    /// The command needs no audit leaf and has no result, for example a tick or a batch of control
+    /// updates that was already applied.
     NoEffect,
-    /// The action would be allowed, but this group's shares of leased limits are too small. The
-    /// leader must send these requests to the parents at once and then evaluate again. They are
-    /// sorted by limit number, from one to `LIMITS_MATCHING_MAX`. No leaf, no charge. The group
-    /// briefly holds back the shares that it already has.
+    /// The action would be allowed, but this partition's leases on shared limits are too small.
+    ///
+    /// The leader must immediately send these requests to the parent partitions and then evaluate
+    /// the action again. The list is sorted by limit number and has between 1 and
+    /// `LIMITS_MATCHING_MAX` entries. In the meantime, the partition briefly sets aside the leased
+    /// units that it already has. Nothing is charged, and no audit leaf is added.
     LeaseShort(Vec<LeaseDemandV1>),
-    /// The parent answered a request for a lease. No leaf.
+    /// This partition, as the parent, responded to a lease request. No audit leaf is added.
     LeaseGranted {
-        /// Begin and end of this lifetime of the child's share, see
+        /// Start and end of the current lifetime of the child's lease. See
         /// [`Granted`](crate::quota::lease::Granted).
         life_ns: (u64, u64),
         /// Total units granted to the child in this lifetime.
         granted: u64,
-        /// Units that the child holds less, according to its request.
+        /// Number of units by which the child's lease has shrunk, according to the counters in its
+        /// request.
         freed: u64,
-        /// Nanoseconds until enough units are available; 0 if they are available now or the time is
-        /// unknown.
+        /// Nanoseconds until enough units are available, or 0 if they are available now or the time
+        /// is unknown.
         wait_ns: u64,
-        /// Other groups that may hold some of the rest.
+        /// Other child partitions that may still hold units of the limit.
         others: Vec<u32>,
-        /// Units used by all groups together, as far as reported.
+        /// Total usage of the limit that all partitions have reported so far.
         used: u64,
     },
-    /// The child received or returned a share. No leaf.
+    /// This partition, as a child, received or returned leased units. No audit leaf is added.
     LeaseChanged(CountersV1),
-    /// A reservation was settled. Adds a leaf.
+    /// A reservation was settled. Adds an audit leaf.
     Settled(SettledV1),
-    /// Repeats of a denial were recorded. Adds a leaf.
+    /// Repeats of a denial were recorded. Adds an audit leaf.
     RepeatsNoted,
-    /// The reservation does not exist, or ended too long ago. No leaf.
+    /// The reservation does not exist, or ended too long ago. No audit leaf is added.
     NoReservation,
-    /// An approval was granted or denied. Adds a leaf.
+    /// An approval was granted, denied or closed. Adds an audit leaf.
     Reviewed(ApprovalResolvedV1),
-    /// The approval does not exist, or ended too long ago. No leaf.
+    /// The approval does not exist, or ended too long ago. No audit leaf is added.
     NoApproval,
-    /// Key-encryption keys, or the wrapping of subject keys, changed. No leaf.
+    /// The key-encryption keys or the wrapped subject keys changed. No audit leaf is added.
     KeysChanged,
-    /// The keys of these subjects were destroyed. Adds a leaf. At least one, at most
-    /// [`ERASED_PER_LEAF`](crate::subject::ERASED_PER_LEAF).
+    /// The keys of these data subjects were destroyed. The list has between 1 and
+    /// [`ERASED_PER_LEAF`](crate::subject::ERASED_PER_LEAF) entries. Adds an audit leaf.
     Erased(Vec<ErasedV1>),
-    /// A step of a transfer between partitions took effect. No leaf.
+    /// A step of a state transfer between partitions took effect. No audit leaf is added.
     Transferred,
-    /// The agent's slot is not decided in this partition now. Nothing was executed. No leaf.
+    /// This partition does not currently own the agent's slot, so the command was not executed. No
+    /// audit leaf is added.
     SlotElsewhere,
-    /// A notice was recorded. Adds a leaf.
+    /// A notice was recorded. Adds an audit leaf.
     Noticed,
 }
 
 impl OutcomeV1 {
-    /// True if the outcome adds a leaf.
+    /// Returns `true` if the outcome adds a leaf to the audit log.
     pub fn makes_leaf(&self) -> bool {
         matches!(
             self,
@@ -118,124 +129,129 @@ impl OutcomeV1 {
     }
 }
 
-/// Reason why an evaluation is stale.
+/// The reason why a command was rejected as stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Stale {
-    /// It was proposed in another term.
+    /// The command was proposed in a different Raft term.
     Term,
-    /// It used another policy revision than the one in force.
+    /// The action was evaluated with a policy revision or bundle that no longer applies to the
+    /// agent.
     Policy,
     /// The part of the agent's state that policy can see has changed.
     Agent,
-    /// No policy is in force.
+    /// No policy bundle is active.
     NoPolicy,
-    /// The body was encrypted under a key that is not the subject's current one.
+    /// The body was encrypted with a key that is not the data subject's current key.
     Keys,
-    /// The proposer did not know the newest pattern of tools in a limit or hold, or the newest
-    /// settings of a tenant.
+    /// The command was built before the latest change to a tool pattern in a limit or hold, or to
+    /// the settings of a tenant.
     Patterns,
 }
 
-/// A decision: `max(policy, state, holds, limits, risk tier)`.
+/// A decision. Its verdict is the most severe of the verdicts from policy, the agent's status,
+/// holds, limits and the risk tier.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecidedV1 {
     /// The final verdict.
     pub verdict: Verdict,
-    /// Reasons, most severe first, at most `REASONS_MAX`.
+    /// Up to `REASONS_MAX` reasons for the verdict, most severe first.
     pub reasons: Vec<ReasonV1>,
     /// Status of the agent after the decision.
     pub status: AgentStatus,
     /// Epoch of the agent after the decision.
     pub epoch: u64,
-    /// Risk of the action with the agent's history, 0..1000. In the gray zone, blended with a
-    /// model's score if the command has one.
+    /// Risk score of the action, from 0 to 1000, taking the agent's history into account. If the
+    /// rule-based score is in the gray zone and the command carries a model's score, this is a
+    /// blend of both.
     pub risk: u16,
-    /// Tier of the agent's profile after the decision. Profiles learn only the rules' score.
+    /// The agent's risk tier after the decision. The tier depends only on rule-based scores.
     pub tier: RiskTier,
-    /// Terms of the risk sum: behaviour, severity, frequency, recency, each 0..1000, then the
-    /// decayed history.
+    /// The five terms of the risk score, each from 0 to 1000: behaviour, severity, frequency,
+    /// recency and decayed history.
     pub risk_terms: [u16; 5],
-    /// Every limit that matched, sorted by number.
+    /// The state of every limit that matched the action, sorted by limit number.
     pub quota: Vec<QuotaV1>,
-    /// Nanoseconds until every violated limit would pass; 0 if none is violated or waiting does not
-    /// help.
+    /// Nanoseconds until the action would be within all exceeded limits. It is 0 if no limit is
+    /// exceeded or if waiting would not help.
     pub retry_after_ns: u64,
-    /// Latest control revision that the group had applied.
+    /// Latest control revision that the partition had applied.
     pub control_rev: ControlRevision,
-    /// Unusual behaviour in this action, sorted by detector (see `behaviour`).
+    /// Behavioural findings for this action, sorted by detector number (see `behaviour`).
     pub findings: Vec<DetectionV1>,
-    /// Shares about which the leader should ask their parents in the background. At most
-    /// `LIMITS_MATCHING_MAX`, by limit number. Not in the leaf.
+    /// Leases for which the leader should contact the parent partition in the background. The list
+    /// is sorted by limit number, has at most `LIMITS_MATCHING_MAX` entries and is not stored in
+    /// the audit leaf.
     pub ahead: Vec<LeasePrefetchV1>,
 }
 
-/// A reason as a number. The HTTP and QUIC APIs turn it into text.
+/// A reason for a verdict in compact form. The HTTP and QUIC APIs render it as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ReasonV1 {
-    /// The policy's verdict. The evaluation names the rules.
+    /// Policy produced this verdict. The evaluation lists the rules that matched.
     Policy(Verdict),
-    /// The agent's status.
+    /// The agent is restricted, quarantined or terminated.
     AgentState(AgentStatus),
-    /// A hold on the agent.
+    /// An operator has placed a hold on the agent.
     AgentHold,
-    /// A hold on the tenant or the cluster, by id.
+    /// The tenant-wide or cluster-wide hold with this id matches the action.
     Hold(ControlRevision),
     /// A limit is exhausted.
     QuotaExceeded(LimitNumber),
     /// The action costs more than the limit's cap.
     CostAboveCap(LimitNumber),
-    /// The agent's risk tier.
+    /// The risk score is in this tier, which restricts the action.
     RiskTier(RiskTier),
-    /// The agent or its tenant has as many live reservations as it may, or the action would hold
-    /// too many counters.
+    /// The agent or its tenant has reached its maximum number of live reservations, or the action
+    /// would reserve units on too many counters.
     ReservationsFull,
-    /// A rule of automatic quarantine holds the agent.
+    /// This automatic quarantine rule has placed a hold on the agent.
     AutomaticHold(RuleNumber),
-    /// The escalation opened an approval that expires at this log time.
+    /// The escalation created an approval that expires at this log time.
     ApprovalOpened(u64),
-    /// The agent or its tenant has as many approvals as it may.
+    /// The agent or its tenant has reached its maximum number of approvals.
     ApprovalsFull,
-    /// The approval with this leaf index lifted the escalation.
+    /// The approval with this leaf index allowed the escalated action.
     Approved(u64),
     /// The approval with this leaf index is invalid.
     InvalidApproval(InvalidApproval, u64),
-    /// A limit needs another counter, and the tenant has as many as it may.
+    /// This limit needs a new counter, but the tenant has reached its maximum number of counters.
     CountersFull(LimitNumber),
-    /// The agent makes the same call again and again, at least this many times in a row.
+    /// The agent has repeated the same calls at least this many times in a row.
     Repetition(u16),
-    /// The risk is a blend of two scores.
+    /// The risk score is a blend of the rule-based score and a model's score.
     Blended {
-        /// Score of the rules.
+        /// The rule-based risk score.
         rule: u16,
-        /// Score of the caller's model.
+        /// The risk score from the caller's model.
         model: u16,
     },
-    /// This limit of money binds the model call, which has no cost in its currency.
+    /// This monetary limit applies to the model call, but the call has no cost in the limit's
+    /// currency.
     Unpriced(LimitNumber),
 }
 
-/// Reason why an action's approval is invalid.
+/// The reason why an action cannot use the approval that it refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
 pub enum InvalidApproval {
-    /// It does not exist, belongs to another agent, or was forgotten.
+    /// The approval does not exist, belongs to another agent, or has been deleted.
     Unknown = 0,
-    /// It is not decided yet.
+    /// The approval is still pending.
     Pending = 1,
-    /// It was denied.
+    /// The approval was denied.
     Denied = 2,
-    /// It has expired.
+    /// The approval has expired.
     Expired = 3,
-    /// It was used before.
+    /// The approval has already been used.
     Used = 4,
-    /// It belongs to another action.
+    /// The approval was requested for a different action.
     Mismatch = 5,
-    /// The policy has changed since it was opened.
+    /// The policy has changed since the approval was created.
     Invalidated = 6,
 }
 
 impl InvalidApproval {
-    /// All reasons. The position is the number in leaves.
+    /// All variants. Audit leaves encode a variant as its index in this array.
     pub const ALL: [InvalidApproval; 7] = [
         InvalidApproval::Unknown,
         InvalidApproval::Pending,
@@ -247,26 +263,26 @@ impl InvalidApproval {
     ];
 }
 
-/// An answered or expired approval.
+/// An approval that was answered or has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalResolvedV1 {
-    /// Approved, denied or expired.
+    /// The new state: approved, denied, closed or expired.
     pub state: ApprovalState,
-    /// Leaf index of the decision that escalated.
+    /// Leaf index of the decision that escalated the action.
     pub decision: u64,
     /// Slot of the agent.
     pub slot: Slot,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
     /// Keyed digest of the action.
     pub digest: KeyedId,
-    /// Approver; none if it expired.
+    /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired or was closed.
     pub approver: KeyedId,
 }
 
-/// Kind of a reservation's end.
+/// How a reservation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
 pub enum ReservationEndV1 {
@@ -274,50 +290,53 @@ pub enum ReservationEndV1 {
     Committed = 0,
     /// All units were returned.
     Released = 1,
-    /// The time was over without a settlement. All units were returned, or else all were charged.
+    /// The reservation expired without a settlement. Its units were either all returned or all
+    /// charged.
     Expired = 2,
-    /// The used units replaced those that an expiry had charged.
+    /// A settlement arrived after expiry, and its actual usage replaced the amount charged at
+    /// expiry.
     Late = 3,
 }
 
 impl ReservationEndV1 {
-    /// All kinds. The position is the number in leaves.
+    /// All variants. Audit leaves encode a variant as its index in this array.
     pub const ALL: [ReservationEndV1; 4] =
         [ReservationEndV1::Committed, ReservationEndV1::Released, ReservationEndV1::Expired, ReservationEndV1::Late];
 
-    /// The JSON word.
+    /// Returns the name used in JSON.
     pub fn as_str(self) -> &'static str {
         ["committed", "released", "expired", "late"][self as usize]
     }
 }
 
-/// The end of a reservation.
+/// A reservation that has been settled or has expired.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettledV1 {
-    /// Kind of the end.
+    /// How the reservation ended.
     pub end: ReservationEndV1,
-    /// Leaf index of the decision with the reservation.
+    /// Leaf index of the decision that created the reservation.
     pub decision: u64,
     /// Slot of the agent.
     pub slot: Slot,
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent.
+    /// Keyed id of the agent.
     pub agent: KeyedId,
     /// MAC of the settlement's content.
     pub content: [u8; 8],
-    /// (unit, reserved, used), sorted by unit.
+    /// One `(unit, reserved, used)` tuple per unit, sorted by unit.
     pub costs: Vec<(KeyedId, u64, u64)>,
-    /// Every limit in force that had a part of the reservation, by number.
+    /// The state of every active limit on which units were reserved, sorted by limit number.
     pub quota: Vec<SettledQuotaV1>,
 }
 
 /// One limit's state after a reservation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettledQuotaV1 {
-    /// State of the limit. Never violated.
+    /// State of the limit. Its `violated` flag is never set.
     pub quota: QuotaV1,
-    /// Units used beyond the reservation that the limit's overrun policy does not charge.
+    /// Units used in excess of the reservation that were not charged because of the limit's overrun
+    /// policy.
     pub uncharged: u64,
 }
 
@@ -327,27 +346,27 @@ pub struct SettledQuotaV1 {
 )]
 #[repr(u8)]
 pub enum RiskTier {
-    /// Below 250.
+    /// Scores below 250.
     #[default]
     Low = 0,
-    /// 250..499.
+    /// Scores from 250 to 499.
     Normal = 1,
-    /// 500..749.
+    /// Scores from 500 to 749.
     High = 2,
-    /// 750 and above.
+    /// Scores of 750 and above.
     Elevated = 3,
 }
 
 impl RiskTier {
-    /// All tiers. The position is the number in leaves.
+    /// All variants. Audit leaves encode a variant as its index in this array.
     pub const ALL: [RiskTier; 4] = [RiskTier::Low, RiskTier::Normal, RiskTier::High, RiskTier::Elevated];
 
-    /// The JSON word.
+    /// Returns the name used in JSON.
     pub fn as_str(self) -> &'static str {
         ["low", "normal", "high", "elevated"][self as usize]
     }
 
-    /// The tier of a score.
+    /// Returns the tier that contains `score`.
     pub fn of(score: u16) -> Self {
         Self::ALL[usize::from(score / 250).min(3)]
     }
@@ -356,22 +375,23 @@ impl RiskTier {
 /// One limit's state after the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuotaV1 {
-    /// The limit.
+    /// Number of the limit.
     pub limit: LimitNumber,
-    /// Burst (rate) or cap (others).
+    /// The burst size of a rate limit, or the cap of any other limit.
     pub cap: u64,
     /// Units left after the decision.
     pub remaining: u64,
-    /// Nanoseconds until the full amount is available again; `u64::MAX` for never.
+    /// Nanoseconds until the full amount is available again, or `u64::MAX` if it never will be.
     pub reset_ns: u64,
-    /// True if it refused the action, or would have refused it in shadow and soft mode.
+    /// Whether the limit blocked the action. In shadow and soft mode, whether it would have done
+    /// so.
     pub violated: bool,
-    /// Enforce, or only count.
+    /// Whether the limit is enforced or only counts usage.
     pub mode: LimitMode,
 }
 
-/// Permanent number of a rule: the control revision that set it and, in the lowest byte, its
-/// position in the set, from 1.
+/// Permanent id of an automatic quarantine rule. The lowest byte is the rule's 1-based position in
+/// its rule set, and the higher bytes are the control revision that stored the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RuleNumber(pub u64);
 
@@ -380,12 +400,12 @@ impl RuleNumber {
         Self(revision.0 << 8 | (position as u64 + 1) & 0xff)
     }
 
-    /// The control revision that set the rule.
+    /// Returns the control revision that stored the rule.
     pub fn revision(self) -> u64 {
         self.0 >> 8
     }
 
-    /// The rule's position in its set, from 1.
+    /// Returns the rule's 1-based position in its rule set.
     pub fn place(self) -> u64 {
         self.0 & 0xff
     }
@@ -395,22 +415,23 @@ impl RuleNumber {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
 pub enum ApprovalState {
-    /// Not decided yet.
+    /// The approval is waiting for an approver.
     Pending = 0,
-    /// The agent may do the action once.
+    /// The agent may perform the action, by default once.
     Approved = 1,
-    /// The agent may not do the action.
+    /// The approver has denied the action.
     Denied = 2,
-    /// Not decided in time, or not used in time.
+    /// The approval was not answered in time, or was approved but not used in time.
     Expired = 3,
-    /// An action was allowed because of it.
+    /// The approval has allowed an action and has no uses left.
     Used = 4,
-    /// Nobody waits for it any more, because the agent's user has dealt with the question.
+    /// The approval is no longer needed, because the agent's user has handled the approval prompt
+    /// directly.
     Closed = 5,
 }
 
 impl ApprovalState {
-    /// All states. The position is the number in snapshots and leaves.
+    /// All variants. Snapshots and audit leaves encode a variant as its index in this array.
     pub const ALL: [ApprovalState; 6] = [
         ApprovalState::Pending,
         ApprovalState::Approved,
@@ -420,22 +441,22 @@ impl ApprovalState {
         ApprovalState::Closed,
     ];
 
-    /// The JSON word.
+    /// Returns the name used in JSON.
     pub fn as_str(self) -> &'static str {
         ["pending", "approved", "denied", "expired", "used", "closed"][self as usize]
     }
 
-    /// True if the state may still change.
+    /// Returns `true` if the approval is pending or approved, so that its state can still change.
     pub fn is_open(self) -> bool {
         matches!(self, Self::Pending | Self::Approved)
     }
 }
 
-/// A share whose parent the leader should ask in the background.
+/// A lease for which the leader should contact the parent partition in the background.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LeasePrefetchV1 {
-    /// The lease.
+    /// Key of the lease.
     pub lease: LeaseKey,
-    /// True if asked for an action that may use the reserved part of the limit.
+    /// Whether the request is for a critical action, which may use the reserved part of the limit.
     pub is_critical: bool,
 }

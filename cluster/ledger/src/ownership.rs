@@ -1,30 +1,33 @@
-//! The slots that a partition decides, and its part in handoffs (`ledger::handoff`).
+//! Tracks which slots a partition owns and the progress of its handoffs (see `ledger::handoff`).
 
 use nethical_protocol::control::ControlFact;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
 
-/// Ownership of slots, as one ledger knows it.
+/// One partition's view of slot ownership.
 ///
-/// A partition from the bootstrap begins without foreign slots. No topology ever names it for a
-/// slot that it has neither begun with nor adopted, so it need only refuse those that it released.
+/// A partition created at bootstrap starts with an empty `foreign` list. No topology ever routes a
+/// slot to a partition that neither owned it initially nor adopted it, so the partition only has to
+/// refuse the slots that it has released.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Ownership {
-    /// Slots that are refused here, in order.
+    /// The slots that this partition refuses to serve, in ascending order.
     pub(crate) foreign: Vec<Slot>,
-    /// Lowest id of a handoff that may still begin here. Ids rise, so none begins twice.
+    /// Lowest handoff id that this partition still accepts. Ids increase, so no handoff can start
+    /// twice.
     pub(crate) next_id: u64,
-    /// Id of the last handoff in which slots left.
+    /// Id of the last handoff in which this partition gave up slots.
     pub last_release: Option<u64>,
-    /// State that was released, until its handoff has ended.
+    /// The frozen state of released slots, which is kept until their handoff has finished.
     pub released: Option<Released>,
-    /// The handoff whose state is awaited.
+    /// The incoming handoff whose state this partition is waiting for.
     pub expected: Option<IncomingHandoff>,
     /// Id and slots of the last handoff whose state was adopted.
     pub adopted: Option<(u64, Vec<Slot>)>,
-    /// Log times at which slots arrived, in nanoseconds since 1970 and in order. Slots move only
-    /// while a home grows, so there are few.
+    /// Log times at which this partition adopted slots, in nanoseconds since the Unix epoch and in
+    /// ascending order. The list is short, because slots move only when a home grows.
     pub arrivals_ns: Vec<u64>,
-    /// Other partitions whose logs may have earlier records of the agents here, in order.
+    /// Sorted ids of the other partitions whose audit logs may contain earlier records of this
+    /// partition's agents.
     pub predecessors: Vec<GroupId>,
 }
 
@@ -33,11 +36,11 @@ pub struct Ownership {
 pub struct Released {
     /// Id of the handoff.
     pub id: u64,
-    /// Log time of the release, nanoseconds since 1970.
+    /// Log time of the release, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// Control revision at the release.
+    /// Control revision of the source at the time of the release.
     pub control_rev: ControlRevision,
-    /// Snapshot of a ledger with only that state.
+    /// Snapshot of a ledger that contains only the state of the released slots.
     pub copy: Vec<u8>,
 }
 
@@ -46,15 +49,17 @@ pub struct Released {
 pub struct IncomingHandoff {
     /// Id of the handoff.
     pub id: u64,
-    /// Control revision at which the wait began.
+    /// Control revision at which this partition started waiting for the state.
     pub since: ControlRevision,
-    /// Erasures since then, which the state may have missed: revision, tenant, and subject or none
-    /// for the whole tenant. Bounded by the cluster's erasures and tenants.
+    /// Erasures after `since`, which the incoming state may have missed. Each tuple contains the
+    /// revision, the tenant and the data subject, where `None` means the whole tenant. The length
+    /// is bounded by the number of erasures and tenants in the cluster.
     pub(crate) erased: Vec<(ControlRevision, KeyedId, Option<KeyedId>)>,
 }
 
 impl Ownership {
-    /// Notes a control fact that removes state of agents, if some is on its way here.
+    /// While a handoff is incoming, records each control update that erases agent state, so that
+    /// the erasure can be applied to the state when it arrives.
     pub(crate) fn note(&mut self, revision: ControlRevision, fact: &ControlFact) {
         let Some(expected) = &mut self.expected else { return };
         let (tenant, subject) = match fact {

@@ -1,25 +1,34 @@
-//! Limits. All limits that match an action are judged together at one log position. Either all are
-//! charged or none.
+//! Enforcement of limits. All limits that match an action are checked together at one log position,
+//! and either all of them are charged or none is.
 //!
-//! - A denied action charges nothing, whatever the reason.
-//! - An enforced limit without enough quota refuses the action. The answer names each such limit.
-//! - A shadow limit never refuses. It counts only actions that it would admit and that go ahead.
-//! - A soft limit never refuses. It counts every action that goes ahead, even beyond its cap.
-//! - Tenants share the group's capacity for counters ([`crate::share`]). If a tenant's share has no
-//!   capacity for another one, an enforced limit refuses, and other limits do not count. Counters
-//!   of lifetime caps go only with their limit, all others once they are not in use.
-//! - Reserved units are charged like any cost. When the outcome is known, the used units replace
-//!   them ([`Quota::settle_reserved_units`]).
-//! - A concurrency limit counts reservations. An action without a reservation needs one free
-//!   place but does not take it.
-//! - A limit may reserve a part of its cap for critical actions.
-//! - A limit matches only actions with a cost in its unit. A limit for all tenants counts 1 each.
-//! - If limits of money bind a model call, one of them must count it ([`Quota::unpriced_limit`]).
+//! - A denied action is not charged, whatever the reason for the denial.
+//! - An enforced limit denies an action if too little quota is left. The decision names every limit
+//!   that denied the action.
+//! - A shadow limit never denies an action. It counts an action only if the action is allowed and
+//!   is within the limit.
+//! - A soft limit never denies an action. It counts every allowed action, even beyond its cap.
+//! - A partition stores a bounded number of counters, and each tenant has a fair share of them
+//!   ([`crate::share`]). If an action needs a new counter and the tenant has used up its share, an
+//!   enforced limit denies the action, and other limits do not count it. The counters of a lifetime
+//!   cap are removed only when the limit is removed. All other counters are removed once their
+//!   usage is zero.
+//! - Reserved units are charged like any other cost. When the reservation is settled, the actual
+//!   usage replaces them ([`Quota::settle_reserved_units`]).
+//! - A concurrency limit counts reservations. An action without a reservation is allowed only if
+//!   there is room for one more reservation, but the action is not counted.
+//! - A limit can set aside part of its cap for critical actions.
+//! - A limit matches only actions that have a cost in the limit's unit. A cluster-wide limit, which
+//!   applies to all tenants, counts each action as 1.
+//! - If monetary limits apply to a model call, at least one of them must be able to count the call
+//!   ([`Quota::unpriced_limit`]).
 //!
-//! Keys of counters start with the slot, and counters hold absolute log times. Unused ones are
-//! removed a few at a time. A limit over agents of several slots is exact for tenants with
-//! placement `single`. For others it is *leased*, see [`lease`], and [`overdraft`] if it never
-//! refuses.
+//! Counter keys start with the slot, and counters store absolute log times. Unused counters are
+//! removed a few at a time.
+//!
+//! A limit that covers several agents has one exact counter if the tenant's placement is `single`.
+//! Otherwise the agents are in different partitions, and the limit is *shared*: each partition
+//! spends a lease of it. See [`lease`], and [`overdraft`] for shared limits in shadow and soft
+//! mode.
 
 use sha2::{Digest, Sha256};
 
@@ -53,37 +62,39 @@ use bucket::{Bucket, CapacityCheck};
 use lease::{Leases, slot_of_lease};
 use table::{Limit, LimitTable};
 
-/// Counters visited per decision by the sweep. A small constant cost.
+/// Number of counters that the sweep visits per decision. This keeps its cost small and constant.
 const SWEPT_PER_DECISION: usize = 2;
 
-/// The parts of an action that limits match and count by.
+/// The attributes of an action that determine which limits match it and which counters it is
+/// charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subject<'a> {
-    /// The agent.
+    /// The agent that performs the action.
     pub actor: ActorKeys,
-    /// The session; none if absent.
+    /// The action's session, or `KeyedId::NONE` if it has none.
     pub session: KeyedId,
-    /// The cohort; none if absent.
+    /// The agent's cohort, or `KeyedId::NONE` if it has none.
     pub cohort: KeyedId,
     /// The tool's canonical name.
     pub tool: KeyedId,
-    /// Its other names, see [`DecideV1::also`](crate::command::DecideV1::also).
+    /// The tool's other names. See [`DecideV1::also`](crate::command::DecideV1::also).
     pub also: &'a [KeyedId],
-    /// The region.
+    /// The action's region.
     pub region: KeyedId,
-    /// The person behind the agent; none if absent.
+    /// The user for whom the agent acts, or `KeyedId::NONE` if there is none.
     pub user: KeyedId,
-    /// True if the action may use the reserved part of limits.
+    /// Whether the action may use the part of a limit that is set aside for critical actions.
     pub is_critical: bool,
-    /// True if the action has waited for shares of leased limits. It may then use the units held
-    /// back, and its parents' refusals apply to it.
+    /// Whether the action has already waited for leases of shared limits. If so, it may spend the
+    /// units that are pinned for waiting actions, and a parent partition's refusal applies to it
+    /// for longer.
     pub has_asked: bool,
 }
 
-/// Cost of an action for one limit.
+/// The amount that an action requests from one limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
-    /// Number of units.
+    /// The cost, in the limit's unit.
     pub cost: u64,
     /// See [`Subject::is_critical`].
     pub is_critical: bool,
@@ -92,27 +103,30 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Claim for a settlement. It is charged whatever is left.
+    /// Creates the claim for a settlement, which is charged regardless of the remaining quota.
     fn settling(cost: u64) -> Self {
         Self { cost, is_critical: false, has_asked: true }
     }
 }
 
-/// Key of a counter. The slot comes first, so that a slot is one contiguous range.
+/// The key of a counter. The slot comes first, so that the counters of a slot form one contiguous
+/// range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BucketKey {
-    /// Slot of the agents that it counts.
+    /// The slot of the agents that are counted. For a shared limit, the slot that determines the
+    /// parent partition.
     pub slot: Slot,
-    /// The limit.
+    /// The limit that the counter belongs to.
     pub limit: LimitNumber,
-    /// Control revision that created the limit. Distinguishes counters of a removed limit with the
-    /// same number.
+    /// The control revision that created the limit. It distinguishes the limit's counters from the
+    /// counters of a removed limit with the same number.
     pub born: ControlRevision,
-    /// Id of the limit's key parts, see [`Subject::counter`].
+    /// The id of the values of the limit's key parts. See [`Subject::counter`].
     pub key: KeyedId,
-    /// Tenant whose capacity the counter takes; none if it counts several tenants.
+    /// The tenant whose share of counters this counter occupies, or `KeyedId::NONE` if it counts
+    /// the actions of several tenants.
     pub tenant: KeyedId,
-    /// The agent among the key parts, if there is one.
+    /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
 }
 
@@ -123,15 +137,18 @@ impl<V> TenantOwned<V> for BucketKey {
 }
 
 impl Subject<'_> {
-    /// An agent's action that names nothing else.
+    /// Creates a subject for the agent, with no other attributes set.
     pub fn of(actor: ActorKeys) -> Self {
         let (session, cohort, tool, region, user) = Default::default();
         Self { actor, session, cohort, tool, also: &[], region, user, is_critical: false, has_asked: false }
     }
 
-    /// Returns the id of the action's values for the parts of a limit's key. The tenant is left out
-    /// if the limit belongs to one tenant. A single remaining part is used as it is. Several are
-    /// hashed (SHA-256, 16 bytes) in the limit's order.
+    /// Returns an id for the action's values of the limit's key parts, such as its agent and
+    /// session.
+    ///
+    /// The tenant part is skipped if the limit belongs to a single tenant. If one part remains, its
+    /// id is returned unchanged. If several remain, they are hashed in the order in which the limit
+    /// lists them (SHA-256, truncated to 16 bytes).
     pub fn key_for(&self, limit: &LimitFact) -> KeyedId {
         let part = |part: &KeyPart| match part {
             KeyPart::Tenant => limit.tenant.is_none().then_some(self.actor.tenant),
@@ -150,9 +167,10 @@ impl Subject<'_> {
         }
     }
 
-    /// Returns the key of the action's counter for a limit.
+    /// Returns the key of the counter that `limit` charges for this action.
     pub fn counter(&self, limit: &Limit) -> BucketKey {
-        // The ids of all parts are the tenant's own, so only a counter without parts has several.
+        // Keyed ids differ between tenants, so only a limit with an empty key can have a counter
+        // that spans several tenants.
         let tenant = if limit.fact.key.is_empty() { limit.fact.tenant } else { self.actor.tenant };
         let key = self.key_for(&limit.fact);
         let number = limit.fact.number;
@@ -187,20 +205,21 @@ fn hash_of(parts: impl Iterator<Item = KeyedId>) -> KeyedId {
     key
 }
 
-/// Limits of this group's tenants, and their counters.
+/// The limits of this partition's tenants, and their counters.
 #[derive(Debug, Clone, Default)]
 pub struct Quota {
     pub(crate) limits: LimitTable,
     pub(crate) buckets: FairMap<BucketKey, Bucket>,
-    /// Shares of limits that span partitions, as parent and as child.
+    /// The leases of shared limits, both those that this partition holds as a child and those that
+    /// it has granted as a parent.
     pub(crate) leases: Leases,
-    /// Last counter visited by the sweep. Part of the state, because it determines the remaining
-    /// counters.
+    /// The last counter that the sweep visited. It is part of the replicated state because it
+    /// determines which counters are removed next.
     pub(crate) swept_to: Option<BucketKey>,
 }
 
 impl Quota {
-    /// Judges an action by every matching limit. Changes nothing.
+    /// Checks an action against every matching limit, without changing any state.
     pub fn judge(&self, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaCheck {
         let mut items = Vec::with_capacity(4);
         for limit in self.limits.binding(subject.actor.tenant) {
@@ -218,8 +237,11 @@ impl Quota {
         QuotaCheck { now_ns, items }
     }
 
-    /// The first enforced limit of money that binds a model call, if none of those that bind it counts
-    /// it. Such a call would be free.
+    /// Returns the first enforced monetary limit that applies to a model call, if no applicable
+    /// monetary limit can count the call.
+    ///
+    /// A limit cannot count a call that has no cost in the limit's unit. Without this check, such a
+    /// call would be free.
     pub fn unpriced_limit(&self, subject: &Subject<'_>, costs: &[CostV1]) -> Option<LimitNumber> {
         let of_tenant = self.limits.of(subject.actor.tenant).iter();
         let mut binding = of_tenant.filter(|limit| limit.fact.is_money && subject.is_subject_to(limit));
@@ -229,7 +251,8 @@ impl Quota {
         binding.find(|limit| limit.fact.mode == LimitMode::Enforce).map(|limit| limit.fact.number)
     }
 
-    /// True if a reservation holds units of a limit that is in force, and not a place in flight.
+    /// Returns `true` if the limit that `hold` refers to still exists and counts units, which means
+    /// that it is not a concurrency limit.
     pub fn reserves_units(&self, hold: &Hold, now_ns: u64) -> bool {
         let limit = self.limits.version(hold.key.limit, hold.key.born);
         limit.is_some_and(|limit| !limit.meter(now_ns).counts_reservations())
@@ -254,8 +277,8 @@ impl Quota {
                 }
                 LimitMode::Shadow | LimitMode::Soft => open.check_with_overdraft(&share, claim, now_ns),
             };
-            // Units that this group holds are certainly available, even if the parent's information
-            // is old.
+            // The units in this partition's lease are certainly unspent, even if the parent's
+            // latest report of the total usage is out of date.
             let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
             let used = share.total_used(meter, now_ns).min(most);
             (fit, used, meter.time_until_unused_ns(used, now_ns))
@@ -285,15 +308,17 @@ impl Quota {
         }
     }
 
-    /// True if there is capacity for another counter of the tenant.
+    /// Returns `true` if there is room for another counter of this tenant.
     fn admits(&self, tenant: KeyedId) -> bool {
         self.buckets.tenants().admits(tenant, COUNTERS_PER_GROUP_MAX)
     }
 
-    /// Charges the judged limits if the action goes ahead. Returns the state of the limits, by
-    /// number. Then sweeps a few other counters, see [`Quota::sweep`]. If more than
-    /// `LIMITS_MATCHING_MAX` limits match, all are judged and charged, and the result prefers the
-    /// violated ones.
+    /// Charges the checked limits if the action is allowed, and returns their state, ordered by
+    /// limit number.
+    ///
+    /// This also sweeps a few counters; see [`Quota::sweep`]. If more than `LIMITS_MATCHING_MAX`
+    /// limits match, all of them are still checked and charged, but the result is truncated, and
+    /// violated limits are included first.
     pub fn settle(&mut self, mut judgement: QuotaCheck, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         let mut made = 0;
@@ -306,12 +331,13 @@ impl Quota {
                 }
             }
         }
-        // Visits more counters than it creates, so that unused ones do not accumulate.
+        // The sweep visits more counters than were just created, so unused counters cannot
+        // accumulate.
         self.sweep(now_ns, SWEPT_PER_DECISION + 2 * made);
         reports(judgement.items)
     }
 
-    /// State of the limits as [`Quota::settle`] would return it. Charges nothing.
+    /// Returns the state of the limits as [`Quota::settle`] would, but without charging them.
     pub fn preview(&self, mut judgement: QuotaCheck, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         for item in judgement.items.iter_mut().filter(|item| goes_ahead && item.is_charged()) {
@@ -320,7 +346,8 @@ impl Quota {
         reports(judgement.items)
     }
 
-    /// Charges one counter and updates its judgement. True if the counter is new.
+    /// Charges one counter and updates `item` accordingly. Returns `true` if the counter was
+    /// created.
     fn charge(&mut self, item: &mut LimitCheck, now_ns: u64) -> bool {
         let charged = self.charged(item, now_ns);
         if let Some(lease) = item.lease {
@@ -333,8 +360,8 @@ impl Quota {
         self.buckets.insert(item.key, charged).is_none()
     }
 
-    /// Updates a judgement as if the limit had been charged. Returns the new counter, or `None` for
-    /// a leased limit.
+    /// Updates `item` as if the limit had been charged. Returns the counter's new value, or `None`
+    /// for a shared limit.
     fn charged(&self, item: &mut LimitCheck, now_ns: u64) -> Option<Bucket> {
         if item.lease.is_some() {
             item.used = item.used.saturating_add(item.meter.scaled(item.cost));
@@ -347,11 +374,16 @@ impl Quota {
         Some(charged)
     }
 
-    /// Replaces the held units of a reservation by the used ones and returns the state of the
-    /// limit. `None` if the limit no longer exists. If the limit's amounts have changed since, the
-    /// held units stay charged, because it is unknown how many have leaked or expired. This does
-    /// not apply to lifetime and concurrency limits. Units spent from a share of a flow also stay
-    /// spent, because the parent may have refilled them.
+    /// Replaces the units that a reservation set aside in one limit with the units actually used.
+    /// Returns the state of the limit, or `None` if the limit no longer exists.
+    ///
+    /// Unused units are refunded, with two exceptions:
+    ///
+    /// - The limit's amounts have changed since the reservation was made, so it is unknown how many
+    ///   of the reserved units have already leaked or expired. Lifetime caps and concurrency limits
+    ///   are refunded even in this case.
+    /// - The units were spent from a lease of a rate limit or rolling window, so the parent
+    ///   partition may already have refilled them.
     pub fn settle_reserved_units(
         &mut self,
         hold: &Hold,
@@ -381,8 +413,8 @@ impl Quota {
         Some(SettledQuotaV1 { quota: report(&item), uncharged: over - charged })
     }
 
-    /// Visits the next `count` counters in turn. Removes unused ones, and those of removed limits.
-    /// This changes no verdict under the limits in force.
+    /// Visits the next `count` counters in round-robin order, and removes any that are unused or
+    /// belong to a removed limit. This does not change any verdict under the active limits.
     pub fn sweep(&mut self, now_ns: u64, count: usize) {
         let limits = &self.limits;
         self.swept_to = self.buckets.sweep(self.swept_to, count, |key, bucket, _| {
@@ -392,7 +424,8 @@ impl Quota {
     }
 }
 
-/// State of the judged limits, by number. If there are too many, prefers the violated ones.
+/// Returns the state of the checked limits, ordered by limit number. If there are more than
+/// `LIMITS_MATCHING_MAX`, violated limits are included first.
 fn reports(mut items: Vec<LimitCheck>) -> Vec<QuotaV1> {
     if items.len() > LIMITS_MATCHING_MAX {
         items.sort_by_key(|item| (item.fit == CapacityCheck::Available, item.key.limit));
@@ -402,7 +435,8 @@ fn reports(mut items: Vec<LimitCheck>) -> Vec<QuotaV1> {
     items.iter().map(report).collect()
 }
 
-/// Cost of the action in the limit's unit. `None` if the action has none.
+/// Returns the action's cost in the limit's unit, or `None` if it has no cost in that unit. The
+/// cost for a cluster-wide limit is always 1.
 fn cost_of(costs: &[CostV1], limit: &Limit) -> Option<u64> {
     let unit = limit.fact.unit;
     if limit.fact.tenant.is_none() {
@@ -430,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_over_the_tenants_share_refuses_and_is_not_made() {
+    fn a_counter_beyond_the_tenants_share_is_not_created_and_denies_the_action() {
         let costs = [CostV1 { unit: KeyedId::NONE, amount: 1, is_reserved: false }];
         let mut quota = Quota::default();
         quota.limits.set(lifetime(1, LimitMode::Enforce), ControlRevision(1), Placement::Single);
@@ -451,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn of_more_limits_than_a_report_holds_the_violated_ones_are_in_it() {
+    fn a_truncated_report_includes_the_violated_limits() {
         let costs = [CostV1 { unit: KeyedId::NONE, amount: 6, is_reserved: false }];
         let mut quota = Quota::default();
         let last = LIMITS_MATCHING_MAX as u32 + 3;

@@ -1,18 +1,20 @@
-//! Approvals of escalated actions: an escalation opens an approval, a person answers it, and the
-//! action uses it once.
+//! Human approval of escalated actions. An escalation creates an approval, a person approves or
+//! denies it, and the agent then retries the action with the approval.
 //!
-//! - An action names the approval that it claims. The approval must be granted, live and unused.
-//!   It must belong to this agent and exactly this action, and to the policy revision in force.
-//! - The approver may let an approval reach further: to more uses, or to similar actions. The
-//!   leader then finds it for an action that names none.
-//! - An approval lifts only policy's escalation. If another check denies the action, the approval
-//!   stays unused.
-//! - An action with an invalid approval is blocked and gets the reason. It opens no new approval.
-//!   While the approval is pending, the action stays escalated.
-//! - A pending approval may be closed without an answer. It then counts as if it had never been
-//!   opened: not toward the agent's bounds, and not for an action that names it.
-//! - Only the first answer counts. The same answer again is a duplicate, the opposite one a
-//!   conflict. Both name the leaf of the first.
+//! - The retried action refers to its approval by id. The approval must be granted, unexpired and
+//!   unused. It must also have been created for this agent and this exact action, under the active
+//!   policy revision.
+//! - The approver may widen an approval to allow several uses or similar actions. The leader then
+//!   looks up the approval for actions that do not refer to one.
+//! - An approval overrides only the escalation by policy. If another check denies the action, the
+//!   approval remains unused.
+//! - An action that refers to an invalid approval is blocked, with a reason that explains why, and
+//!   no new approval is created. If the approval is still pending, the verdict remains `escalate`.
+//! - A pending approval may be closed without an answer. It is then treated as if it had never
+//!   existed: it does not count towards the agent's maximum, and an action's reference to it is
+//!   ignored.
+//! - Only the first answer takes effect. Repeating that answer yields a duplicate, and the opposite
+//!   answer yields a conflict. Both outcomes refer to the audit leaf of the first answer.
 
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
@@ -27,23 +29,23 @@ use crate::outcome::{ApprovalResolvedV1, ApprovalState, InvalidApproval, Outcome
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Result of policy's escalation of an action.
+/// The result of checking an action against the stored approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Review {
-    /// Policy does not escalate. A named approval is ignored.
+    /// Policy did not escalate the action. Any approval that the action refers to is ignored.
     NotNeeded,
-    /// Opens an approval that expires at this log time.
+    /// A new approval is needed, which will expire at this log time.
     Open(u64),
-    /// The agent or its tenant has as many approvals as it may.
+    /// The agent or its tenant has reached its maximum number of approvals.
     Full,
-    /// The named approval lifts the escalation.
+    /// The approval with this key overrides the escalation.
     Approved(ApprovalKey),
-    /// The named approval is invalid.
+    /// The approval that the action refers to is invalid.
     Refused(InvalidApproval, u64),
 }
 
 impl Review {
-    /// The resulting verdict, and the reason to report.
+    /// Returns the resulting verdict and the reason to report for it.
     pub(super) fn verdict(self, decide: &DecideV1) -> (Verdict, Option<ReasonV1>) {
         match self {
             Self::NotNeeded => (decide.evaluation.verdict.0, None),
@@ -57,8 +59,8 @@ impl Review {
         }
     }
 
-    /// True if the answer must mention the approval. It is not mentioned if it was neither opened
-    /// nor used in the end.
+    /// Returns `true` if the decision must mention the approval. The approval is omitted if, given
+    /// the final verdict, it is neither created nor used.
     pub(super) fn is_reported(self, verdict: Verdict) -> bool {
         match self {
             Self::Open(_) => verdict == Verdict::Escalate,
@@ -69,22 +71,24 @@ impl Review {
 }
 
 impl Ledger {
-    /// Returns an approval.
+    /// Returns the approval with this key.
     pub fn approval(&self, key: &ApprovalKey) -> Option<Approval> {
         self.approvals.get(key).copied()
     }
 
-    /// All remembered approvals, by slot and leaf index.
+    /// Iterates over all stored approvals, ordered by slot and leaf index.
     pub fn approvals(&self) -> impl Iterator<Item = (ApprovalKey, Approval)> + '_ {
         self.approvals.iter().map(|(key, known)| (*key, *known))
     }
 
-    /// Approvals of an agent that cover more than one exact action and count now, the newest first.
+    /// Iterates over an agent's currently granted approvals that cover more than one exact action,
+    /// newest first.
     pub fn widened<'a>(&'a self, actor: &ActorKeys) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
         self.approvals.widened(actor)
     }
 
-    /// Judges policy's escalation at this log time. Changes nothing.
+    /// Checks whether an escalated action has a valid approval or needs a new one. Does not modify
+    /// the ledger.
     pub(super) fn review(&self, decide: &DecideV1, now_ns: u64) -> Review {
         if decide.evaluation.verdict.0 != Verdict::Escalate {
             return Review::NotNeeded;
@@ -113,7 +117,7 @@ impl Ledger {
         Review::Open(now_ns.saturating_add(ttl_ns))
     }
 
-    /// Reason why the named approval is invalid. `None` if it is valid.
+    /// Returns the reason why the action cannot use this approval, or `None` if it can.
     fn unapproved(&self, decide: &DecideV1, key: &ApprovalKey) -> Option<InvalidApproval> {
         let Some(known) = self.approvals.get(key).filter(|known| known.agent == decide.actor) else {
             return Some(InvalidApproval::Unknown);
@@ -133,7 +137,8 @@ impl Ledger {
         }
     }
 
-    /// Opens or uses the approval of a decision. The decision's leaf is the next one.
+    /// Creates or consumes the approval for a decision. The decision is about to receive the next
+    /// leaf index.
     pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
         let at_ns = self.now_ns;
         let leaf_index = self.next_leaf;
@@ -163,7 +168,7 @@ impl Ledger {
         }
     }
 
-    /// Applies a person's answer to an approval.
+    /// Applies an approver's answer to an approval.
     pub(super) fn decide_approval(&mut self, response: &ApprovalDecisionV1) -> OutcomeV1 {
         let key = ApprovalKey { slot: response.slot, leaf_index: response.decision };
         let Some(known) = self.approvals.get(&key).copied() else { return OutcomeV1::NoApproval };
@@ -183,7 +188,8 @@ impl Ledger {
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
             return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
         }
-        // A denied approval never changes its state. All other states with an answer were approved.
+        // `Denied` is a final state, so an answered approval in any other state must have been
+        // approved.
         let was_approved = known.word_leaf != 0 && known.state != ApprovalState::Denied;
         let same = known.word_leaf != 0 && was_approved == response.approves;
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
@@ -191,7 +197,7 @@ impl Ledger {
         if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } }
     }
 
-    /// Lets an approval reach as far as its approver says.
+    /// Applies the scope and lifetime that the approver chose to an approval.
     fn widen(&mut self, key: ApprovalKey, known: &Approval, reach: &ApprovalScopeV1) {
         sometimes!(!reach.common.digest.is_none(), "an approval was widened");
         let ttl_ns = u64::from(reach.ttl_s).min(APPROVAL_TTL_S_MAX).saturating_mul(SECOND_NS);
@@ -201,8 +207,9 @@ impl Ledger {
         self.arm(until_ns, Timer::Approval(key));
     }
 
-    /// Expires an approval, and forgets it later. Runs before the command that advanced the time.
-    /// Adds a leaf if the state changes.
+    /// Handles an approval's timer: the first firing expires the approval, and the second deletes
+    /// it. This runs before the command that advanced log time. It adds an audit leaf if the
+    /// approval's state changes.
     pub(super) fn expire_approval(&mut self, key: ApprovalKey, due_ns: u64) {
         let Some(known) = self.approvals.get(&key).copied() else { return };
         if due_ns > known.until_ns {

@@ -1,8 +1,9 @@
-//! Sets log time back after wrong clocks have moved it into the future.
+//! Sets log time back after incorrect clocks have moved it into the future.
 //!
-//! Only a restore does this, while no node runs. Whatever is dated later than the right time counts
-//! as having happened just then. Holds keep their ends, and expired bodies stay expired, so nothing
-//! is allowed or readable that was not before.
+//! This happens only during a restore, while no node is running. Every event with a timestamp in
+//! the future is treated as having happened at the corrected time. Holds keep their expiry times
+//! and expired audit bodies stay expired, so rewinding never allows an action or makes a body
+//! readable again.
 
 use super::Ledger;
 use crate::command::LeaseKey;
@@ -10,8 +11,10 @@ use crate::dedup::Dedup;
 use crate::quota::bucket::Bucket;
 
 impl Ledger {
-    /// Sets log time back to `now_ns`, unless it is earlier. [`Ledger::open_era`] must follow: it
-    /// ends the reservations and approvals, and forgets the requests.
+    /// Sets log time back to `now_ns`. Does nothing if log time is not later than `now_ns`.
+    ///
+    /// The caller must call [`Ledger::open_era`] next, which ends all reservations and approvals
+    /// and clears the deduplication tables.
     pub fn rewind(&mut self, now_ns: u64) {
         if self.now_ns <= now_ns {
             return;
@@ -19,7 +22,8 @@ impl Ledger {
         let clamp = |at_ns: &mut u64| *at_ns = now_ns.min(*at_ns);
         self.retention.rewind(self.tenants.keys().copied(), self.now_ns, now_ns);
         for agent in self.agents.values_mut().filter(|agent| agent.last_ns.max(agent.risk.at_ns) > now_ns) {
-            // Both count in windows of time.
+            // Reset the behaviour profile and the quarantine counters, because both count events in
+            // time windows.
             (agent.behaviour, agent.watch) = Default::default();
             let times = [&mut agent.first_ns, &mut agent.last_ns, &mut agent.risk.at_ns];
             times.into_iter().chain(&mut agent.risk.recent_ns).for_each(clamp);
@@ -45,12 +49,14 @@ impl Ledger {
         self.rearm_all();
     }
 
-    /// Rewinds the state that a handoff has released, which the restore takes back.
+    /// Rewinds the frozen state of an unfinished handoff, which the restore merges back into this
+    /// partition.
     fn rewind_released(&mut self, now_ns: u64) {
         let Some(released) = &mut self.ownership.released else { return };
         let Ok(mut part) = Self::from_bytes(&released.copy) else { return };
         part.rewind(now_ns);
-        // Their low-water marks would refuse all requests until the wrong time.
+        // Reset the deduplication tables. Their low-water marks would otherwise refuse all requests
+        // until the clock reached the incorrect time.
         for memory in [&mut part.dedup, &mut part.orders] {
             *memory = Dedup::new(memory.bounds);
         }
@@ -59,7 +65,8 @@ impl Ledger {
         }
     }
 
-    /// Forgets the leases of windows that have not begun, and all those of flows.
+    /// Discards the leases for windows that have not started yet, and all leases on refilling
+    /// limits.
     fn forget_later_leases(&mut self, now_ns: u64) {
         let is_void = |lease: &LeaseKey| self.non_refilling_kind(lease).is_none() || lease.window_ns > now_ns;
         let shares: Vec<_> = self.quota.leases.shares.keys().copied().filter(is_void).collect();

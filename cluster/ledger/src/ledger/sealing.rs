@@ -1,4 +1,5 @@
-//! Handling of sealing keys in apply. Apply never opens a body.
+//! Checks and records the keys with which audit bodies are encrypted. The state machine never
+//! decrypts a body.
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::sometimes;
@@ -9,18 +10,18 @@ use crate::outcome::{OutcomeV1, Stale};
 use crate::subject::{ErasureState, KeyUseV1, SubjectId, Subjects};
 
 impl Ledger {
-    /// The wrapped subject keys.
+    /// Returns the wrapped keys of the data subjects.
     pub fn subjects(&self) -> &Subjects {
         &self.subjects
     }
 
-    /// Progress of erasures in this group.
+    /// Returns the progress of erasures in this partition.
     pub fn erasure_state(&self) -> ErasureState {
         self.subjects.state(self.control_rev)
     }
 
-    /// Checks that the keys in state can open the body. Otherwise the command is stale, and the
-    /// proposer must seal again.
+    /// Checks that the stored keys can decrypt the decision's body. If they cannot, the command is
+    /// stale and the proposer must encrypt the body again.
     pub(super) fn check_keys(&self, decide: &DecideV1) -> Result<(), Stale> {
         keys_of(decide).try_for_each(|(id, used)| self.check_key(&id, used))
     }
@@ -37,7 +38,7 @@ impl Ledger {
         keys_of(decide).for_each(|(id, used)| self.subjects.take(id, used));
     }
 
-    /// Checks and takes the key of a body that is sealed only under its agent's key.
+    /// Validates and records the key of a body that is encrypted only with its agent's key.
     pub(super) fn use_agent_key(&mut self, agent: &ActorKeys, used: Option<&KeyUseV1>) -> Result<(), Stale> {
         if let Some(used) = used {
             self.check_key(&subject_id(agent), used)?;
@@ -46,7 +47,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Admits a reveal whose body was sealed under the agent's present key.
+    /// Records that a person has viewed an unmasked decision. The notice's body must be encrypted
+    /// with the agent's current key.
     pub(super) fn record_reveal(&mut self, RevealV1 { notice, sealing, .. }: &RevealV1) -> OutcomeV1 {
         let agent = ActorKeys { slot: notice.agent.0, tenant: notice.tenant, agent: notice.agent.1 };
         match self.use_agent_key(&agent, Some(sealing)) {
@@ -62,7 +64,8 @@ impl Ledger {
         sometimes!(is_erased, "a subject's key was erased");
     }
 
-    /// Completes erasures. An erasure without any encrypted body needs no leaf.
+    /// Completes pending erasures. An erasure of a subject that had no encrypted bodies needs no
+    /// audit leaf.
     pub(super) fn complete_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
         match self.subjects.settle(past) {
             None => OutcomeV1::NoEffect,
@@ -75,12 +78,13 @@ impl Ledger {
     }
 }
 
-/// Outcome of a command that may have changed keys.
+/// Returns the outcome of a key management command, depending on whether it changed any key.
 pub(super) fn keys_outcome(is_changed: bool) -> OutcomeV1 {
     if is_changed { OutcomeV1::KeysChanged } else { OutcomeV1::NoEffect }
 }
 
-/// The keys that sealed a decision's body: the agent's, then the person's.
+/// Returns the keys with which a decision's body was encrypted: first the agent's key, then the
+/// person's key if there is one.
 fn keys_of(decide: &DecideV1) -> impl Iterator<Item = (SubjectId, &KeyUseV1)> {
     let actor = &decide.actor;
     decide.sealing.iter().flat_map(move |sealing| {
@@ -89,12 +93,12 @@ fn keys_of(decide: &DecideV1) -> impl Iterator<Item = (SubjectId, &KeyUseV1)> {
     })
 }
 
-/// Id of the key for a person whom this agent's actions concern.
+/// Returns the data subject id of a person whom this agent's actions concern.
 pub fn person_id(actor: &ActorKeys, person: KeyedId) -> SubjectId {
     SubjectId { tenant: actor.tenant, subject: person }
 }
 
-/// Id of an agent's key.
+/// Returns the data subject id of an agent.
 pub fn subject_id(actor: &ActorKeys) -> SubjectId {
     SubjectId { tenant: actor.tenant, subject: actor.agent }
 }

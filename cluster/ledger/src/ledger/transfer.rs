@@ -1,12 +1,15 @@
-//! Copies of state between partitions, and the first rules of a partition that was added.
+//! State transfer between partitions, including the initial control state of a newly added
+//! partition.
 //!
-//! A copy is the snapshot of a ledger that has only the copied part. It passes through the
-//! receiver's log in pages, which are staged, and one command installs all of it. The snapshot's
-//! length and checksum show whether the pages are complete and belong together.
+//! The transferred state is a snapshot of a ledger that contains only the part to be copied. It is
+//! sent through the receiver's Raft log in pages, which are collected in a staging buffer, and a
+//! final command installs it atomically. The snapshot's length and checksum verify that the pages
+//! are complete and belong together.
 //!
-//! A new partition cannot replay the control history, because that is compacted. It copies what an
-//! open partition has made of it. Limits thus keep the revisions by which all partitions name their
-//! counters, and the new log's first control leaf begins at the copy's revision.
+//! A new partition cannot replay the control group's history, because that history is compacted. It
+//! copies the resulting control state from a serving partition instead. This preserves the
+//! revisions by which all partitions identify a limit's counters. The first control leaf in the new
+//! partition's audit log starts at the revision of the copy.
 
 use nethical_protocol::ids::Slot;
 use nethical_protocol::limits::{SLOTS, SNAPSHOT_BYTES_MAX};
@@ -17,15 +20,15 @@ use crate::command::TransferV1;
 use crate::outcome::OutcomeV1;
 
 impl Ledger {
-    /// A ledger with only what follows from control facts. It has keyed ids, and nothing about the
-    /// actions of agents.
+    /// Returns a ledger that contains only this ledger's control state. It includes keyed ids, but
+    /// nothing about the actions of agents.
     pub fn rules(&self) -> Self {
         let mut rules = Self::with_bounds(self.group, self.dedup.bounds);
         rules.set_rules(self);
         rules
     }
 
-    /// True once a control revision is in force here.
+    /// Returns `true` once this partition has applied at least one control revision.
     pub fn has_rules(&self) -> bool {
         self.control_rev.0 > 0
     }
@@ -71,7 +74,7 @@ impl Ledger {
         true
     }
 
-    /// Begins a ledger that has no rules yet with those of another one.
+    /// Initializes a ledger that has no control state yet with the control state of `from`.
     pub fn copy_rules(&mut self, from: &Self) {
         self.set_rules(from);
         self.rearm_all();

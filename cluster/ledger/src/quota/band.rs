@@ -1,7 +1,9 @@
-//! Remaining quota of a limit in coarse steps. Policy can see only these.
+//! Quota levels, a coarse measure of a limit's remaining quota. Policies can see only the level,
+//! not the exact amount.
 //!
-//! The leader reads the band before the decision. Apply judges the limit itself at the action's log
-//! position. An outdated band therefore makes nothing stale and admits nothing.
+//! The leader reads the level before it proposes a decision. The limit itself is checked later,
+//! when the command is applied at its log position. An outdated level therefore neither makes the
+//! evaluation stale nor lets an action exceed the limit.
 
 use nethical_protocol::ids::LimitNumber;
 
@@ -9,7 +11,7 @@ use super::{Quota, Subject, cost_of};
 use crate::command::CostV1;
 use crate::quota::bucket::CapacityCheck;
 
-/// Remaining quota of one limit.
+/// A coarse measure of the remaining quota of one limit.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -22,20 +24,20 @@ pub enum QuotaLevel {
     Ok = 1,
     /// A fifth of the cap or less is left.
     Low = 2,
-    /// Nothing is left, or too little for this action.
+    /// The quota is exhausted, or too little is left for this action.
     Exhausted = 3,
 }
 
 impl QuotaLevel {
-    /// All bands.
+    /// All quota levels.
     pub const ALL: [QuotaLevel; 4] = [QuotaLevel::None, QuotaLevel::Ok, QuotaLevel::Low, QuotaLevel::Exhausted];
 
-    /// Word for comparisons in policies.
+    /// Returns the name of the level, which policies compare against.
     pub fn as_str(self) -> &'static str {
         ["none", "ok", "low", "exhausted"][self as usize]
     }
 
-    /// Parses the word.
+    /// Parses the name of a level.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|band| band.as_str() == word)
     }
@@ -50,10 +52,11 @@ impl QuotaLevel {
 }
 
 impl Quota {
-    /// Returns the remaining quota for an action before it is charged. Changes nothing.
+    /// Returns the quota level of a limit before the action is charged, without changing any state.
     ///
-    /// For a leased limit, a group knows only its own share. The band is [`QuotaLevel::Exhausted`] if the
-    /// parent has refused and the share is too small, otherwise [`QuotaLevel::Ok`].
+    /// For a shared limit, a partition knows only its own lease. The level is [`QuotaLevel::Exhausted`]
+    /// if the lease is too small and the parent has refused to grant more, and [`QuotaLevel::Ok`]
+    /// otherwise.
     pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         let binds = self.limits.get(number).filter(|limit| limit.fact.tenant == subject.actor.tenant);
         let Some(limit) = binds.filter(|limit| subject.is_subject_to(limit)) else { return QuotaLevel::None };
@@ -77,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fifth_of_the_cap_is_low_and_nothing_is_exhausted() {
+    fn the_level_is_low_at_a_fifth_of_the_cap_and_exhausted_at_zero() {
         for (cap, remaining, band) in [
             (10, 10, QuotaLevel::Ok),
             (10, 3, QuotaLevel::Ok),

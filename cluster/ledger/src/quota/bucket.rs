@@ -1,16 +1,20 @@
-//! Arithmetic of one counter: exact integers, no drift. Every rounding favours the limit.
+//! The arithmetic of a single counter. It uses exact integers, so counters do not drift, and it
+//! always rounds towards admitting less.
 //!
-//! *Rates* use the generic cell rate algorithm (ITU-T I.371, "continuous-state leaky bucket", equal
-//! to virtual scheduling with TAT = at + level/amount). The level rises by an action's cost and
-//! leaks at `amount` per period. It is stored in units/period_ns, so that a nanosecond leaks
-//! exactly `amount` and no fraction is lost. In any interval t, the admitted cost is at most
-//! `amount/period · t + burst`. *Budgets* count within windows, see `quota::calendar`, *rolling*
-//! limits within the last `window`, see [`super::rolling`]. *Lifetime* caps never reset.
-//! *Concurrency* limits count live reservations.
+//! - *Rate limits* use the generic cell rate algorithm (GCRA; the "continuous-state leaky bucket"
+//!   of ITU-T I.371, equivalent to virtual scheduling with TAT = at + level/amount). The bucket's
+//!   level rises by the cost of each action and leaks at `amount` per period. The level is stored
+//!   in steps of 1/`period_ns` of a unit, so that exactly `amount` steps leak per nanosecond and no
+//!   fraction is lost. In any interval t, the admitted cost is at most `amount/period · t + burst`.
+//! - *Budgets* count usage within consecutive windows; see `quota::calendar`.
+//! - *Rolling windows* count usage within the last `window`; see [`super::rolling`].
+//! - *Lifetime caps* never reset.
+//! - *Concurrency limits* count live reservations.
 //!
-//! Changing a limit keeps its level in units (rounded up) and the time of the last charge. A limit
-//! lowered below its level admits nothing until enough has leaked or expired. Units that a shorter
-//! window has dropped do not return with a longer one.
+//! When a limit is changed, its counters keep their level in units (rounded up) and the time of
+//! their last charge. If a limit is lowered below a counter's level, it admits nothing until enough
+//! units have leaked or expired. Units that were dropped under a shorter window are not counted
+//! again if the window is made longer.
 
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
@@ -21,72 +25,75 @@ use super::rolling::Cells;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Kind of a limit, with times in nanoseconds.
+/// The kind and parameters of a limit, with times in nanoseconds. Its methods implement the counter
+/// arithmetic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Meter {
-    /// A rate with a burst.
+    /// A rate limit that allows bursts.
     Rate {
-        /// Units that leak per period.
+        /// Number of units that leak from the bucket per period.
         amount: u64,
-        /// Length in nanoseconds, at least 1 s.
+        /// Length of the period in nanoseconds, at least 1 s.
         period_ns: u64,
-        /// Capacity in units. 0 if `amount` is 0, because a bucket that never leaks must admit
-        /// nothing.
+        /// Capacity of the bucket, in units. It is 0 if `amount` is 0, because a bucket that never
+        /// leaks must admit nothing.
         burst: u64,
     },
-    /// A cap per window.
+    /// A cap that resets at the start of each window.
     Budget {
-        /// Units per window.
+        /// Maximum number of units per window.
         cap: u64,
-        /// The windows.
+        /// The length and alignment of the windows.
         window: Window,
     },
     /// A cap that never resets.
     Lifetime {
-        /// Units over the whole lifetime.
+        /// Maximum number of units in total.
         cap: u64,
     },
-    /// A cap for every window of this length, wherever it begins.
+    /// A cap that applies to every interval of a given length, regardless of when the interval
+    /// starts.
     Rolling {
-        /// Units per window.
+        /// Maximum number of units per window.
         cap: u64,
-        /// Length in nanoseconds, at least 1 s.
+        /// Length of the window in nanoseconds, at least 1 s.
         window_ns: u64,
     },
-    /// A cap on live reservations.
+    /// A cap on the number of live reservations.
     Concurrency {
-        /// Number of reservations.
+        /// Maximum number of live reservations.
         cap: u64,
     },
 }
 
-/// A stored counter. A missing counter means no use.
+/// The stored state of a counter. A counter that is not stored has zero usage.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Bucket {
-    /// Counter of a rate.
+    /// The counter of a rate limit.
     Rate {
-        /// Log time of the last charge, nanoseconds.
+        /// Log time of the last charge, in nanoseconds.
         at_ns: u64,
-        /// Level at that time, in units/`period_ns`.
+        /// The bucket's level at `at_ns`, in steps of 1/`period_ns` of a unit.
         level: u128,
-        /// Period of the limit at that time.
+        /// The limit's period at `at_ns`, in nanoseconds.
         period_ns: u64,
     },
-    /// Counter of a budget.
+    /// The counter of a budget.
     Budget {
-        /// Log time of the last charge, nanoseconds.
+        /// Log time of the last charge, in nanoseconds.
         at_ns: u64,
-        /// Units charged in the window of that time.
+        /// Units charged in the window that contains `at_ns`.
         spent: u64,
     },
-    /// Counter of a lifetime cap.
+    /// The counter of a lifetime cap.
     Lifetime {
         /// Total units charged.
         spent: u64,
     },
-    /// Counter of a rolling window. Takes up to 528 B more than the others.
+    /// The counter of a rolling window. It needs up to 528 bytes more memory than the other
+    /// variants.
     Rolling(Cells),
-    /// Counter of live reservations.
+    /// The counter of a concurrency limit.
     Concurrency {
         /// Number of live reservations.
         live: u64,
@@ -96,26 +103,30 @@ pub enum Bucket {
 /// Result of checking a cost against a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CapacityCheck {
-    /// The cost fits.
+    /// The cost is within the limit.
     Available,
-    /// It fits after this many nanoseconds and not earlier, if nothing else is charged.
+    /// The cost will be within the limit after exactly this many nanoseconds, provided that nothing
+    /// else is charged.
     After(u64),
-    /// It exceeds the limit's cap.
+    /// The cost exceeds the limit's cap, so waiting does not help.
     Never,
-    /// It exceeds this group's share of a leased limit. The parent may have more.
+    /// The cost exceeds this partition's lease of a shared limit. The parent partition may have
+    /// more units to grant.
     Short,
-    /// It exceeds this group's share of a limit that never refuses. It is counted before the parent
-    /// grants more.
+    /// The cost exceeds this partition's lease of a shared limit in shadow or soft mode. The lease
+    /// is overdrawn: the cost is counted before the parent partition grants more units.
     Ahead,
-    /// No quota is left, and it is unknown when there will be more.
+    /// Too little quota is left, and it is unknown when more will be available.
     Exhausted,
-    /// It needs a new counter, and the tenant has as many as it may.
+    /// The charge needs a new counter, but the tenant already has its maximum number of counters.
     NoCounter,
 }
 
 impl Meter {
-    /// Converts a limit's kind. A period or window of 0 counts as 1 s. Windows of people's calendar
-    /// need the time too, see [`Limit::meter`](super::table::Limit::meter); here they never end.
+    /// Creates the meter for a kind of limit. A period or window of 0 is treated as 1 s.
+    ///
+    /// A calendar budget gets a window that never ends, because its real window depends on the
+    /// current time. Use [`Limit::meter`](super::table::Limit::meter) to get the real window.
     pub fn of(kind: &LimitKind) -> Self {
         let nanoseconds = |seconds: u64| seconds.max(1).saturating_mul(SECOND_NS);
         match *kind {
@@ -131,7 +142,7 @@ impl Meter {
         }
     }
 
-    /// Burst of a rate, or cap.
+    /// Returns the limit's cap, in units. For a rate limit, this is the burst.
     pub fn cap(&self) -> u64 {
         match *self {
             Self::Rate { burst, .. } => burst,
@@ -142,7 +153,8 @@ impl Meter {
         }
     }
 
-    /// The same meter with a capacity reduced by `reserve`, for actions that may not use it.
+    /// Returns a copy of this meter with its cap reduced by `reserve`, for actions that may not use
+    /// the reserve.
     pub fn keeping(&self, reserve: u64) -> Self {
         let mut meter = *self;
         match &mut meter {
@@ -155,17 +167,18 @@ impl Meter {
         meter
     }
 
-    /// True if a charged counter never returns to zero.
+    /// Returns `true` for a lifetime cap, whose counter never resets to zero.
     pub fn never_resets(&self) -> bool {
         matches!(self, Self::Lifetime { .. })
     }
 
-    /// True if it counts reservations, not their units.
+    /// Returns `true` for a concurrency limit, which counts reservations instead of their units.
     pub fn counts_reservations(&self) -> bool {
         matches!(self, Self::Concurrency { .. })
     }
 
-    /// Units used at `now_ns`, in this meter's scale (rates: units/period_ns; others: units).
+    /// Returns the usage at `now_ns`, in this meter's scale: steps of 1/`period_ns` of a unit for
+    /// rate limits, and whole units for all other limits.
     pub fn used(&self, bucket: Option<&Bucket>, now_ns: u64) -> u128 {
         match (*self, bucket) {
             (Self::Rate { amount, period_ns, .. }, Some(&Bucket::Rate { at_ns, level, period_ns: was_ns })) => {
@@ -180,12 +193,13 @@ impl Meter {
             (Self::Lifetime { .. }, Some(&Bucket::Lifetime { spent })) => u128::from(spent),
             (Self::Rolling { window_ns, .. }, Some(Bucket::Rolling(cells))) => cells.used(window_ns, now_ns),
             (Self::Concurrency { .. }, Some(&Bucket::Concurrency { live })) => u128::from(live),
-            // Nothing charged, an earlier window, or a counter of another kind.
+            // The counter does not exist, is from an earlier window, or belongs to another kind of
+            // limit.
             _ => 0,
         }
     }
 
-    /// Checks if `cost` fits in addition to the units used.
+    /// Checks whether `cost` can be added to the current usage without exceeding the limit.
     pub fn fit(&self, bucket: Option<&Bucket>, cost: u64, now_ns: u64) -> CapacityCheck {
         if cost == 0 {
             return CapacityCheck::Available;
@@ -206,9 +220,11 @@ impl Meter {
         }
     }
 
-    /// Like [`Meter::of`], for a limit shared by several groups. Their clocks may differ, so a flow
-    /// may be spent earlier or later than its parent counts. To compensate, a rate has a smaller
-    /// burst and a rolling window is longer.
+    /// Like [`Meter::of`], but for a limit that several partitions share.
+    ///
+    /// The partitions' clocks can differ, so a child can spend units of a refilling limit earlier
+    /// or later than the parent assumes. To compensate, a rate limit gets a smaller burst and a
+    /// rolling window gets longer.
     pub fn leased(kind: &LimitKind) -> Self {
         match Self::of(kind) {
             Self::Rate { amount, period_ns, burst } => {
@@ -221,13 +237,14 @@ impl Meter {
         }
     }
 
-    /// True if time refills the limit. Only the parent of its leases may then do so.
+    /// Returns `true` for a refilling limit, which is a rate limit or a rolling window. If such a
+    /// limit is shared, only its parent partition refills it.
     pub fn is_flow(&self) -> bool {
         matches!(self, Self::Rate { .. } | Self::Rolling { .. })
     }
 
-    /// Window of a lease at this time: the start of a budget's calendar window, 0 for all other
-    /// limits.
+    /// Returns the window that a lease belongs to at `now_ns`: the start of the current window for
+    /// a budget, and 0 for all other limits.
     pub fn lease_window(&self, now_ns: u64) -> u64 {
         match *self {
             Self::Budget { window, .. } => window.start_ns(now_ns),
@@ -235,7 +252,8 @@ impl Meter {
         }
     }
 
-    /// True if a window is too old to be mentioned in any command.
+    /// Returns `true` if the budget window that started at `window_at_ns` is so old that no command
+    /// may refer to it any more.
     pub fn is_past(&self, window_at_ns: u64, now_ns: u64) -> bool {
         match *self {
             Self::Budget { window, .. } => window.is_past(window_at_ns, now_ns),
@@ -243,7 +261,8 @@ impl Meter {
         }
     }
 
-    /// Nanoseconds until a leased limit with this use is unused again, if nobody spends more.
+    /// Returns the nanoseconds until the usage of a shared limit falls from `used` to zero,
+    /// assuming that nothing more is spent.
     pub fn time_until_unused_ns(&self, used: u128, now_ns: u64) -> u64 {
         match *self {
             _ if used == 0 => 0,
@@ -254,12 +273,14 @@ impl Meter {
         }
     }
 
-    /// Nanoseconds until the counter is at most `capacity`, in this meter's scale; 0 if it is now.
+    /// Returns the nanoseconds until the usage is at most `capacity`, or 0 if it already is.
+    /// `capacity` is in this meter's scale.
     pub fn wait_for(&self, bucket: Option<&Bucket>, capacity: u128, now_ns: u64) -> u64 {
         if self.used(bucket, now_ns) <= capacity { 0 } else { self.wait_ns(bucket, capacity, now_ns) }
     }
 
-    /// Returns the counter after a charge, even if the cost does not fit.
+    /// Returns the counter after `cost` is charged. The cost is charged even if it exceeds the
+    /// limit.
     pub fn charged(&self, bucket: Option<&Bucket>, cost: u64, now_ns: u64) -> Bucket {
         let level = self.used(bucket, now_ns).saturating_add(self.scaled(cost));
         let spent = u64::try_from(level).unwrap_or(u64::MAX);
@@ -275,14 +296,15 @@ impl Meter {
         }
     }
 
-    /// Returns the counter after a refund of `units` that were charged at `held_ns`, under the same
-    /// amounts as now.
+    /// Returns the counter after refunding `units` that were charged at `held_ns`, or `None` if
+    /// nothing changes. The limit's amounts must not have changed since that charge.
     ///
-    /// It never falls below the value without that charge. A window refunds only units that it
-    /// still counts. A rate refunds only units that cannot have leaked since. Without `units` in
-    /// the bucket, the rest would have leaked at most `amount` per period less. The two levels
-    /// therefore differ by at least `units` minus the most that can leak in that time, so this
-    /// amount is safe to refund. `None` if nothing changes.
+    /// The counter never falls below the value that it would have had without the charge:
+    ///
+    /// - A budget or rolling window refunds only units that are still within its window.
+    /// - A rate limit refunds only units that cannot have leaked since `held_ns`. The bucket leaks
+    ///   at most `amount` per period, so its level still exceeds the level without the charge by at
+    ///   least `units` minus the maximum leak since then. That difference is safe to refund.
     pub fn refunded(&self, bucket: &Bucket, units: u64, held_ns: u64, now_ns: u64) -> Option<Bucket> {
         match (*self, bucket) {
             (Self::Rate { amount, period_ns, .. }, Bucket::Rate { .. }) => {
@@ -307,7 +329,7 @@ impl Meter {
         }
     }
 
-    /// Whole units left.
+    /// Returns the number of whole units that remain, given a usage in this meter's scale.
     pub fn remaining(&self, used: u128) -> u64 {
         let left = self.scaled(self.cap()).saturating_sub(used);
         let units = match *self {
@@ -317,12 +339,14 @@ impl Meter {
         u64::try_from(units).unwrap_or(u64::MAX)
     }
 
-    /// Nanoseconds until the counter is unused again; 0 if it is now, `u64::MAX` for never.
+    /// Returns the nanoseconds until the usage is zero: 0 if it already is, and `u64::MAX` if time
+    /// alone does not reset it.
     pub fn reset_ns(&self, bucket: Option<&Bucket>, now_ns: u64) -> u64 {
         self.wait_for(bucket, 0, now_ns)
     }
 
-    /// Nanoseconds until the counter, now above `capacity`, has fallen to it.
+    /// Returns the nanoseconds until the usage, which is currently above `capacity`, falls to
+    /// `capacity`.
     fn wait_ns(&self, bucket: Option<&Bucket>, capacity: u128, now_ns: u64) -> u64 {
         match (*self, bucket) {
             (Self::Rate { amount, .. }, _) => {
@@ -336,7 +360,8 @@ impl Meter {
         }
     }
 
-    /// Converts units to this meter's scale. The product of two u64 always fits into u128.
+    /// Converts units to this meter's scale. This cannot overflow, because the product of two `u64`
+    /// values fits in a `u128`.
     pub(super) fn scaled(&self, units: u64) -> u128 {
         match *self {
             Self::Rate { period_ns, .. } => u128::from(units) * u128::from(period_ns),
@@ -345,8 +370,8 @@ impl Meter {
     }
 }
 
-/// Converts a level from one period to another, rounded up. Computed in two parts to avoid an
-/// overflow.
+/// Converts a bucket's level from the scale of one period to the scale of another, rounding up. The
+/// quotient and the remainder are converted separately to avoid overflow.
 fn rescale(level: u128, was_ns: u64, period_ns: u64) -> u128 {
     if was_ns == period_ns {
         return level;
@@ -363,12 +388,12 @@ fn nanoseconds_to_leak(level: u128, amount: u64) -> u64 {
     u64::try_from(level.div_ceil(u128::from(amount))).unwrap_or(u64::MAX)
 }
 
-/// Largest difference between log times that two groups assign at the same moment. Each may be off
-/// by half of it.
+/// Maximum difference between the log times that two partitions assign at the same instant. Each
+/// partition's clock may be off by half of this value.
 pub const GROUPS_APART_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
 
-/// Largest difference between two groups' log times over one interval: the possible difference at
-/// both ends.
+/// Maximum difference between two partitions' measurements of the same interval. Their clocks can
+/// differ by `GROUPS_APART_NS` at each end of the interval.
 pub const CLOCKS_NS: u64 = 2 * GROUPS_APART_NS;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests of counters: exact amounts, waiting times, and limits that change.
+//! Tests of counter arithmetic: exact amounts, waiting times and changes to limits.
 
 use super::*;
 
@@ -13,14 +13,15 @@ fn take(meter: &Meter, bucket: &mut Option<Bucket>, cost: u64, now_ns: u64) -> C
 }
 
 #[test]
-fn three_a_second_is_a_third_of_a_second_each_and_never_drifts() {
+fn a_rate_of_three_per_second_never_drifts() {
     let meter = Meter::of(&RATE);
     let mut bucket = None;
     assert_eq!(take(&meter, &mut bucket, 2, 0), CapacityCheck::Available);
-    // A third of a second is not a whole number of nanoseconds. The wait is rounded up.
+    // A third of a second is not a whole number of nanoseconds, so the wait is rounded up.
     assert_eq!(take(&meter, &mut bucket, 1, 0), CapacityCheck::After(333_333_334));
     assert_eq!(take(&meter, &mut bucket, 1, 333_333_333), CapacityCheck::After(1));
-    // One action every third of a second, rounded up, for an hour: all fit, and no others.
+    // For one hour, an action is admitted every third of a second (rounded up), and an additional
+    // action never is.
     for third in 1..=10_800u64 {
         let now_ns = (third * SECOND_NS).div_ceil(3);
         assert_eq!(take(&meter, &mut bucket, 1, now_ns), CapacityCheck::Available, "at {now_ns}");
@@ -29,7 +30,7 @@ fn three_a_second_is_a_third_of_a_second_each_and_never_drifts() {
 }
 
 #[test]
-fn a_cost_above_the_burst_never_fits_and_a_rate_of_nothing_admits_nothing() {
+fn a_cost_above_the_burst_never_fits_and_a_zero_rate_admits_nothing() {
     let meter = Meter::of(&RATE);
     assert_eq!(meter.fit(None, 3, 0), CapacityCheck::Never);
     let nothing = Meter::of(&LimitKind::Rate { amount: 0, period_s: 1, burst: 5 });
@@ -37,29 +38,30 @@ fn a_cost_above_the_burst_never_fits_and_a_rate_of_nothing_admits_nothing() {
 }
 
 #[test]
-fn a_lowered_limit_keeps_what_was_used() {
+fn a_lowered_limit_keeps_its_usage() {
     let mut bucket = None;
     take(&Meter::of(&LimitKind::Rate { amount: 10, period_s: 1, burst: 10 }), &mut bucket, 10, 0);
     let lowered = Meter::of(&LimitKind::Rate { amount: 1, period_s: 60, burst: 2 });
     let used = lowered.used(bucket.as_ref(), 0);
     assert_eq!(lowered.remaining(used), 0);
-    // Nine of the ten units must leak, one a minute, before one more fits into a burst of two.
+    // Nine of the ten units must leak, at one per minute, before another unit fits within the burst
+    // of two.
     assert_eq!(lowered.fit(bucket.as_ref(), 1, 0), CapacityCheck::After(9 * 60 * SECOND_NS));
 }
 
 #[test]
-fn what_was_used_is_rounded_up_when_the_period_changes() {
+fn usage_is_rounded_up_when_the_period_changes() {
     let mut bucket = None;
     take(&Meter::of(&LimitKind::Rate { amount: 1, period_s: 3, burst: 1 }), &mut bucket, 1, 0);
-    // One nanosecond later, 2,999,999,999/3,000,000,000 of a unit is left. In the scale of a
-    // third, this rounds up to a whole unit.
+    // One nanosecond later, 2,999,999,999/3,000,000,000 of a unit remains. With a period that is a
+    // third as long, this rounds up to a whole unit.
     let Some(Bucket::Rate { level, period_ns, .. }) = bucket else { panic!("a rate's counter") };
     assert_eq!(rescale(level - 1, period_ns, SECOND_NS), u128::from(SECOND_NS));
     assert_eq!(rescale(level - 3, period_ns, SECOND_NS), u128::from(SECOND_NS) - 1);
 }
 
 #[test]
-fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
+fn budgets_follow_the_calendar_and_a_shorter_window_does_not_drop_usage_early() {
     let hour_ns = 3_600 * SECOND_NS;
     let mut bucket = None;
     let meter = Meter::of(&LimitKind::Budget { cap: 10, window_s: 7_200 });
@@ -71,7 +73,7 @@ fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
 }
 
 #[test]
-fn a_lifetime_cap_never_resets_and_waiting_is_no_advice() {
+fn a_lifetime_cap_never_resets_and_reports_no_retry_time() {
     let meter = Meter::of(&LimitKind::Lifetime { cap: 10 });
     let mut bucket = None;
     assert_eq!(take(&meter, &mut bucket, 11, 0), CapacityCheck::Never);
@@ -87,7 +89,7 @@ fn a_rolling_cap_has_no_boundary_to_burst_across() {
     let mut bucket = None;
     let minute_ns = 60 * SECOND_NS;
     assert_eq!(take(&meter, &mut bucket, 10, 59 * minute_ns), CapacityCheck::Available);
-    // A calendar hour would begin here and admit ten more.
+    // A budget with hourly windows would reset here and admit ten more units.
     assert_eq!(take(&meter, &mut bucket, 1, 60 * minute_ns), CapacityCheck::After(59 * minute_ns));
     assert_eq!(take(&meter, &mut bucket, 1, 119 * minute_ns - 1), CapacityCheck::After(1));
     assert_eq!(take(&meter, &mut bucket, 10, 119 * minute_ns), CapacityCheck::Available);
@@ -110,7 +112,7 @@ fn extreme_limits_never_overflow() {
         for cost in [u64::MAX, 1, u64::MAX, 0] {
             for now_ns in [0, 1, u64::MAX] {
                 take(&meter, &mut bucket, cost, now_ns);
-                // Soft limits also charge costs that do not fit.
+                // Soft limits also charge costs that exceed the limit.
                 bucket = Some(meter.charged(bucket.as_ref(), cost.max(1), now_ns));
                 let used = meter.used(bucket.as_ref(), now_ns);
                 let _ = (meter.remaining(used), meter.reset_ns(bucket.as_ref(), now_ns));

@@ -1,7 +1,9 @@
-//! Windows of budgets: those of a fixed length since 1970, and days, weeks and months of people.
+//! Budget windows. A window either has a fixed length and is aligned to the Unix epoch, or is a
+//! calendar day, week or month.
 //!
-//! People's windows begin at midnight by the clocks of a time zone. The limit's fact has these
-//! clocks as a list of offsets, so that every replica finds the same window by integer arithmetic.
+//! Calendar windows start at midnight in the limit's time zone. The limit's definition contains the
+//! zone's UTC offsets as a list, so that every replica computes the same window with integer
+//! arithmetic.
 
 use jiff::Timestamp;
 use jiff::tz::Offset;
@@ -10,33 +12,34 @@ use nethical_protocol::control::{CalendarWindow, ZoneOffset};
 
 const SECOND_NS: i128 = 1_000_000_000;
 const DAY_S: i64 = 86_400;
-/// 1970-01-01 was the fourth day of its week.
+/// The weekday of 1970-01-01, a Thursday, where Monday is 0.
 const WEEKDAY_OF_1970: i64 = 3;
 
-/// A budget's window, and all others of the same length before and after it.
+/// A sequence of consecutive budget windows of equal length, defined by one of the windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    /// Start of one of them, nanoseconds since 1970.
+    /// The start of one window in the sequence, in nanoseconds since the Unix epoch.
     from_ns: u64,
-    /// Length in nanoseconds, at least 1.
+    /// The length of each window in nanoseconds, at least 1.
     length_ns: u64,
 }
 
 impl Window {
-    /// Windows of this length since 1970.
+    /// Creates windows of a fixed length that are aligned to the Unix epoch.
     pub(super) fn fixed(length_ns: u64) -> Self {
         Self { from_ns: 0, length_ns }
     }
 
-    /// The window of people's calendar that a time is in. `clocks` are in order; without any, the
-    /// calendar is UTC.
+    /// Returns the calendar day, week or month that contains `now_ns`. `clocks` lists the time
+    /// zone's UTC offsets in chronological order. If it is empty, UTC is used.
     pub(super) fn of_calendar(window: CalendarWindow, clocks: &[ZoneOffset], now_ns: u64) -> Self {
         let now_s = (i128::from(now_ns) / SECOND_NS) as i64;
         let ahead_s = clocks.iter().take_while(|clock| clock.from_s <= now_s).last().map_or(0, |clock| clock.ahead_s);
         let today = (now_s + i64::from(ahead_s)).div_euclid(DAY_S);
         let mut first = first_day(window, today);
         let mut next = next_first(window, first);
-        // Clocks that go back over midnight show the old day again. It does not begin again.
+        // If the clocks are set back across midnight, they show the previous day again. That day's
+        // window must not start a second time.
         if begin_s(clocks, next) <= now_s {
             first = next;
             next = next_first(window, next);
@@ -47,7 +50,7 @@ impl Window {
         Self { from_ns, length_ns: until_ns.saturating_sub(from_ns).max(1) }
     }
 
-    /// Start of the window that a time is in.
+    /// Returns the start of the window that contains `now_ns`.
     pub(super) fn start_ns(self, now_ns: u64) -> u64 {
         match now_ns.checked_sub(self.from_ns) {
             Some(since_ns) => now_ns - since_ns % self.length_ns,
@@ -58,18 +61,19 @@ impl Window {
         }
     }
 
-    /// Nanoseconds until the window of a time ends.
+    /// Returns the nanoseconds from `now_ns` until the end of the window that contains it.
     pub(super) fn left_ns(self, now_ns: u64) -> u64 {
         self.length_ns - (now_ns - self.start_ns(now_ns)).min(self.length_ns - 1)
     }
 
-    /// True if a window that began at `began_ns` is too old to be mentioned in any command.
+    /// Returns `true` if the window that started at `began_ns` is so old that no command may refer
+    /// to it any more.
     pub(super) fn is_past(self, began_ns: u64, now_ns: u64) -> bool {
         began_ns.saturating_add(self.length_ns.saturating_mul(2)) <= now_ns
     }
 }
 
-/// First day of the window that a day is in. Days count from 1970-01-01.
+/// Returns the first day of the window that contains `day`. Days are counted from 1970-01-01.
 fn first_day(window: CalendarWindow, day: i64) -> i64 {
     match window {
         CalendarWindow::Day => day,
@@ -82,19 +86,19 @@ fn next_first(window: CalendarWindow, first: i64) -> i64 {
     match window {
         CalendarWindow::Day => first + 1,
         CalendarWindow::Week => first + 7,
-        // No month is longer, and none is shorter than 28 days.
+        // Months have 28 to 31 days, so adding 31 days always lands in the next month.
         CalendarWindow::Month => first_day(window, first + 31),
     }
 }
 
-/// Day of the month, from 0, in the Gregorian calendar.
+/// Returns the zero-based day of the month in the Gregorian calendar.
 fn day_of_month(day: i64) -> i64 {
     let midnight = Timestamp::from_second(day * DAY_S).unwrap_or(Timestamp::MAX);
     i64::from(Offset::UTC.to_datetime(midnight).day()) - 1
 }
 
-/// The first moment at which the clocks show this day's midnight or a later time, in seconds since
-/// 1970.
+/// Returns the first instant at which the local time is at or after the midnight that starts `day`,
+/// in seconds since the Unix epoch.
 fn begin_s(clocks: &[ZoneOffset], day: i64) -> i64 {
     let midnight = day * DAY_S;
     let ends = clocks.iter().skip(1).map(|next| next.from_s).chain([i64::MAX]);
@@ -123,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_of_400_years_is_in_the_month_that_the_calendar_says() {
+    fn the_day_of_the_month_is_correct_for_400_years() {
         let mut year = 1970;
         let mut month = 1;
         let mut of_month = 0;
@@ -145,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_begin_at_midnight_where_people_are() {
+    fn windows_begin_at_local_midnight() {
         let tokyo = clocks(&[(i64::MIN, 9)]);
         let now = YEAR_S + 20 * DAY_S;
         let midnight = |day: i64| YEAR_S + day * DAY_S - 9 * HOUR_S;
@@ -158,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn days_are_as_long_as_the_clocks_say_and_none_begins_twice() {
+    fn days_follow_clock_changes_and_never_begin_twice() {
         let day = |clocks: &[ZoneOffset], now| window(CalendarWindow::Day, clocks, now);
-        // Clocks go forward at 02:00 of the second day, and back at 03:00 of the fourth.
+        // Clocks go forward at 02:00 on the second day, and back at 03:00 on the fourth day.
         let berlin = clocks(&[(i64::MIN, 1), (YEAR_S + DAY_S + HOUR_S, 2), (YEAR_S + 3 * DAY_S + HOUR_S, 1)]);
         let lengths = [0, 1, 2, 3, 4].map(|at| day(&berlin, YEAR_S + at * DAY_S + 12 * HOUR_S));
         assert_eq!(lengths.map(|(from, until)| (until - from) / HOUR_S), [24, 23, 24, 25, 24]);
-        // At midnight, clocks go forward to 01:00: the day has no midnight.
+        // Clocks jump from midnight to 01:00, so this day has no midnight.
         let beirut = clocks(&[(i64::MIN, 0), (YEAR_S, 1)]);
         assert_eq!(day(&beirut, YEAR_S), (YEAR_S, YEAR_S + 23 * HOUR_S));
         // At 00:30, clocks go back to 23:30.
@@ -178,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_before_a_known_one_are_counted_back() {
+    fn windows_extend_backwards_from_the_reference_window() {
         let window = Window { from_ns: 100, length_ns: 30 };
         assert_eq!(
             [0, 9, 10, 39, 99, 100, 129, 130].map(|now| window.start_ns(now)),

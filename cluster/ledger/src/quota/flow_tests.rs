@@ -1,5 +1,6 @@
-//! Tests of leased flows with lost, repeated, late and forgotten messages, and with clocks that
-//! differ. No interval may admit more than the limit, and unused units must be available to others.
+//! Tests of shared refilling limits under clock skew and lost, duplicated and delayed messages, and
+//! with leases that children have discarded. No interval may admit more than the limit, and units
+//! that one child does not use must become available to the others.
 
 use proptest::prelude::*;
 
@@ -30,12 +31,12 @@ struct World {
     lease: LeaseKey,
     parent: Quota,
     children: Vec<Leases>,
-    /// True time, and the error of each clock (the parent's last).
+    /// The true time. `ahead_ns` contains the error of each clock, with the parent's clock last.
     now_ns: u64,
     ahead_ns: Vec<i64>,
     asks: Vec<LeaseDemandV1>,
     takes: Vec<(usize, LeaseGrantV1)>,
-    /// (log time of the child, units).
+    /// Every admitted charge, as the child's log time and the number of units.
     spent: Vec<(u64, u64)>,
 }
 
@@ -92,7 +93,7 @@ impl World {
         });
     }
 
-    /// The parent receives a request, for the first time or again.
+    /// Delivers a request to the parent. The same request can be delivered more than once.
     fn hear(&mut self, at: usize) {
         let ask = self.asks[at];
         let now_ns = self.clock(CHILDREN);
@@ -129,7 +130,7 @@ impl World {
         fits
     }
 
-    /// Asks, receives and spends without message loss.
+    /// Requests a lease, applies the grant and tries to spend `cost`, without losing any message.
     fn try_to_spend(&mut self, child: usize, cost: u64) -> bool {
         self.ask(child, cost, cost);
         self.hear(self.asks.len() - 1);
@@ -137,7 +138,7 @@ impl World {
         self.spend(child, cost)
     }
 
-    /// Recalls a share: the child returns unused units and reports its spending.
+    /// Recalls a lease: the child returns its unused units and reports its spending.
     fn recall(&mut self, child: usize) {
         let now_ns = self.clock(child);
         self.children[child].return_unused(&self.lease, now_ns);
@@ -146,7 +147,7 @@ impl World {
     }
 }
 
-/// Largest amount above `rate` per second that any interval admitted.
+/// Returns the largest amount by which any interval exceeded `rate` units per second.
 fn burst_of(spent: &[(u64, u64)], rate: u64) -> i128 {
     let mut sorted = spent.to_vec();
     sorted.sort_unstable();
@@ -163,7 +164,7 @@ fn burst_of(spent: &[(u64, u64)], rate: u64) -> i128 {
     (most + scale - 1) / scale
 }
 
-/// Largest amount within any window.
+/// Returns the largest number of units spent within any interval of length `window_ns`.
 fn most_in(spent: &[(u64, u64)], window_ns: u64) -> u64 {
     let within = |from: u64| spent.iter().filter(move |(at, _)| (from..from + window_ns).contains(at));
     spent.iter().map(|(from, _)| within(*from).map(|(_, cost)| cost).sum()).max().unwrap_or(0)
@@ -205,15 +206,15 @@ fn run(kind: &LimitKind, ahead_ms: &[i64], steps: &[Step]) -> World {
         match *step {
             Step::Wait(ms) => world.now_ns += ms * 1_000_000,
             Step::Ask(child, need, want) => world.ask(child, need, want),
-            // Newer messages are delivered more often. Any may come late and again.
+            // Delivery is biased towards recent messages. Any message can be delayed or duplicated.
             Step::Hear(at) if !world.asks.is_empty() => world.hear(world.asks.len() - 1 - at % world.asks.len().min(4)),
             Step::Take(at) if !world.takes.is_empty() => {
                 world.take(world.takes.len() - 1 - at % world.takes.len().min(4));
             }
             Step::Hear(_) | Step::Take(_) => {}
             Step::Spend(child, cost) => drop(world.spend(child, cost)),
-            // A limit that never refuses is always charged. The units that it takes from the share
-            // are not available to the enforced one.
+            // A shadow or soft limit is always charged. The units that it takes from the lease are
+            // no longer available for enforced spending.
             Step::Owe(child, cost) => {
                 let lease = world.lease;
                 let now_ns = world.clock(child);
@@ -249,7 +250,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_span_admits_more_than_the_rate_and_the_burst(ahead_ms in clocks(), steps in steps()) {
+    fn no_interval_admits_more_than_the_rate_plus_the_burst(ahead_ms in clocks(), steps in steps()) {
         let world = run(&RATE, &ahead_ms, &steps);
         let burst = burst_of(&world.spent, 5);
         prop_assert!(burst <= 20, "{burst} at once: {:?}", world.spent);
@@ -266,14 +267,15 @@ proptest! {
 #[test]
 fn with_equal_clocks_a_rate_admits_its_smaller_burst_and_then_its_rate() {
     let mut world = World::new(&RATE, &[0; CHILDREN + 1]);
-    assert_eq!(world.meter.cap(), 15, "a second's amount less");
+    assert_eq!(world.meter.cap(), 15, "the burst is reduced by one second's refill");
     let at_once = (0..40).filter(|turn| world.try_to_spend(turn % CHILDREN, 1)).count();
     assert_eq!(at_once, 15);
     let mut later = 0;
     for turn in 0..100 {
         world.now_ns += SECOND_NS / 10;
         let child = turn % CHILDREN;
-        // The parent must know the others' spending before time can refill it.
+        // The parent can refill the other children's units only after it learns that they were
+        // spent.
         (0..CHILDREN).filter(|other| *other != child).for_each(|other| world.recall(other));
         later += usize::from(world.try_to_spend(child, 1));
     }
@@ -281,29 +283,29 @@ fn with_equal_clocks_a_rate_admits_its_smaller_burst_and_then_its_rate() {
 }
 
 #[test]
-fn what_a_child_spent_long_ago_is_refilled_from_then_on() {
+fn reported_spending_is_refilled_from_the_time_it_was_spent() {
     let mut world = World::new(&RATE, &[0; CHILDREN + 1]);
     assert!(world.try_to_spend(0, 15));
     world.now_ns += 4 * SECOND_NS;
-    assert!(!world.try_to_spend(1, 1), "nobody has told that it was spent");
+    assert!(!world.try_to_spend(1, 1), "the spending has not been reported yet");
     world.recall(0);
     assert!(world.try_to_spend(1, 15), "four seconds refill fifteen and more");
 }
 
 #[test]
-fn a_child_that_is_gone_takes_its_share_for_one_life_only() {
+fn an_unreachable_child_holds_its_lease_for_only_one_lifetime() {
     let mut world = World::new(&ROLLING, &[0; CHILDREN + 1]);
     world.ask(0, 15, 15);
     world.hear(0);
     assert!(!world.try_to_spend(1, 6));
     world.now_ns += crate::quota::refill::LIFE_NS + SECOND_NS;
-    assert!(!world.try_to_spend(1, 6), "what became void counts as spent now");
+    assert!(!world.try_to_spend(1, 6), "expired units now count as spent");
     world.now_ns += 4 * SECOND_NS;
     assert!(world.try_to_spend(1, 20));
 }
 
 #[test]
-fn a_child_owes_what_it_settled_beyond_its_share() {
+fn a_settlement_that_exceeds_the_lease_becomes_debt() {
     let mut world = World::new(&RATE, &[0; CHILDREN + 1]);
     assert!(world.try_to_spend(0, 2));
     world.children[0].spend(world.lease, 5, START_NS);
@@ -313,7 +315,7 @@ fn a_child_owes_what_it_settled_beyond_its_share() {
 }
 
 #[test]
-fn a_share_that_nobody_told_of_counts_as_spent_at_the_moment_that_a_sweep_finds_it_over() {
+fn an_unreported_lease_counts_as_spent_when_a_sweep_finds_it_expired() {
     for kind in [RATE, ROLLING] {
         let mut world = World::new(&kind, &[0; CHILDREN + 1]);
         world.ask(0, 5, 5);
@@ -322,7 +324,7 @@ fn a_share_that_nobody_told_of_counts_as_spent_at_the_moment_that_a_sweep_finds_
         let first = LeaseKey { window_ns: 0, ..world.lease };
         world.now_ns += LIFE_NS;
         world.parent.sweep_leases(&first, world.now_ns);
-        assert_eq!(world.parent.leases.accounts.len(), 1, "a clock apart may still spend it");
+        assert_eq!(world.parent.leases.accounts.len(), 1, "a child with a slow clock may still spend the lease");
         world.now_ns += GROUPS_APART_NS;
         world.parent.sweep_leases(&first, world.now_ns);
         assert_eq!(world.parent.leases.accounts.len(), 0, "{kind:?}");
@@ -333,10 +335,10 @@ fn a_share_that_nobody_told_of_counts_as_spent_at_the_moment_that_a_sweep_finds_
 }
 
 #[test]
-fn a_share_that_was_forgotten_is_not_revived_where_a_refusal_came_before_its_late_grant() {
-    // Found by the property test above. A repeated request extended the life of a share that its
-    // child had already forgotten. The child then accepted the grant after the refusal of its next
-    // request.
+fn a_late_grant_after_a_refusal_does_not_revive_a_discarded_lease() {
+    // Regression test for a failure that the property test above found. A duplicated request
+    // extended the lifetime of a lease that the child had already discarded. After its next request
+    // was refused, the child accepted the stale grant.
     use Step::{Ask, Forget, Hear, Owe, Spend, Take, Wait};
     let begin = [Ask(1, 1, 0), Owe(1, 15), Ask(0, 0, 0), Hear(1), Take(0), Ask(0, 1, 5), Wait(5_000), Hear(0)];
     let again = [Ask(1, 1, 2), Hear(0), Wait(5_500), Ask(0, 0, 0), Hear(2), Ask(2, 3, 0), Take(2), Hear(0)];
@@ -349,9 +351,10 @@ fn a_share_that_was_forgotten_is_not_revived_where_a_refusal_came_before_its_lat
 }
 
 #[test]
-fn what_a_life_that_is_over_has_spent_is_not_forgotten_alone() {
-    // Found by the property test above. Spending ahead of an expired share reset its counters but
-    // kept its life. A late grant for that life then returned units that were already spent.
+fn resetting_the_counters_of_an_expired_lease_also_discards_its_lifetime() {
+    // Regression test for a failure that the property test above found. Overdrawing an expired
+    // lease reset its counters but kept its lifetime. A delayed grant for that lifetime then made
+    // units available that had already been spent.
     use Step::{Ask, Hear, Owe, Spend, Take, Wait};
     let begin = [Ask(0, 1, 3), Ask(2, 1, 0), Hear(1), Hear(0), Ask(0, 0, 0), Take(0), Owe(2, 16), Wait(5_000)];
     let again = [Ask(2, 1, 2), Take(1), Hear(2), Ask(0, 1, 3), Ask(2, 0, 0), Hear(2), Wait(5_000), Ask(0, 0, 0)];

@@ -1,4 +1,4 @@
-//! Judgement of an action by all limits that match it, before anything is charged.
+//! The result of checking an action against all matching limits, before anything is charged.
 
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -8,7 +8,7 @@ use crate::outcome::{QuotaV1, ReasonV1};
 use crate::quota::BucketKey;
 use crate::quota::bucket::{CapacityCheck, Meter};
 
-/// One matching limit with its judgement.
+/// The result of checking an action against one matching limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LimitCheck {
     pub(super) key: BucketKey,
@@ -18,17 +18,18 @@ pub(super) struct LimitCheck {
     pub(super) reset_ns: u64,
     pub(super) cost: u64,
     pub(super) fit: CapacityCheck,
-    /// The lease, if the limit is leased.
+    /// The lease, if the limit is shared.
     pub(super) lease: Option<LeaseKey>,
     pub(super) unit: KeyedId,
     pub(super) changed: ControlRevision,
-    /// True if the charge belongs to the action's reservation.
+    /// Whether the charge is part of the action's reservation.
     pub(super) is_held: bool,
-    /// Units held back for other actions.
+    /// Units that this action may not use because they are set aside for critical actions.
     pub(super) kept: u64,
 }
 
-/// Judgement of all matching limits at one time. Nothing is charged yet.
+/// The result of checking an action against all matching limits at one point in time. Nothing has
+/// been charged yet.
 #[derive(Debug)]
 pub struct QuotaCheck {
     pub(super) now_ns: u64,
@@ -47,16 +48,16 @@ pub(super) fn report(item: &LimitCheck) -> QuotaV1 {
     }
 }
 
-/// Units that a reservation holds in one limit's counter.
+/// The units that a reservation has set aside in the counter of one limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Hold {
-    /// The counter.
+    /// The key of the counter.
     pub key: BucketKey,
-    /// Unit of the limit.
+    /// The limit's unit.
     pub unit: KeyedId,
     /// Control revision that last changed the limit's amounts.
     pub changed: ControlRevision,
-    /// Number of units; 1 for a limit on live reservations.
+    /// The number of units set aside. Always 1 for a concurrency limit.
     pub amount: u64,
 }
 
@@ -65,22 +66,23 @@ impl LimitCheck {
         self.mode == LimitMode::Enforce
     }
 
-    /// True if the limit is charged when the action goes ahead.
+    /// Returns `true` if the limit is charged when the action is allowed.
     pub(super) fn is_charged(&self) -> bool {
         let has_capacity = matches!(self.fit, CapacityCheck::Available | CapacityCheck::Ahead);
         let counts = has_capacity || (self.mode == LimitMode::Soft && self.fit != CapacityCheck::NoCounter);
         counts && self.cost > 0 && self.takes_space()
     }
 
-    /// True if the charge takes quota. For a concurrency limit, only a live reservation does.
+    /// Returns `true` if the charge consumes quota. Only reservations consume the quota of a
+    /// concurrency limit.
     pub(super) fn takes_space(&self) -> bool {
         self.is_held || !self.meter.counts_reservations()
     }
 }
 
 impl QuotaCheck {
-    /// Decides leased limits whose share here is too small by what their parents last said about
-    /// the whole limit. For questions, which ask no parent.
+    /// Resolves each shared limit whose local lease is too small by using the parent's latest
+    /// report of the total usage. This is for dry runs, which do not contact the parent.
     pub fn resolve_from_last_report(mut self) -> Self {
         for item in self.items.iter_mut().filter(|item| item.fit == CapacityCheck::Short) {
             item.fit =
@@ -89,7 +91,7 @@ impl QuotaCheck {
         self
     }
 
-    /// The limits that refuse the action, by number.
+    /// Returns a reason for each limit that denies the action, ordered by limit number.
     pub fn refusals(&self) -> impl Iterator<Item = ReasonV1> {
         self.items.iter().filter(|item| item.enforces()).filter_map(|item| match item.fit {
             CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short => None,
@@ -99,14 +101,15 @@ impl QuotaCheck {
         })
     }
 
-    /// Units that the action's reservation would hold, by limit number.
+    /// Returns the units that the action's reservation would set aside, ordered by limit number.
     pub fn holds(&self) -> Vec<Hold> {
         let held = self.items.iter().filter(|item| item.is_held && item.is_charged());
         held.map(|item| Hold { key: item.key, unit: item.unit, changed: item.changed, amount: item.cost }).collect()
     }
 
-    /// Nanoseconds until every refusing limit has enough quota. 0 if none refuses, or if waiting
-    /// does not help one of them.
+    /// Returns the nanoseconds until every limit that denies the action has enough quota again.
+    /// Returns 0 if no limit denies the action, or if there is no known time at which one of those
+    /// limits would allow it.
     pub fn retry_after_ns(&self) -> u64 {
         let mut latest_ns = 0;
         for item in self.items.iter().filter(|item| item.enforces()) {
@@ -119,15 +122,15 @@ impl QuotaCheck {
         latest_ns
     }
 
-    /// Leased limits with too small a share in this group, by number. Also returns the units
-    /// needed, and true if the action spends them.
+    /// Returns the leases that are too small for the action, ordered by limit number. Each item
+    /// contains the lease, the units needed, and whether the action would consume those units.
     pub fn shortfalls(&self) -> impl Iterator<Item = (LeaseKey, u64, bool)> {
         let shortfalls = self.items.iter().filter(|item| item.fit == CapacityCheck::Short);
         shortfalls.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
-    /// Leased limits with a large enough share, up to the first one that is too small, with the
-    /// units needed. The action can hold them back while it waits for the others.
+    /// Returns the sufficient leases that come before the first lease that is too small, each with
+    /// the units needed. The action can pin these leases while it waits for the others.
     pub fn covered_before_shortfall(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
         let before = self.items.iter().take_while(|item| item.fit != CapacityCheck::Short);
         before.filter(|item| item.enforces() && item.cost > 0).filter_map(|item| Some((item.lease?, item.cost)))

@@ -1,28 +1,33 @@
-//! Leases: they share a limit among partitions without a quorum for each action (ARCHITECTURE 7).
+//! Leases, which let several partitions share a limit without coordinating on every action.
 //!
-//! A leased limit has a *parent*, the group that first owned the slot of (limit, key), and
-//! *children*, the groups whose agents spend it. Units move from the parent to a child before the
-//! child uses them.
-//! Both sides report only counters that never fall: *granted*, *returned* and *spent*. Each side
-//! merges them by maximum, so lost, repeated and late messages do no harm. The parent's `granted`
-//! is never less than the child's; its `returned` and `spent` are never more. A child never spends
-//! more than granted − returned.
+//! Each counter of a shared limit has a *parent*, which is the partition that first owned the slot
+//! of (limit, key). The partitions whose agents are charged to the counter are its *children*. The
+//! parent must lease units to a child before the child can spend them. The child's side of a lease
+//! is a [`Share`], and the parent's side is an [`Account`].
 //!
-//! - *Stocks* (budgets, lifetime caps, live reservations): the parent keeps the sum of granted
-//!   − returned over all children at or below the cap. The total spending therefore never exceeds
-//!   the cap, whatever crashes or is unreachable. The counters of a budget belong to one calendar
-//!   window, by the child's log time, so no clocks are compared. Units never return by a timeout.
-//!   Units that a child holds at the end of the window are void.
-//! - *Flows* (rates, rolling windows): time refills them, but only at the parent, see
-//!   [`super::refill`].
+//! The two sides exchange only monotonically increasing totals: *granted*, *returned* and *spent*.
+//! Each side merges a received total by taking the maximum, so lost, duplicated and delayed
+//! messages are harmless. The parent's `granted` is never less than the child's, and the parent's
+//! `returned` and `spent` are never greater than the child's. A child never spends more than
+//! granted − returned.
 //!
-//! A share follows its child's recent use and is renewed before it runs out, see [`super::recent`]
-//! and [`super::renewal`].
+//! - For *non-refilling limits* (budgets, lifetime caps and concurrency limits), the parent keeps
+//!   the sum of granted − returned over all children at or below the cap. Total spending therefore
+//!   never exceeds the cap, even if nodes crash or become unreachable. A budget has a separate
+//!   lease for each calendar window, and the child selects the window by its own log time, so
+//!   clocks are never compared. Units are never reclaimed by a timeout. Units that a child still
+//!   holds at the end of the window expire.
+//! - *Refilling limits* (rate limits and rolling windows, called *flows* in the code) regain
+//!   capacity over time, but only at the parent. See [`super::refill`].
 //!
-//! Limits in shadow and soft mode also spend shares. They run into debt if a share is too small,
-//! see [`super::overdraft`].
+//! A lease is sized according to the child's recent usage and is renewed before it runs out. See
+//! [`super::recent`] and [`super::renewal`].
 //!
-//! Lowering a cap below the granted units takes nothing back. Granted units count as spent.
+//! Limits in shadow and soft mode also spend leases, but overdraw a lease that is too small. See
+//! [`super::overdraft`].
+//!
+//! Lowering a cap below the units already granted does not revoke any of them. Granted units are
+//! treated as spent.
 
 use sha2::{Digest, Sha256};
 
@@ -36,23 +41,28 @@ use super::{BucketKey, Claim};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::share::{FairMap, TenantOwned};
 
-/// Time for which a child accepts the parent's refusal and does not ask again.
+/// How long a child relies on the parent's refusal before it sends another request.
 const REFUSAL_NS: u64 = 1_000_000_000;
-/// Time for which a child asks for no units in advance once it knows that the parent has too few.
+/// How long a child stops requesting units in advance after it learns that the parent is running
+/// low.
 pub const RENEWAL_PAUSE_NS: u64 = 1_000_000_000;
-/// Time for which a waiting action holds back the shares up to the first one that it lacks,
-/// including that one. Long enough for one round of requests if the parent must recall units: two
-/// round trips of 330 ms and six commits of 120 ms.
+/// How long a waiting action pins its leases, up to and including the first lease that is too
+/// small. Pinned units cannot be recalled.
+///
+/// This is long enough for one round of requests in which the parent has to recall units: two round
+/// trips of 330 ms and six commits of 120 ms.
 pub const PINNED_NS: u64 = 1_500_000_000;
-/// Time for which it holds back later shares. Covers the usual time between grants of one round
-/// without a recall. It is short because recalls wait for it. An action that loses such a share
-/// needs one more round.
+/// How long a waiting action pins the leases that come after the first lease that is too small.
+///
+/// This covers the usual spread between the grants of one round of requests without a recall. It is
+/// short because recalls have to wait for it. If such a lease is recalled, the action needs another
+/// round of requests.
 pub const PINNED_AFTER_NS: u64 = 300_000_000;
-/// Leases visited at every change of a lease, to remove expired ones.
+/// Number of leases that are checked for expiry each time a lease changes.
 const SWEPT_PER_CHANGE: usize = 4;
 
 impl LeaseKey {
-    /// Creates the key for a counter and a window.
+    /// Creates the key of the lease for a counter and a window.
     pub fn of(bucket: BucketKey, window_ns: u64) -> Self {
         let BucketKey { slot, limit, born, key, tenant, .. } = bucket;
         Self { slot, limit, born, key, tenant, window_ns }
@@ -71,8 +81,11 @@ impl<T: Ord, V> TenantOwned<V> for (LeaseKey, T) {
     }
 }
 
-/// Slot of the lease's parent: SHA-256 over `"nethical lease 1"`, limit (u32) and key, little
-/// endian; its first two bytes mod 4,096. Frozen.
+/// Returns the slot that determines the parent partition of a lease.
+///
+/// The slot is derived from the SHA-256 hash of `"nethical lease 1"`, the limit number (as a
+/// little-endian `u64`) and the key. It is the first two bytes of the hash, read as little-endian,
+/// modulo 4,096. This mapping must never change.
 pub fn slot_of_lease(limit: LimitNumber, key: KeyedId) -> Slot {
     let mut hash = Sha256::new_with_prefix(b"nethical lease 1");
     hash.update(u64::from(limit.0).to_le_bytes());
@@ -81,48 +94,52 @@ pub fn slot_of_lease(limit: LimitNumber, key: KeyedId) -> Slot {
     Slot(u16::from_le_bytes([digest[0], digest[1]]) % SLOTS)
 }
 
-/// A child's side of a lease.
+/// A child partition's side of a lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Share {
-    /// Counters of the share.
+    /// The totals of granted, returned and spent units.
     pub counters: CountersV1,
-    /// Parent's log time at which the share becomes void; [`u64::MAX`] for stocks.
+    /// When the lease expires, in the parent's log time. [`u64::MAX`] for non-refilling limits.
     pub until_ns: u64,
-    /// Log time until which the parent's last refusal applies.
+    /// Log time until which the parent's last refusal is in effect.
     pub refused_until_ns: u64,
-    /// Log time at which the parent expects enough units, according to its last refusal; 0 if
-    /// unknown.
+    /// Log time at which the parent expects to have enough units again, according to its last
+    /// refusal, or 0 if unknown.
     pub enough_at_ns: u64,
-    /// True if the last refusal was for a critical action. Then nobody can get units.
+    /// Whether the last refused request was for a critical action. If so, the parent has no units
+    /// for any action.
     pub is_refused_to_all: bool,
-    /// Units held back for actions that wait for shares of other limits.
+    /// Units that are pinned for actions that are waiting for the leases of other limits.
     pub pinned: u64,
-    /// Log time until which these units cannot be recalled. Otherwise, actions that need several
-    /// shares could take them from each other for ever.
+    /// Log time until which the pinned units cannot be recalled. Without pinning, actions that need
+    /// several leases could keep taking them from each other (livelock).
     pub pinned_until_ns: u64,
-    /// Log time until which debt from spending ahead of grants counts, unless the share lives
-    /// longer; [`u64::MAX`] for stocks.
+    /// Log time at which the debt from overdrawing the lease is discarded, unless the lease itself
+    /// expires later. [`u64::MAX`] for non-refilling limits.
     pub owed_until_ns: u64,
-    /// Log time until which the parent's refusal makes a non-refusing limit report violations.
+    /// Log time until which a shadow or soft limit reports violations because the parent refused a
+    /// request.
     pub tight_until_ns: u64,
-    /// The same for critical actions.
+    /// Like `tight_until_ns`, but for critical actions.
     pub tight_critical_until_ns: u64,
-    /// The parent's last information about the whole limit.
+    /// The parent's latest report of the limit's total usage.
     pub word: ParentUsage,
-    /// The child's recent use, also in earlier windows and lifetimes.
+    /// The child's recent usage, carried over from earlier windows and lease lifetimes.
     pub recent: RecentUse,
-    /// Log time before which a use makes no renewal ask for units.
+    /// Log time until which renewals are paused. A renewal requests units only if the lease was
+    /// used at or after this time.
     pub paused_until_ns: u64,
 }
 
 impl Share {
-    /// Units that can still be spent here. The share ends earlier than by the parent's count, to
-    /// allow for the difference between their clocks.
+    /// Returns the units that this partition can still spend. To allow for clock skew, the child
+    /// treats the lease as expired slightly earlier than the parent does.
     pub fn balance(&self, now_ns: u64) -> u64 {
         if now_ns < self.until_ns.saturating_sub(GROUPS_APART_NS) { self.counters.balance() } else { 0 }
     }
 
-    /// Holds back units. With several waiting actions, the largest amount counts.
+    /// Pins `amount` units for `for_ns` nanoseconds. If several actions are waiting, the largest
+    /// amount is pinned.
     fn pin(&mut self, (amount, for_ns): (u64, u64), now_ns: u64) {
         if amount > 0 {
             let before = self.kept(now_ns);
@@ -133,114 +150,120 @@ impl Share {
         }
     }
 
-    /// Units that cannot be recalled now.
+    /// Returns the units that are currently pinned and therefore cannot be recalled.
     pub fn kept(&self, now_ns: u64) -> u64 {
         if now_ns < self.pinned_until_ns { self.pinned } else { 0 }
     }
 
-    /// True if the parent's last refusal still applies. It applies longer to an action that waited
-    /// for it.
+    /// Returns `true` if the parent's last refusal is still in effect. It stays in effect longer
+    /// for an action that waited for the parent's response (`has_asked`).
     pub fn is_refused(&self, has_asked: bool, now_ns: u64) -> bool {
         let longer_ns = if has_asked && self.refused_until_ns > 0 { REFUSAL_NS } else { 0 };
         now_ns < self.refused_until_ns.saturating_add(longer_ns)
     }
 
-    /// Units that the share owes.
+    /// Returns the units that were spent in excess of the lease, or 0 if that debt has expired.
     pub fn debt(&self, now_ns: u64) -> u64 {
         if now_ns < self.until_ns.max(self.owed_until_ns) { self.counters.debt() } else { 0 }
     }
 }
 
-/// The parent's side of a lease, one for each child.
+/// The parent partition's side of a lease. The parent has one account for each child.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Account {
     /// Total units granted.
     pub granted: u64,
-    /// Total units confirmed as returned.
+    /// Total units that the child has reported as returned.
     pub returned: u64,
-    /// Total units confirmed as spent; 0 for stocks.
+    /// Total units that the child has reported as spent. Always 0 for non-refilling limits.
     pub spent: u64,
-    /// Log time at which the share becomes void; [`u64::MAX`] for stocks.
+    /// Log time at which the lease expires. [`u64::MAX`] for non-refilling limits.
     pub until_ns: u64,
-    /// Units spent as far as known, for reports: those that the child reported, and those granted
-    /// to waiting actions.
+    /// An estimate of the units spent, used for usage reports. It is the spending that the child
+    /// reported plus the units granted to waiting actions.
     pub used: u64,
 }
 
 impl Account {
-    /// Units that the child may still spend. For stocks, includes those already spent.
+    /// Returns the units that the child may still spend. For non-refilling limits, this includes
+    /// units that it has already spent.
     pub fn outstanding(&self) -> u64 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
 
-    /// Units that the child holds and is not known to have spent.
+    /// Returns the units that the child holds and is not known to have spent.
     pub fn idle(&self) -> u64 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.used)
     }
 
-    /// For a stock: records returned and spent units. Spent units can fall when reservations end.
+    /// Records the returned and spent units that a child reported for a non-refilling limit. The
+    /// spent amount can decrease when reservations end.
     pub(super) fn apply_report(&mut self, reported: &CountersV1) {
         self.returned = self.returned.max(reported.returned.min(self.granted));
         self.used = reported.spent;
     }
 }
 
-/// The parent's answer to a request.
+/// The parent's response to a lease request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
-    /// Begin and end of this lifetime of the share, see [`CountersV1::born_ns`] and
+    /// The start and end of the lease's current lifetime. See [`CountersV1::born_ns`] and
     /// [`Share::until_ns`].
     pub life_ns: (u64, u64),
     /// Total units granted to the child in this lifetime.
     pub granted: u64,
-    /// Units that the child holds less, according to its request.
+    /// The decrease in the units that the child holds, according to the totals in its request.
     pub freed: u64,
-    /// Nanoseconds until enough units are available; 0 if they are available now or the time is
+    /// Nanoseconds until enough units are available, or 0 if they are available now or the time is
     /// unknown.
     pub wait_ns: u64,
-    /// Units used by all children together, as far as reported.
+    /// Total units used by all children, as far as they have reported them.
     pub used: u64,
 }
 
-/// Leases of a group, as child and as parent.
+/// The leases of a partition, in its roles as child and as parent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
-    /// Shares of this group as a child.
+    /// The leases that this partition holds as a child.
     pub(crate) shares: FairMap<LeaseKey, Share>,
-    /// Accounts of this group as a parent, by child.
+    /// The leases that this partition has granted as a parent, keyed by lease and child.
     pub(crate) accounts: FairMap<(LeaseKey, u32), Account>,
-    /// Latest start of a lifetime that was forgotten. A grant for it or an earlier one is late and
-    /// must be ignored. Shares live longer than clocks can differ, so this never affects a new
-    /// share.
+    /// The latest start time of any lease lifetime that this partition has discarded. A grant for
+    /// that lifetime or an earlier one is stale and must be ignored. A lifetime is longer than the
+    /// maximum clock skew, so a grant for a new lease is never mistaken for a stale one.
     pub(crate) forgotten_ns: u64,
 }
 
 impl Leases {
-    /// This group's share of a lease.
+    /// Returns this partition's side of a lease, which is empty if the partition does not hold the
+    /// lease.
     pub fn share(&self, lease: &LeaseKey) -> Share {
         self.shares.get(lease).copied().unwrap_or_default()
     }
 
-    /// This group's recent use of a lease, or of the same counter in an earlier window.
+    /// Returns this partition's recent usage of a lease. The usage may have been recorded for the
+    /// same counter in an earlier window.
     pub fn recent_use(&self, lease: &LeaseKey) -> RecentUse {
         let shares = self.shares.range(LeaseKey { window_ns: 0, ..*lease }..=*lease);
         shares.map(|(_, share)| share.recent).max_by_key(|recent| recent.at_ns).unwrap_or_default()
     }
 
-    /// Accounts of all children of a lease, by group. For flows, includes all lifetimes of all
-    /// shares.
+    /// Iterates over the accounts of a lease, each with the group id of its child. For a refilling
+    /// limit (`is_flow`), this includes the accounts of all lifetimes.
     pub fn held(&self, lease: &LeaseKey, is_flow: bool) -> impl Iterator<Item = (u32, Account)> {
         let last = if is_flow { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
         self.accounts.range((*lease, 0)..=(last, u32::MAX)).map(|((_, child), account)| (*child, *account))
     }
 
-    /// True if there is no capacity for a new account of the tenant.
+    /// Returns `true` if the account does not exist and its tenant has no room for another account.
     pub fn is_full_for(&self, account_key: &(LeaseKey, u32)) -> bool {
         !self.accounts.contains_key(account_key) && !self.accounts.tenants().admits(account_key.0.tenant, LEASES_MAX)
     }
 
-    /// Parent's side of a request for a stock. Records returned units, and grants from the rest of
-    /// `cap`. `None` if this group has reached its bounds.
+    /// Handles a lease request for a non-refilling limit on the parent. Records the returned units,
+    /// then grants units from the remainder of `cap`.
+    ///
+    /// Returns `None` if this partition has no room for another account.
     pub fn grant(&mut self, demand: &LeaseDemandV1, cap: u64) -> Option<Granted> {
         let account_key = (demand.lease, demand.child);
         if self.is_full_for(&account_key) {
@@ -260,7 +283,8 @@ impl Leases {
         );
         let before = account.returned;
         account.apply_report(&reported);
-        // If the child has not seen the last grant yet, repeat it and add nothing.
+        // If the child has not received the previous grant yet, repeat that grant instead of adding
+        // to it.
         if reported.granted >= account.granted {
             let free = cap.saturating_sub(elsewhere).saturating_sub(account.outstanding());
             let grant = units_to_grant(free, demand);
@@ -274,14 +298,18 @@ impl Leases {
         Some(Granted { life_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
     }
 
-    /// Child's side of a grant. Raises the counter, starts a new lifetime of the share, or records
-    /// the refusal.
+    /// Applies the parent's response on the child, which raises the granted total, starts a new
+    /// lifetime of the lease, or records a refusal.
+    ///
+    /// Returns the updated lease, or `None` if the grant is stale or there is no room for another
+    /// lease.
     pub fn take(&mut self, take: &LeaseGrantV1, now_ns: u64) -> Option<Share> {
         if self.has_no_share(&take.lease) {
             return None;
         }
         let (born_ns, until_ns) = take.life_ns;
-        // If a refusal created the share in the meantime, it has another lifetime.
+        // Compare lifetimes, because a refusal may have recreated the discarded lease with a
+        // different lifetime.
         let is_of_share = self.shares.get(&take.lease).is_some_and(|share| share.counters.born_ns == born_ns);
         let is_late = born_ns > 0 && born_ns <= self.forgotten_ns && !is_of_share;
         if is_late {
@@ -292,7 +320,8 @@ impl Leases {
         let share = self.shares.get_or_insert(take.lease, Share::default());
         share.recent = recent;
         let word = ParentUsage::of(take.used, take.told, share.counters.spent, now_ns);
-        // A new lifetime takes over the debt of the last one, because no parent knows it yet.
+        // The debt of the previous lifetime carries over to the new one, because the parent does
+        // not know about it yet.
         let spent = share.debt(now_ns);
         if (take.granted > 0 || spent > 0) && born_ns > share.counters.born_ns {
             let spent_at_ns = if spent > 0 { share.counters.spent_at_ns } else { 0 };
@@ -319,26 +348,28 @@ impl Leases {
         Some(*share)
     }
 
-    /// Holds back units of this share while the action waits for shares of other limits.
+    /// Pins units of a lease while an action waits for the leases of other limits.
     ///
-    /// An action holds back its shares up to the first one that it lacks, including that one, for
-    /// [`PINNED_NS`]. Later shares are held back only for [`PINNED_AFTER_NS`] while an earlier one
-    /// is missing. So one of several such actions succeeds. They neither take shares from each
-    /// other nor block each other for ever.
+    /// An action pins its leases for [`PINNED_NS`], up to and including the first lease that is too
+    /// small. While an earlier lease is still missing, later leases are pinned only for
+    /// [`PINNED_AFTER_NS`]. This ensures that one of several competing actions succeeds. They
+    /// cannot keep taking leases from each other (livelock) or block each other indefinitely
+    /// (deadlock).
     pub fn pin(&mut self, lease: &LeaseKey, amount: u64, now_ns: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.pin((amount, PINNED_NS), now_ns);
         }
     }
 
-    /// Releases the units held back for an action that did not spend them.
+    /// Unpins units that were pinned for an action that did not spend them.
     pub fn unpin(&mut self, lease: &LeaseKey, amount: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.pinned = share.pinned.saturating_sub(amount);
         }
     }
 
-    /// Child's side of a return: returns the units that are neither spent nor held back.
+    /// Marks all units that are neither spent nor pinned as returned to the parent. Returns the
+    /// updated lease, or `None` if this partition does not hold it.
     pub fn return_unused(&mut self, lease: &LeaseKey, now_ns: u64) -> Option<Share> {
         let share = self.shares.get_mut(lease)?;
         let idle = share.counters.balance().saturating_sub(share.kept(now_ns));
@@ -352,7 +383,7 @@ impl Leases {
         Some(given)
     }
 
-    /// Spends units for a decision.
+    /// Spends `cost` units of a lease for an allowed action.
     pub fn spend(&mut self, lease: LeaseKey, cost: u64, now_ns: u64) {
         let share = self.shares.get_or_insert(lease, Share::default());
         share.counters.spent = share.counters.spent.saturating_add(cost);
@@ -360,22 +391,23 @@ impl Leases {
         share.pinned = share.pinned.saturating_sub(cost);
     }
 
-    /// Makes unused units of a reservation available again, while the window lasts. Only for
-    /// stocks.
+    /// Adds the unused units of a reservation back to the lease, where they can be spent until the
+    /// window ends. Only for non-refilling limits.
     pub fn refund_unused(&mut self, lease: &LeaseKey, unused: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.counters.spent = share.counters.spent.saturating_sub(unused);
         }
     }
 
-    /// Deletes this group's share.
+    /// Discards this partition's side of a lease.
     pub fn forget(&mut self, lease: &LeaseKey) {
         if let Some(share) = self.shares.remove(lease) {
             self.forgotten_ns = self.forgotten_ns.max(share.counters.born_ns);
         }
     }
 
-    /// Returns the next few leases after this one, in turn, on both sides.
+    /// Returns the keys of the next few shares and accounts for the sweep, starting at `after` and
+    /// wrapping around.
     pub fn next_after(&self, after: &LeaseKey) -> (Vec<LeaseKey>, Vec<(LeaseKey, u32)>) {
         let shares = self.shares.range(after..).chain(self.shares.range(..after)).map(|(lease, _)| *lease);
         let from = (*after, 0);
@@ -386,11 +418,12 @@ impl Leases {
 }
 
 impl Meter {
-    /// Like [`Meter::fit`], for this group's share of a leased limit. Only the parent can say that
-    /// nothing is left.
+    /// Like [`Meter::fit`], but checks the cost against this partition's lease of a shared limit.
+    /// Only the parent can determine that the limit is exhausted.
     ///
-    /// Units held back for waiting actions are not available to others. A refusal applies longer to
-    /// an action that waited for it, so that it is denied however long the answer took.
+    /// Units that are pinned for waiting actions are not available to other actions. A refusal
+    /// stays in effect longer for an action that waited for it, so that the action is denied even
+    /// if the response was slow.
     pub fn check_share(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
@@ -400,7 +433,8 @@ impl Meter {
         if cost > self.cap() {
             return CapacityCheck::Never;
         }
-        // Units refused to others may be reserved for critical actions.
+        // After a refusal for an ordinary action, the parent may still have units that are set
+        // aside for critical actions.
         if !share.is_refused(has_asked, now_ns) || is_critical && !share.is_refused_to_all {
             return CapacityCheck::Short;
         }
@@ -409,8 +443,8 @@ impl Meter {
         self.refusal(share.enough_at_ns, now_ns)
     }
 
-    /// Result for a cost that the parent has refused. It expects a flow to have enough again at
-    /// `enough_at_ns`.
+    /// Returns the result for a cost that the parent has refused. For a refilling limit,
+    /// `enough_at_ns` is when the parent expects to have enough units again.
     pub(super) fn refusal(&self, enough_at_ns: u64, now_ns: u64) -> CapacityCheck {
         match *self {
             Self::Budget { window, .. } => CapacityCheck::After(window.left_ns(now_ns)),
@@ -422,9 +456,11 @@ impl Meter {
     }
 }
 
-/// Units to grant from `free`. Grants all of `need` or nothing, then as much as possible for the
-/// other waiting actions. Of the units wanted beyond that, grants at most a quarter of the rest, so
-/// that one busy child does not empty the parent.
+/// Returns how many of the `free` units to grant for a request.
+///
+/// Nothing is granted unless `need` can be met in full. Next, the other waiting actions receive as
+/// much as possible. Units that the child wants beyond that are limited to a quarter of the
+/// remainder, so that one busy child cannot drain the parent.
 pub(super) fn units_to_grant(free: u64, demand: &LeaseDemandV1) -> u64 {
     let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0 || demand.is_renewal) else { return 0 };
     let waited_for = demand.waiting.saturating_sub(demand.need).min(left);
@@ -432,19 +468,20 @@ pub(super) fn units_to_grant(free: u64, demand: &LeaseDemandV1) -> u64 {
     granted + demand.want.saturating_sub(granted).min((left - waited_for) / 4)
 }
 
-/// The parent's last information about the whole limit.
+/// The parent's latest report of a shared limit's total usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ParentUsage {
-    /// Units used by all partitions together.
+    /// Total units used by all partitions.
     pub used: u64,
-    /// Of these, the units spent by the child in this lifetime of its share.
+    /// The part of `used` that this child spent in the current lifetime of its lease.
     pub spent: u64,
-    /// The child's log time of the information; 0 before the first one.
+    /// The child's log time when it received the report, or 0 if it has not received one.
     pub at_ns: u64,
 }
 
 impl ParentUsage {
-    /// Adds the units that the child has spent since its report.
+    /// Creates the report from the parent's total, `used`, adding the units that the child has
+    /// spent since it last reported its spending (`spent` minus `reported`).
     pub(super) fn of(used: u64, reported: u64, spent: u64, at_ns: u64) -> Self {
         Self { used: used.saturating_add(spent).saturating_sub(reported), spent, at_ns }
     }

@@ -1,5 +1,5 @@
-//! Tests of leased stocks: granting, holding back, returning, and no overspending with any order of
-//! messages.
+//! Tests of shared non-refilling limits. They cover granting, pinning and returning units, and
+//! check that no message order causes overspending.
 
 use nethical_protocol::ids::ControlRevision;
 
@@ -38,7 +38,7 @@ fn take(granted: u64) -> LeaseGrantV1 {
 }
 
 #[test]
-fn a_grant_that_was_not_heard_is_told_again_and_not_made_again() {
+fn a_lost_grant_is_repeated_without_granting_more() {
     let mut parent = Leases::default();
     let first = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("it fits");
     let again = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("it fits");
@@ -46,7 +46,7 @@ fn a_grant_that_was_not_heard_is_told_again_and_not_made_again() {
 }
 
 #[test]
-fn a_share_is_at_most_the_need_and_a_quarter_of_what_is_left() {
+fn a_grant_is_at_most_the_need_plus_a_quarter_of_the_remainder() {
     let granted = |free, need, want| units_to_grant(free, &ask(2, Share::default(), need, want));
     assert_eq!(granted(100, 10, 90), 10 + 22);
     assert_eq!(granted(10, 10, 90), 10);
@@ -57,18 +57,18 @@ fn a_share_is_at_most_the_need_and_a_quarter_of_what_is_left() {
 }
 
 #[test]
-fn all_who_wait_are_granted_what_there_is_and_the_least_need_decides() {
+fn waiting_actions_get_the_available_units_if_the_smallest_need_is_met() {
     let mut joined = ask(2, Share::default(), 5, 5);
     joined.join(&ask(2, Share::default(), 3, 6));
     assert_eq!((joined.need, joined.waiting, joined.want), (3, 8, 8));
     let granted = [2, 3, 7, 8, 40].map(|free| units_to_grant(free, &joined));
     assert_eq!(granted, [0, 3, 7, 8, 8], "the least need or nothing, then as much as there is");
     joined.want = 20;
-    assert_eq!(units_to_grant(40, &joined), 8 + 8, "and of the rest a quarter");
+    assert_eq!(units_to_grant(40, &joined), 8 + 8, "plus a quarter of the remainder");
 }
 
 #[test]
-fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
+fn pinned_units_are_not_returned_until_the_pin_expires() {
     let mut child = Leases::default();
     child.take(&LeaseGrantV1 { pinned: 3, pinned_ns: 5, ..take(10) }, 100);
     assert_eq!(child.return_unused(&LEASE, 100).map(|share| share.balance(100)), Some(3));
@@ -86,11 +86,11 @@ fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
     child.pin(&LEASE, 4, 104);
     child.pin(&LeaseKey { window_ns: 1, ..LEASE }, 4, 104);
     assert_eq!(child.return_unused(&LEASE, late_ns).map(|share| share.balance(late_ns)), Some(0));
-    assert_eq!(child.shares.len(), 1, "nothing is kept of what there is none of");
+    assert_eq!(child.shares.len(), 1, "pinning a missing lease does not create it");
 }
 
 #[test]
-fn what_is_given_back_can_be_granted_to_another() {
+fn returned_units_can_be_granted_to_another_child() {
     let mut parent = Leases::default();
     let mut child = Leases::default();
     let account = parent.grant(&ask(2, Share::default(), 100, 100), 100).expect("it fits");
@@ -105,10 +105,10 @@ fn what_is_given_back_can_be_granted_to_another() {
     assert_eq!(parent.grant(&ask(3, heard, 1, 1), 100).expect("it fits").granted, 70);
 }
 
-/// Messages are kept, repeated and delivered in any order. Children spend all units that they
-/// believe to have.
+/// Messages are delayed, duplicated and delivered in any order. Children spend whatever their local
+/// view of the lease allows.
 #[test]
-fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
+fn spending_never_exceeds_the_cap_in_any_message_order() {
     const CAP: u64 = 50;
     let mut rng = 0x9e37_79b9_7f4a_7c15_u64;
     let mut roll = move |sides: u64| {
@@ -139,7 +139,7 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
                     children[child].take(&take(granted), 0);
                 }
                 3 => drop(children[at].return_unused(&LEASE, 0)),
-                // A limit that never refuses is charged whatever is left.
+                // A shadow or soft limit is charged regardless of how many units are left.
                 4 => children[at].overdraw(LEASE, lifetime, roll(4), 0),
                 _ => {
                     let cost = roll(6);

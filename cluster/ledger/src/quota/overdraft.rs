@@ -1,26 +1,30 @@
-//! Counting ahead of grants, for leased limits in shadow and soft mode. They never refuse, so they
-//! must never make an action wait.
+//! Overdrafts on the leases of shared limits in shadow and soft mode. These limits never deny an
+//! action, so they must never make an action wait either.
 //!
-//! Such a limit spends its share like an enforced one. If the share is too small, the action is
-//! counted *ahead* of a grant: the share runs into debt, and the leader asks the parent in the
-//! background. If the parent refuses, the share is *tight* and the limit reports violations. This
-//! lasts until the parent expects to have enough units again. Meanwhile a shadow limit is not
-//! charged, and the debt of a soft one grows.
+//! Such a limit spends its lease in the same way as an enforced limit. If the lease is too small,
+//! it is *overdrawn*: the action is counted anyway, the lease goes into debt, and the leader
+//! requests more units from the parent partition in the background. If the parent refuses, the
+//! limit reports violations until the time at which the parent expects to have enough units again.
+//! During that time, a shadow limit is not charged, and the debt of a soft limit keeps growing.
 //!
-//! Debt is never lost, and it is counted once:
-//! - *Flow*: with the next request, the parent takes over the debt as granted and spent, whatever
-//!   it has left (see [`super::refill`]). Its counter may then exceed the cap, and leaks like an
-//!   exact one. The debt is therefore short-lived, and the parent grants nothing to anybody until
-//!   the excess has leaked.
-//! - *Stock*: the debt stays with the child, because a reservation may return units. Grants pay
-//!   it first.
+//! Debt is never lost, and it is counted only once:
 //!
-//! The total reported as within the limit is therefore the parent's count plus the debts. It
-//! exceeds the cap at most by the actions that arrive at each spending partition during one
-//! request, each time the limit fills up. A partition with an unreachable parent owes at most one
-//! cap. Further actions are reported as violations, and for a flow they are not counted.
+//! - For a *refilling limit*, the parent records the debt as granted and spent when it receives the
+//!   next request, regardless of how many units it has left (see [`super::refill`]). The parent's
+//!   counter can then exceed the cap, and it leaks like the counter of an unshared limit. The debt
+//!   is therefore short-lived, and the parent grants nothing to any child until the excess has
+//!   leaked.
+//! - For a *non-refilling limit*, the debt stays with the child, because a reservation may still
+//!   refund units. New grants repay the debt first.
 //!
-//! This module must not delay or deny any action, nor spend units that an enforced limit could use.
+//! The total usage that is reported as within the limit is therefore the parent's count plus the
+//! children's debts. Each time the limit fills up, this total can exceed the cap by at most the
+//! actions that arrive at each spending partition during one lease request. A partition that cannot
+//! reach the parent accumulates a debt of at most one cap. Further actions are reported as
+//! violations, and a refilling limit does not count them.
+//!
+//! This module must not delay or deny any action, and must not spend units that an enforced limit
+//! could use.
 
 use nethical_protocol::limits::{LEASES_MAX, LIMITS_MATCHING_MAX};
 use nethical_protocol::sometimes;
@@ -33,13 +37,15 @@ use crate::command::{CountersV1, LeaseGrantV1, LeaseKey};
 use crate::outcome::LeasePrefetchV1;
 use crate::quota::refill::LIFE_NS;
 
-/// Duration of a parent's refusal without a known end.
+/// How long a refusal stays in effect if the parent cannot tell when it will have enough units.
 const UNKNOWN_NS: u64 = 1_000_000_000;
-/// Longest duration of a refusal for a flow (one day), so that unused shares are removed.
+/// Maximum duration of a refusal for a refilling limit (one day). It ensures that unused leases are
+/// eventually removed.
 const REFUSAL_NS_MAX: u64 = 86_400 * 1_000_000_000;
 
 impl Share {
-    /// True if the parent has refused and is not expected to have enough yet.
+    /// Returns `true` if the parent has refused a request and is not expected to have enough units
+    /// yet.
     pub fn is_parent_exhausted(&self, is_critical: bool, now_ns: u64) -> bool {
         now_ns < self.tight_until(is_critical)
     }
@@ -48,8 +54,10 @@ impl Share {
         if is_critical { self.tight_critical_until_ns } else { self.tight_until_ns }
     }
 
-    /// Updates the state from the parent's answer. A refusal of a critical request applies to
-    /// everybody. So does a grant for a request that is not critical.
+    /// Records or clears a refusal according to the parent's response.
+    ///
+    /// A refusal of a critical request applies to both critical and ordinary actions. Likewise, a
+    /// grant for an ordinary request clears the refusal for both.
     pub(super) fn record_refusal(&mut self, take: &LeaseGrantV1, now_ns: u64) {
         let lasts_ns = match take.wait_ns {
             0 if take.life_ns.1 == u64::MAX => u64::MAX,
@@ -65,17 +73,19 @@ impl Share {
         }
     }
 
-    /// Log time from which a flow's share is no longer needed for counting ahead.
+    /// Returns the log time from which the lease of a refilling limit is no longer needed to track
+    /// debt or refusals.
     pub(super) fn needed_until_ns(&self) -> u64 {
         self.owed_until_ns.max(self.tight_until_ns).max(self.tight_critical_until_ns)
     }
 
-    /// True if the share's lifetime is over and its debt no longer counts.
+    /// Returns `true` if both the lease's lifetime and its debt have expired.
     fn is_past(&self, now_ns: u64) -> bool {
         self.counters.born_ns > 0 && now_ns >= self.until_ns.max(self.owed_until_ns)
     }
 
-    /// Spends units, ahead of a grant if necessary. Void units of the share count as spent.
+    /// Spends `cost` units, overdrawing the lease if necessary. Expired units of the lease are
+    /// treated as spent.
     fn overdraw(&mut self, meter: Meter, cost: u64, now_ns: u64) {
         let balance = self.balance(now_ns);
         let debt = self.debt(now_ns);
@@ -83,10 +93,11 @@ impl Share {
             let held = self.counters.granted.saturating_sub(self.counters.returned);
             let before = self.counters.spent;
             self.counters.spent = held.saturating_add(debt);
-            // Nobody has used the void units.
+            // The expired units were not actually used, so exclude them from the reported usage.
             self.word.spent = self.word.spent.saturating_add(self.counters.spent).saturating_sub(before);
         }
-        // Units that a reservation may return are counted in full.
+        // Only the debt of a refilling limit is capped. Other limits count the full cost, because a
+        // reservation may refund it later.
         let capacity = balance.saturating_add(meter.cap().saturating_sub(debt));
         let cost = if meter.is_flow() { cost.min(capacity) } else { cost };
         self.counters.spent = self.counters.spent.saturating_add(cost);
@@ -98,16 +109,17 @@ impl Share {
 }
 
 impl Leases {
-    /// True if there is neither a share nor capacity for a new one of the tenant.
+    /// Returns `true` if this partition does not hold the lease and its tenant has no room for
+    /// another lease.
     pub(super) fn has_no_share(&self, lease: &LeaseKey) -> bool {
         !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, LEASES_MAX)
     }
 
-    /// Spends units for an allowed action, even if there are too few.
+    /// Spends `cost` units for an allowed action, even if the lease has too few.
     ///
-    /// Counters of an ended lifetime no longer apply. The share is forgotten here, so that late
-    /// grants of that lifetime do not find counters that restarted: within a lifetime, spending
-    /// never falls.
+    /// The counters of an expired lifetime no longer apply, so they are reset. That lifetime is
+    /// also marked as discarded, because the spent total must never decrease within a lifetime.
+    /// Otherwise, a delayed grant for it would be applied to the reset counters.
     pub(super) fn overdraw(&mut self, lease: LeaseKey, meter: Meter, cost: u64, now_ns: u64) {
         let share = self.shares.get_or_insert(lease, Share::default());
         if share.is_past(now_ns) {
@@ -122,7 +134,8 @@ impl Leases {
 }
 
 impl Meter {
-    /// Like [`Meter::check_share`], for a limit that never refuses. Never returns [`CapacityCheck::Short`].
+    /// Like [`Meter::check_share`], but for a limit in shadow or soft mode. Never returns
+    /// [`CapacityCheck::Short`].
     pub fn check_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let cost = claim.cost;
         let balance = share.balance(now_ns);
@@ -141,9 +154,13 @@ impl Meter {
 }
 
 impl Quota {
-    /// Shares about which the leader should ask after an allowed action, by limit number: those
-    /// counted ahead of a grant, those refused earlier that can be asked about again, those with
-    /// old information about the whole limit, and those due for renewal.
+    /// Returns the leases that the leader should request in the background after an allowed action,
+    /// ordered by limit number. A lease is included if:
+    ///
+    /// - it is overdrawn,
+    /// - an earlier request was refused and may now be retried,
+    /// - its report of the total usage is stale, or
+    /// - it is due for renewal.
     pub fn prefetches_for(&self, judgement: &QuotaCheck, is_critical: bool) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let counted = judgement.items.iter().filter(|item| item.cost > 0);
@@ -152,7 +169,7 @@ impl Quota {
             let share = self.leases.share(&item.lease?);
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
-                // A flow's share ends too soon for old information to matter.
+                // The lease of a refilling limit expires too soon for a stale report to matter.
                 CapacityCheck::Available => !item.meter.is_flow() && share.is_usage_stale(now_ns),
                 CapacityCheck::Short => false,
                 CapacityCheck::Ahead => true,
