@@ -1,14 +1,14 @@
-//! Expiry of bodies. Determines the expired bodies, and those that may be deleted from disk, from
-//! the tenant's retention times, its legal holds and log time.
+//! Retention of audit bodies. This module determines which bodies have expired and which may be
+//! deleted from disk, based on the tenant's retention periods, its legal holds and log time.
 //!
-//! A body expires when the time for its class has passed since its leaf's log time, unless a legal
-//! hold keeps it. Log time never goes back, and an expired body stays expired, even if the
-//! retention time becomes longer. A body may be deleted [`grace_ns`] after it expired. Until then,
-//! a late legal hold can still keep it. A body that one replica deletes has therefore expired on
-//! all replicas for ever, however far they lag.
+//! A body expires when the retention period for its class has passed since the log time of its
+//! leaf, unless a legal hold protects it. Log time never decreases, and an expired body stays
+//! expired even if the retention period is later extended. A body may be deleted [`grace_ns`] after
+//! it expired. During this grace period, a new legal hold can still protect it. A body that one
+//! replica deletes is therefore permanently expired on all replicas, however far they lag behind.
 //!
-//! Pure. The leaf determines the class of a body (`nethical_audit::retention`). This module neither
-//! reads nor deletes bodies.
+//! This module is pure and neither reads nor deletes bodies. The retention class of a body is
+//! determined by its leaf (`nethical_audit::retention`).
 
 use std::collections::BTreeMap;
 
@@ -19,45 +19,48 @@ use nethical_protocol::settings::retention::{Age, LegalHoldFact, LegalScope, Ret
 
 const CLASSES: usize = RetentionClass::ALL.len();
 
-/// Facts about a body for this decision.
+/// The attributes of an audit body that determine how long it is retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyFacts {
     /// Tenant of the leaf.
     pub tenant: KeyedId,
     /// Agent of the leaf.
     pub agent: KeyedId,
-    /// The person whom the body concerns. Usually none; always none for a dropped body.
+    /// The person whom the body concerns. This is usually `None`, and always `None` for a body that
+    /// has been deleted.
     pub person: Option<KeyedId>,
     /// Retention class of the leaf.
     pub class: RetentionClass,
-    /// Log time of the leaf, nanoseconds since 1970.
+    /// Log time of the leaf, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
 }
 
-/// Time from the expiry of a body until it may be deleted, in nanoseconds of log time.
+/// Returns the grace period between the expiry of a body and its earliest deletion, in nanoseconds
+/// of log time.
 pub fn grace_ns() -> u64 {
     probe::knob("retention.grace-s", RETENTION_GRACE_S).saturating_mul(1_000_000_000)
 }
 
-/// Retention times of one tenant, and the effects of earlier ones.
+/// A tenant's retention periods, and the cutoff times that its earlier periods had already reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ages {
     pub(crate) ages: RetentionAges,
-    /// Log time from which they apply.
+    /// Log time from which the current periods apply.
     pub(crate) since_ns: u64,
-    /// Bodies from before these times had expired by then.
+    /// For each class, bodies older than this time had already expired at `since_ns`.
     pub(crate) expired: [u64; CLASSES],
-    /// Bodies from before these times could be deleted by then.
+    /// For each class, bodies older than this time could already be deleted at `since_ns`.
     pub(crate) dropped: [u64; CLASSES],
 }
 
 impl Ages {
-    /// Bodies from before this time have expired at `now_ns`.
+    /// Returns the cutoff time before which bodies of this class have expired at `now_ns`.
     fn expired_before(&self, class: RetentionClass, now_ns: u64) -> u64 {
         self.expired[class as usize].max(edge(now_ns, self.ages.of(class)))
     }
 
-    /// Bodies from before this time may be deleted at `now_ns`, unless a legal hold keeps them.
+    /// Returns the cutoff time before which bodies of this class may be deleted at `now_ns`, unless
+    /// a legal hold protects them.
     fn dropped_before(&self, class: RetentionClass, now_ns: u64) -> u64 {
         let earlier_ns = now_ns.saturating_sub(grace_ns());
         let carried = if self.since_ns <= earlier_ns { self.expired[class as usize] } else { 0 };
@@ -73,32 +76,33 @@ impl Ages {
     }
 }
 
-/// Start of the time that is within the age. Older bodies have reached it.
+/// Returns the oldest timestamp that is still within the retention period `age` at `now_ns`.
 fn edge(now_ns: u64, age: Age) -> u64 {
     now_ns.checked_sub(age.ns()).map_or(0, |last_ns| last_ns.saturating_add(1))
 }
 
-/// A legal hold as the group applied it.
+/// A legal hold, with the log times at which this partition applied and lifted it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHold {
     /// Scope of the hold.
     pub fact: LegalHoldFact,
-    /// The group's log time at which it was set.
+    /// Log time at which this partition applied the hold.
     pub since_ns: u64,
-    /// The group's log time at which it was lifted; the greatest number while it stands.
+    /// Log time at which this partition lifted the hold, or `u64::MAX` while the hold is active.
     pub until_ns: u64,
-    /// Bodies from before these times could already be deleted when it was set. It does not keep
-    /// them.
+    /// For each class, bodies older than this time could already be deleted when the hold was
+    /// placed. The hold does not protect those bodies.
     pub(crate) dropped: [u64; CLASSES],
 }
 
 impl LegalHold {
-    /// True while the hold stands.
+    /// Returns `true` if the hold has not been lifted.
     pub fn stands(&self) -> bool {
         self.until_ns == u64::MAX
     }
 
-    /// True if this hold may have taken over bodies from an earlier one.
+    /// Returns `true` if this hold may continue to protect bodies that the hold `earlier`
+    /// protected.
     fn may_continue(&self, earlier: &Self) -> bool {
         let may_overlap = match (self.fact.scope, earlier.fact.scope) {
             (LegalScope::Agent(own), LegalScope::Agent(other))
@@ -121,48 +125,50 @@ impl LegalHold {
     }
 }
 
-/// Retention times and legal holds of all tenants, as the group has applied them. About 120 B per
-/// tenant with its own times, and 130 B per hold. A lifted hold is kept while a later hold may
-/// continue to keep its bodies.
+/// The retention periods and legal holds of all tenants, as applied by this partition.
+///
+/// This takes about 120 B per tenant with custom periods, and 130 B per hold. A lifted hold is
+/// retained for as long as a later hold may continue to protect its bodies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     pub(crate) tenants: BTreeMap<KeyedId, Ages>,
-    /// Legal holds by tenant and the control revision that set them.
+    /// Legal holds, keyed by tenant and by the control revision that placed them.
     pub(crate) holds: BTreeMap<(KeyedId, ControlRevision), LegalHold>,
 }
 
 impl Retention {
-    /// Retention times of a tenant.
+    /// Returns the retention periods of a tenant.
     pub fn ages(&self, tenant: KeyedId) -> RetentionAges {
         self.of(tenant).ages
     }
 
-    /// True if nobody may read the body any more.
+    /// Returns `true` if the body has expired and must no longer be read.
     pub fn is_expired(&self, body: &BodyFacts, now_ns: u64) -> bool {
         let past = body.at_ns < self.of(body.tenant).expired_before(body.class, now_ns);
         past && self.kept_until(body).is_none_or(|until_ns| until_ns <= now_ns)
     }
 
-    /// True if the body may be deleted: it has expired, and nothing later can change that.
+    /// Returns `true` if the body may be deleted, because it has expired and no later legal hold
+    /// can protect it.
     pub fn may_drop(&self, body: &BodyFacts, now_ns: u64) -> bool {
         self.is_past_retention(body.tenant, body.class, body.at_ns, now_ns)
             && self.kept_until(body).is_none_or(|until_ns| until_ns.saturating_add(grace_ns()) <= now_ns)
     }
 
-    /// True if a body from `at_ns` may be deleted unless a legal hold keeps it.
+    /// Returns `true` if a body written at `at_ns` may be deleted, ignoring legal holds.
     pub fn is_past_retention(&self, tenant: KeyedId, class: RetentionClass, at_ns: u64, now_ns: u64) -> bool {
         at_ns < self.of(tenant).dropped_before(class, now_ns)
     }
 
-    /// A number that changes whenever retention times or holds change.
+    /// Returns a value that changes whenever a retention period or a legal hold changes.
     pub fn stamp(&self) -> u64 {
         let ages = self.tenants.values().map(|ages| ages.since_ns);
         let holds = self.holds.values().flat_map(|hold| [hold.since_ns, hold.until_ns]);
         ages.chain(holds).fold(self.holds.len() as u64, u64::wrapping_add)
     }
 
-    /// Time until which legal holds keep a body, including holds that take over from each other.
-    /// None if no hold ever kept it.
+    /// Returns the time until which legal holds protect a body, following chains of holds in which
+    /// each continues the previous one. Returns `None` if no hold has ever protected the body.
     fn kept_until(&self, body: &BodyFacts) -> Option<u64> {
         let of_tenant = (body.tenant, ControlRevision(0))..=(body.tenant, ControlRevision(u64::MAX));
         let covering = self.holds.range(of_tenant).map(|(_, hold)| hold).filter(|hold| hold.covers(body));
@@ -184,8 +190,9 @@ impl Retention {
         }
     }
 
-    /// Follows a log time that is set back from `wrong_ns`. Earlier bodies that had expired by then
-    /// stay expired, because replicas may have deleted them.
+    /// Adjusts all timestamps when log time is set back from `wrong_ns` to `now_ns`. Existing
+    /// bodies that had expired at `wrong_ns` stay expired, because replicas may already have
+    /// deleted them.
     pub(crate) fn rewind(&mut self, tenants: impl Iterator<Item = KeyedId>, wrong_ns: u64, now_ns: u64) {
         let clamp = |times: [u64; CLASSES]| times.map(|at_ns| at_ns.min(now_ns));
         for tenant in tenants {
@@ -211,7 +218,7 @@ impl Retention {
         self.forget_lifted(now_ns);
     }
 
-    /// Forgets the holds that no longer have an effect on any body.
+    /// Discards the lifted holds that no longer affect any body.
     fn forget_lifted(&mut self, now_ns: u64) {
         for (key, hold) in std::mem::take(&mut self.holds).into_iter().rev() {
             let is_live = hold.until_ns.saturating_add(grace_ns()) > now_ns;

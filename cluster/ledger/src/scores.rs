@@ -1,9 +1,9 @@
-//! Additional risk scores: a blend of the rules' score with a model's, and a heuristic that runs
-//! only for comparison.
+//! Additional risk scores: a blend of the rule-based score with a model's score, and a heuristic
+//! that is computed only for comparison.
 //!
-//! Pure integers. Only [`blend`] can influence a decision, and only if the command has a model's
-//! score. The heuristic and its results in [`tally`] influence no decision and are not part of any
-//! state.
+//! All arithmetic is pure and uses integers. Only [`blend`] can influence a decision, and only if
+//! the command carries a model's score. The heuristic and its statistics in [`tally`] never affect
+//! a decision and are not part of the replicated state.
 
 use std::ops::RangeInclusive;
 
@@ -11,17 +11,17 @@ use nethical_protocol::settings::model::MODEL_SCORE_MAX;
 
 pub mod tally;
 
-/// Rules' scores that leave the risk of an action open. A model's score changes nothing outside
+/// The range in which the rule-based score is inconclusive. A model's score has no effect outside
 /// this range.
 pub const GRAY_ZONE: RangeInclusive<u16> = 400..=600;
-/// Lowest score that counts as a denial.
+/// Minimum score that is classified as a denial.
 pub const DENY_SCORE_MIN: u16 = 700;
-/// Lowest score that counts as a warning.
+/// Minimum score that is classified as a warning.
 pub const WARN_SCORE_MIN: u16 = 400;
-/// Weights of the rules' and the model's score in the blend, in tenths.
+/// Weights of the rule-based score and the model's score in the blend, in tenths.
 const SHARES: (u32, u32) = (7, 3);
 
-/// Returns `(7·rule + 3·model) / 10`, rounded down. None outside the gray zone.
+/// Returns `(7·rule + 3·model) / 10`, rounded down, or `None` if `rule` is outside the gray zone.
 pub fn blend(rule: u16, model: u16) -> Option<u16> {
     let (rules, models) = SHARES;
     let model = u32::from(model.min(MODEL_SCORE_MAX));
@@ -29,19 +29,19 @@ pub fn blend(rule: u16, model: u16) -> Option<u16> {
     GRAY_ZONE.contains(&rule).then_some(blended as u16)
 }
 
-/// Class of an action by its score alone.
+/// The classification of an action based only on its risk score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Below [`WARN_SCORE_MIN`].
+    /// The score is below [`WARN_SCORE_MIN`].
     Allow,
-    /// Below [`DENY_SCORE_MIN`].
+    /// The score is at least [`WARN_SCORE_MIN`] but below [`DENY_SCORE_MIN`].
     Warn,
-    /// From [`DENY_SCORE_MIN`].
+    /// The score is at least [`DENY_SCORE_MIN`].
     Deny,
 }
 
 impl Class {
-    /// The class of a score.
+    /// Returns the class of a score.
     pub fn of(score: u16) -> Self {
         match score {
             DENY_SCORE_MIN.. => Self::Deny,
@@ -51,7 +51,7 @@ impl Class {
     }
 }
 
-/// Inputs of the heuristic, each 0..1000. Policy's verdict is not an input.
+/// Inputs of the heuristic, each from 0 to 1000. The policy verdict is not an input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Features {
     /// Severity of the worst finding in the action.
@@ -63,16 +63,18 @@ pub struct Features {
 /// A score with its confidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scored {
-    /// 0..1000.
+    /// The score, from 0 to 1000.
     pub score: u16,
-    /// The share of the inputs that are known, in thousandths.
+    /// The fraction of the inputs that were available, in thousandths.
     pub confidence: u16,
 }
 
 impl Features {
-    /// Combines the inputs as independent evidence (noisy-OR): `1 − (1 − severity)·(1 − history/2)`.
+    /// Combines the inputs as independent evidence (noisy-OR):
+    /// `1 − (1 − severity)·(1 − history/2)`.
     ///
-    /// The history counts half, so that it cannot reach [`DENY_SCORE_MIN`] without a finding.
+    /// The history is halved, so that the score cannot reach [`DENY_SCORE_MIN`] without a finding
+    /// in the action itself.
     pub fn score(&self) -> Scored {
         let severity = self.severity.min(MODEL_SCORE_MAX);
         let history = self.history.unwrap_or(0).min(MODEL_SCORE_MAX) / 2;
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_history_adds_nothing_and_costs_confidence() {
+    fn an_unknown_history_adds_no_risk_and_lowers_the_confidence() {
         assert_eq!(Features { severity: 600, history: None }.score(), Scored { score: 600, confidence: 500 });
         assert_eq!(Features { severity: 600, history: Some(500) }.score(), Scored { score: 700, confidence: 1_000 });
     }

@@ -1,14 +1,16 @@
-//! Fair shares of a table: how tenants divide the bounded number of permits that a group has for
-//! all.
+//! Fair sharing of a partition's bounded tables among tenants. Each item in a table uses one
+//! permit.
 //!
-//! Two rules, the same for every table:
-//! - *What stays until it ends* (reservations, approvals, counters, leases): a tenant gets another
-//!   permit while it holds fewer than are free ([`Shares::admits`]). One tenant alone can fill half
-//!   of the capacity, a second one half of the rest. So whoever holds little always finds a permit.
-//! - *What may be forgotten* (request ids, idle agents): a tenant may use all that is free. If the
-//!   table is full, the tenant that holds most makes space ([`Shares::giver`]).
+//! Every table follows one of two rules:
+//! - *Items that cannot be evicted* (reservations, approvals, counters, leases): a tenant gets
+//!   another permit only while it holds fewer permits than are free ([`Shares::admits`]). One
+//!   tenant can therefore fill half of the table, a second tenant half of the remainder, and so on.
+//!   A tenant that holds few permits can always get another.
+//! - *Items that can be evicted* (request ids, idle agents): a tenant may use all free capacity.
+//!   When the table is full, items are evicted from the tenant that holds the most
+//!   ([`Shares::giver`]).
 //!
-//! Both follow from the numbers of permits held, so they need no clock and no history.
+//! Both rules depend only on the current permit counts, so they need no clock and no history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Deref, RangeBounds};
@@ -19,42 +21,44 @@ use nethical_protocol::ids::KeyedId;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     held: BTreeMap<KeyedId, usize>,
-    /// Tenants by the size of what they hold: the exponent of the greatest power of two in it.
+    /// Tenants ordered by size class, which is the base-2 logarithm of their permit count, rounded
+    /// down.
     by_size: BTreeSet<(u32, KeyedId)>,
     total: usize,
 }
 
 impl Shares {
-    /// Number of permits that a tenant holds.
+    /// Returns the number of permits that a tenant holds.
     pub fn of(&self, tenant: KeyedId) -> usize {
         self.held.get(&tenant).copied().unwrap_or(0)
     }
 
-    /// Number of permits held by all tenants.
+    /// Returns the total number of permits held by all tenants.
     pub fn total(&self) -> usize {
         self.total
     }
 
-    /// True if the tenant may take another permit in a table of `most` permits: it holds fewer than
-    /// are free.
+    /// Returns `true` if the tenant may take another permit from a table with a capacity of `most`.
+    /// It may do so while it holds fewer permits than are free.
     pub fn admits(&self, tenant: KeyedId, most: usize) -> bool {
         self.of(tenant) < most.saturating_sub(self.total)
     }
 
-    /// The tenant that makes space in a full table. It is the asking tenant itself, if that one
-    /// [gives](Shares::gives).
+    /// Returns the tenant whose items are evicted when `asking` adds to a full table. This is
+    /// `asking` itself if it is [among the largest tenants](Shares::gives), and otherwise one of
+    /// the largest tenants.
     pub fn giver(&self, asking: KeyedId) -> KeyedId {
         let most = self.by_size.last().filter(|_| !self.gives(asking));
         most.map_or(asking, |(_, tenant)| *tenant)
     }
 
-    /// True if the tenant is among those that hold most. They hold more than half as much as
-    /// anybody.
+    /// Returns `true` if the tenant is in the largest size class. Such a tenant holds more than
+    /// half as many permits as any other tenant.
     pub fn gives(&self, tenant: KeyedId) -> bool {
         self.of(tenant).checked_ilog2() == self.by_size.last().map(|(size, _)| *size)
     }
 
-    /// Counts one more permit.
+    /// Adds one permit to a tenant's count.
     pub fn add(&mut self, tenant: KeyedId) {
         let held = self.held.entry(tenant).or_default();
         *held += 1;
@@ -68,7 +72,7 @@ impl Shares {
         }
     }
 
-    /// Counts one permit less.
+    /// Removes one permit from a tenant's count.
     pub fn remove(&mut self, tenant: KeyedId) {
         let Some(held) = self.held.get_mut(&tenant) else { return };
         let size = held.ilog2();
@@ -85,13 +89,16 @@ impl Shares {
     }
 }
 
-/// Key of an item in a [`FairMap`]. Key and value name the tenant that holds the permit.
+/// A key of a [`FairMap`]. The key and its value together determine which tenant holds the item's
+/// permit.
 pub trait TenantOwned<V>: Ord {
-    /// The tenant. It must not change while the item is in the table.
+    /// Returns the tenant that owns the item. The tenant must not change while the item is in the
+    /// table.
     fn tenant(&self, value: &V) -> KeyedId;
 }
 
-/// A map whose permits are shared by tenants. Reads like a `BTreeMap`.
+/// A map that counts its items per tenant, so that tenants can share its capacity fairly. It
+/// dereferences to a `BTreeMap` for reading.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FairMap<K, V> {
     items: BTreeMap<K, V>,
@@ -113,12 +120,12 @@ impl<K, V> Deref for FairMap<K, V> {
 }
 
 impl<K: TenantOwned<V>, V> FairMap<K, V> {
-    /// Number of permits by tenant.
+    /// Returns the number of permits that each tenant holds.
     pub fn tenants(&self) -> &Shares {
         &self.shares
     }
 
-    /// Adds or replaces an item. Returns the replaced one.
+    /// Adds or replaces an item, and returns the previous value if there was one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let tenant = key.tenant(&value);
         let old = self.items.insert(key, value);
@@ -135,7 +142,8 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         Some(old)
     }
 
-    /// Removes and returns the items from `first` on, as long as their keys fit.
+    /// Removes and returns consecutive items, starting at `first` and stopping at the first key for
+    /// which `fits` returns `false`.
     pub fn take_from(&mut self, first: K, fits: impl Fn(&K) -> bool) -> Vec<(K, V)>
     where
         K: Copy,
@@ -144,12 +152,12 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         keys.into_iter().filter_map(|key| Some((key, self.remove(&key)?))).collect()
     }
 
-    /// Returns an item to change it. It must stay its tenant's.
+    /// Returns a mutable reference to an item. The caller must not change the item's tenant.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.items.get_mut(key)
     }
 
-    /// Returns an item to change it. Adds this one if it is missing.
+    /// Returns a mutable reference to an item, inserting `new` if the key is absent.
     pub fn get_or_insert(&mut self, key: K, new: V) -> &mut V {
         let tenant = key.tenant(&new);
         let shares = &mut self.shares;
@@ -159,13 +167,14 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         })
     }
 
-    /// Items in a range of keys, to change them.
+    /// Iterates mutably over the items in a range of keys.
     pub fn range_mut(&mut self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &mut V)> {
         self.items.range_mut(range)
     }
 
-    /// Visits the next `count` items after a key and removes the obsolete ones. Returns the key
-    /// after which the next sweep goes on; `None` if it must start over.
+    /// Visits up to `count` items that follow the key `after`, and removes the obsolete ones.
+    /// Returns the key to pass to the next sweep, or `None` if the next sweep must start from the
+    /// beginning.
     pub fn sweep(&mut self, after: Option<K>, count: usize, is_obsolete: impl Fn(&K, &V, &Shares) -> bool) -> Option<K>
     where
         K: Copy,
@@ -185,7 +194,7 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         last
     }
 
-    /// All items, to change them.
+    /// Iterates mutably over all values.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.items.values_mut()
     }
@@ -211,10 +220,11 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is asked for and given back in whatever order, the numbers are right, a table
-        /// is never too full, and a tenant is refused only if it holds as much as is free.
+        /// For any sequence of acquired and returned permits, the counts match a naive model and
+        /// the table never exceeds its capacity. A tenant is refused only if it holds at least as
+        /// many permits as are free.
         #[test]
-        fn who_holds_little_finds_a_permit(
+        fn a_tenant_with_few_permits_always_gets_another(
             most in 1..200usize,
             steps in prop::collection::vec((0..6u8, prop::bool::weighted(0.8)), 0..600),
         ) {
@@ -238,13 +248,13 @@ mod tests {
                 let again = naive.iter().flat_map(|(tenant, held)| std::iter::repeat_n(id(*tenant), *held));
                 let mut counted = Shares::default();
                 again.for_each(|tenant| counted.add(tenant));
-                prop_assert_eq!(&counted, &shares, "the same however it came about");
+                prop_assert_eq!(&counted, &shares, "the state must not depend on the order of operations");
             }
         }
 
-        /// Whoever makes space holds at least half as much as anybody.
+        /// The tenant chosen for eviction holds at least half as many permits as any other tenant.
         #[test]
-        fn who_holds_most_makes_space(held in prop::collection::vec(0..300usize, 2..6), asking in 0..6u8) {
+        fn eviction_picks_a_largest_tenant(held in prop::collection::vec(0..300usize, 2..6), asking in 0..6u8) {
             let mut shares = Shares::default();
             for (tenant, held) in (0..).zip(&held) {
                 (0..*held).for_each(|_| shares.add(id(tenant)));

@@ -1,11 +1,12 @@
-//! Snapshots of a ledger. A restarted or new replica starts from one instead of the whole log.
+//! Ledger snapshots. A new or restarted replica loads a snapshot instead of replaying the whole
+//! log.
 //!
-//! Records are the ledger's own types, so a change to one of them changes the format and needs a
-//! new version. Snapshots contain neither bodies nor state that follows from other state (timers,
-//! indexes). The bytes come from disks and other nodes; invalid ones always give an error. A
-//! restored ledger has the same digest as the original.
+//! A snapshot stores the ledger's own types, so changing any of them changes the format and
+//! requires a new version. Snapshots contain neither audit bodies nor derived state such as timers
+//! and indexes. Snapshot bytes are read from disk or received from other nodes, so invalid input
+//! always results in an error. A restored ledger has the same digest as the original.
 //!
-//! Header, little endian, 24 bytes, then the rkyv bytes of `SnapshotV2`:
+//! A snapshot is a 24-byte little-endian header followed by the rkyv encoding of `SnapshotV2`:
 //! ```text
 //!  0  magic    4   "NTHS"
 //!  4  version  2   2
@@ -44,33 +45,34 @@ mod subjects;
 const MAGIC: [u8; 4] = *b"NTHS";
 const VERSION: u16 = 2;
 const HEADER_BYTES: usize = 24;
-/// No real log reaches this size. A ledger that claims it could overflow later.
+/// Maximum leaf count that a snapshot may contain. No real log reaches this size, and a larger
+/// value could later overflow the counter.
 const LEAVES_MAX: u64 = 1 << 62;
 
-/// Reason why a snapshot cannot be read or written.
+/// An error from encoding or decoding a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The magic bytes are missing.
-    #[error("the bytes do not start with a ledger snapshot")]
+    #[error("the data is not a ledger snapshot: the magic bytes are missing")]
     Magic,
-    /// This release does not read the version.
-    #[error("snapshot version {0} is not known here; this release reads {VERSION}")]
+    /// This release does not support the snapshot's format version.
+    #[error("unsupported snapshot version {0}: this release reads only version {VERSION}")]
     Version(u16),
-    /// Fewer or more bytes than the header promises.
+    /// The snapshot is shorter or longer than its header specifies.
     #[error("the snapshot's length does not match its header")]
     Length,
-    /// Larger than the bound.
-    #[error("a snapshot of {0} bytes is over the bound of {SNAPSHOT_BYTES_MAX}")]
+    /// The snapshot exceeds the maximum size.
+    #[error("the snapshot is too large: {0} bytes, but the maximum is {SNAPSHOT_BYTES_MAX}")]
     TooLarge(usize),
-    /// Bytes changed.
-    #[error("the snapshot's checksum does not match its bytes")]
+    /// The checksum does not match, so the snapshot is corrupt.
+    #[error("the snapshot is corrupt: checksum mismatch")]
     Checksum,
     /// The checksum matches, but the contents are invalid.
     #[error("the snapshot's contents are not valid: {0}")]
     Contents(String),
 }
 
-/// All state of a ledger, each table in order of its keys.
+/// The complete state of a ledger, with each table sorted by key.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct SnapshotV2 {
     group: u32,
@@ -80,7 +82,8 @@ struct SnapshotV2 {
     patterns_rev: ControlRevision,
     policy: Option<ActivePolicy>,
     tenants: Vec<TenantFact>,
-    /// Each limit with the revisions that created it and last changed its amounts.
+    /// Each limit, with the revision that created it and the revision that last changed its
+    /// amounts.
     limits: Vec<(LimitFact, ControlRevision, ControlRevision)>,
     holds: Vec<HoldFact>,
     agents: Vec<(AgentKey, AgentEntry)>,
@@ -88,20 +91,20 @@ struct SnapshotV2 {
     buckets: Vec<(BucketKey, Bucket)>,
     buckets_swept_to: Option<BucketKey>,
     requests: requests::RequestsV1,
-    /// Holds and releases of agents.
+    /// Deduplication table for commands that place or lift holds on agents.
     orders: requests::RequestsV1,
     shares: Vec<(LeaseKey, Share)>,
     accounts: Vec<((LeaseKey, u32), Account)>,
     shares_forgotten_ns: u64,
-    /// Each reservation with the leaf of its decision.
+    /// Each reservation, with the leaf index of the decision that created it.
     reservations: Vec<(u64, Reservation)>,
-    /// Each approval with the leaf of its decision.
+    /// Each approval, with the leaf index of the decision that created it.
     approvals: Vec<(u64, Approval)>,
     releases: Vec<(AgentKey, ReleaseApprovals)>,
     quarantine: Vec<(ControlRevision, QuarantineFact)>,
     subjects: subjects::SubjectsV1,
     retention: retention::RetentionV1,
-    /// Marks of the content that sessions were shown.
+    /// The taint-tracking state of each session.
     origins: Vec<(SessionKey, Session)>,
     staged: Vec<u8>,
     ownership: Ownership,
@@ -109,7 +112,8 @@ struct SnapshotV2 {
 }
 
 impl SnapshotV2 {
-    /// Numbers of records by table. A restored ledger has fewer if a key occurs twice.
+    /// Returns the number of records in each table. If the restored ledger has fewer, the snapshot
+    /// contained a duplicate key.
     fn counts(&self) -> [usize; 11] {
         [
             self.tenants.len(),
@@ -127,14 +131,16 @@ impl SnapshotV2 {
     }
 }
 
-/// A ledger's state at one position, copied into flat lists. It is encoded without the ledger.
+/// A copy of a ledger's state at one log position, stored as flat lists. It can be encoded without
+/// access to the ledger.
 #[derive(Debug)]
 pub struct LedgerCopy(SnapshotV2);
 
 impl LedgerCopy {
-    /// Encodes the state with header and checksum.
+    /// Encodes the state as a snapshot, including the header and checksum.
     pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
-        // rkyv's pointers are relative and unaligned here, so the body may follow the header.
+        // rkyv uses relative pointers and is configured without alignment, so the body can be
+        // serialized directly after the header.
         let out = vec![0; HEADER_BYTES];
         let mut out = rkyv::api::high::to_bytes_in::<_, rancor::Error>(&self.0, out).map_err(contents)?;
         let (header, body) = out.split_at_mut(HEADER_BYTES);
@@ -151,17 +157,17 @@ impl LedgerCopy {
 }
 
 impl Ledger {
-    /// Copies the whole state for a snapshot.
+    /// Copies the complete state, so that it can be encoded as a snapshot later.
     pub fn to_copy(&self) -> LedgerCopy {
         LedgerCopy(self.to_record())
     }
 
-    /// Encodes the whole ledger with header and checksum.
+    /// Encodes the ledger as a snapshot, including the header and checksum.
     pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
         self.to_copy().to_bytes()
     }
 
-    /// Restores the ledger that [`Ledger::to_bytes`] wrote.
+    /// Restores a ledger from a snapshot that [`Ledger::to_bytes`] produced.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let record = rkyv::from_bytes::<SnapshotV2, rancor::Error>(open(bytes)?).map_err(contents)?;
         Self::from_record(record)
@@ -202,7 +208,7 @@ impl Ledger {
 
     fn from_record(record: SnapshotV2) -> Result<Self, SnapshotError> {
         if !(1..=LEAVES_MAX).contains(&record.next_leaf) {
-            return Err(contents("the number of leaves is absurd"));
+            return Err(contents("the audit leaf count is out of range"));
         }
         let mut ledger = Self::new(record.group);
         let counts = record.counts();
@@ -243,7 +249,7 @@ impl Ledger {
         ledger.retention = retention::read(record.retention)?;
         for (key, held) in record.origins {
             if !held.is_valid() {
-                return Err(contents("the marks of a session are too many, or lack sources"));
+                return Err(contents("the taint state of a session has an invalid size"));
             }
             ledger.origins.restore(key, held);
         }
@@ -251,10 +257,10 @@ impl Ledger {
         ledger.ownership = record.ownership;
         ledger.deliveries = Deliveries::from_record(record.deliveries);
         ledger.rearm_all();
-        if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }
+        if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a table has a duplicate key")) }
     }
 
-    /// Numbers of records by table, in the order of [`SnapshotV2::counts`].
+    /// Returns the number of records in each table, in the same order as [`SnapshotV2::counts`].
     fn counts(&self) -> [usize; 11] {
         [
             self.tenants.len(),
@@ -276,7 +282,8 @@ fn contents(why: impl ToString) -> SnapshotError {
     SnapshotError::Contents(why.to_string())
 }
 
-/// Checks magic, version, length and checksum in this order. Returns the body.
+/// Validates the magic bytes, version, length and checksum, in that order, and returns the
+/// snapshot's body.
 fn open(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
     if bytes.get(..4) != Some(&MAGIC) {
         return Err(SnapshotError::Magic);
@@ -307,7 +314,7 @@ fn pairs<'a, K: Copy + 'a, V: Clone + 'a>(entries: impl Iterator<Item = (&'a K, 
 fn check_reservation(reservation: &Reservation) -> Result<(), SnapshotError> {
     let Reservation { until_ns, costs, holds, .. } = reservation;
     if *until_ns == 0 || costs.len() > COSTS_PER_ACTION_MAX + 1 || holds.len() > LIMITS_MATCHING_MAX {
-        return Err(contents("a reservation is out of its bounds"));
+        return Err(contents("a reservation has no expiry time, or too many costs or counters"));
     }
     Ok(())
 }

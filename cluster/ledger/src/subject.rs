@@ -1,16 +1,18 @@
-//! Subject keys in the ledger, and their erasure. They encrypt the bodies of agents' actions. State
-//! contains them only wrapped.
+//! The encryption keys of data subjects, and their erasure by crypto-shredding.
 //!
-//! A subject is an agent, or a person whom actions concern. Its first key follows from a seed of
-//! the group (`seed`) and takes no space. Seeds are wrapped under the group's key-encryption key
-//! and never stored in the clear. An erasure forbids the subject's key at one log position. From
-//! then on, nobody opens the bodies encrypted under it. The group then takes the subject out of its
-//! seeds, changes to a new key-encryption key and wraps the remaining keys again. The erasure is
-//! complete when no replica has the old key-encryption key any more: copies in old logs and
-//! snapshots can then never be opened (ARCHITECTURE 4). An erased subject that acts again gets a
-//! key of its own.
+//! A data subject is an agent, or a person whom actions concern. Subject keys encrypt the audit
+//! bodies of actions, and the ledger stores them only in wrapped form. A subject's first key is
+//! derived from one of the partition's seeds (see `seed`), so it takes no space. Seeds are wrapped
+//! with the partition's key-encryption key (KEK) and are never stored in plaintext.
 //!
-//! Pure. This module can neither unwrap nor create a key.
+//! An erasure revokes the subject's key at one log position. From then on, no node decrypts the
+//! bodies that were encrypted with that key. The partition then punctures its seed tree so that the
+//! key can no longer be derived, rotates to a new KEK, and rewraps the remaining keys. The erasure
+//! is complete when every replica has destroyed the old KEK, because the copies of the key in old
+//! logs and snapshots can then never be unwrapped. If an erased subject acts again, it gets a new,
+//! individually stored key.
+//!
+//! This module is pure bookkeeping. It cannot unwrap or create keys.
 
 use std::collections::BTreeMap;
 
@@ -21,89 +23,94 @@ mod seed;
 
 pub use seed::{Seed, UsageBitmap, WrappedSecret};
 
-/// Bytes of a wrapped key.
+/// Size of a wrapped key in bytes.
 pub const WRAPPED_BYTES: usize = 60;
-/// Most subjects in one leaf about erasures.
+/// Maximum number of erased subjects that one audit leaf records.
 pub const ERASED_PER_LEAF: usize = 16;
 
-/// Id of a subject: an agent, or a person whom actions concern.
+/// Id of a data subject, which is an agent or a person whom actions concern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SubjectId {
-    /// The tenant.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// The agent or the person.
+    /// Keyed id of the agent or person.
     pub subject: KeyedId,
 }
 
-/// Id of a wrapped key in the state.
+/// Id of a wrapped key in the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum KeyId {
-    /// Key of a subject that was erased before.
+    /// The individually stored key of a subject whose earlier key was erased.
     Subject(SubjectId),
-    /// A seed.
+    /// A seed from which subject keys are derived.
     Seed(Seed),
 }
 
-/// A wrapped key.
+/// A key that is encrypted with a key-encryption key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct WrappedV1 {
-    /// Number of the key-encryption key.
+    /// Id of the key-encryption key that wraps this key.
     pub ring: u64,
-    /// Nonce, key and tag.
+    /// The nonce, the encrypted key and the authentication tag.
     pub bytes: [u8; WRAPPED_BYTES],
 }
 
-/// The key that sealed a body, as the proposer knew it.
+/// Identifies the subject key with which the proposer encrypted a body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct KeyUseV1 {
-    /// Generation of the key: the number of earlier keys that were erased.
+    /// Generation of the key, which is the number of the subject's earlier keys that were erased.
     pub generation: u32,
-    /// The new key, if the subject has none and no seed gives it one.
+    /// A newly generated key, if the subject has no stored key and none can be derived from a seed.
     pub fresh: Option<Box<WrappedV1>>,
 }
 
-/// The keys that sealed a decision's body.
+/// The keys with which a decision's body was encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BodyEncryptionV1 {
     /// Key of the agent.
     pub agent: KeyUseV1,
-    /// Key of the person whom the action concerns, if it names one.
+    /// Keyed id and key of the person whom the action concerns, if the action names one.
     pub person: Option<Box<(KeyedId, KeyUseV1)>>,
 }
 
-/// A new key-encryption key.
+/// Command to switch to a new key-encryption key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RotationV1 {
-    /// Number of the key-encryption key.
+    /// Id of the new key-encryption key.
     pub ring: u64,
-    /// The group's first seed under this key-encryption key. None if the group has seeds.
+    /// The partition's root seed, wrapped with the new key-encryption key. It is `None` if the
+    /// partition already has seeds.
     pub root: Option<WrappedV1>,
 }
 
-/// The seeds that take the place of the one above an erased subject.
+/// Command to replace the seed from which an erased subject's key is derived with seeds that cover
+/// only the other subjects.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PunctureV1 {
     /// The erased subject.
     pub subject: SubjectId,
-    /// The seed above it.
+    /// The seed from which the subject's key is derived.
     pub seed: Seed,
-    /// The seeds [beside](Seed::beside) the path, wrapped under the current key-encryption key.
+    /// The replacement seeds, which are the [siblings](Seed::beside) of the nodes on the path to
+    /// the subject's leaf. They are wrapped with the current key-encryption key.
     pub beside: Vec<WrappedV1>,
 }
 
-/// Remaining keys after an erasure, wrapped under the new key-encryption key.
+/// Command to store the keys that remain after an erasure, rewrapped with the new key-encryption
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RewrapV1 {
-    /// Keys with their generations. Keys that were erased in the meantime are ignored.
+    /// The id, generation and new wrapping of each key. Keys that have been erased in the meantime
+    /// are ignored.
     pub keys: Vec<(KeyId, u32, WrappedV1)>,
 }
 
-/// An erased key.
+/// Records that a subject's key was erased.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasedV1 {
-    /// The subject.
+    /// The erased subject.
     pub subject: SubjectId,
-    /// All generations below this one are erased. The next key has this generation.
+    /// Generation of the subject's next key. All lower generations have been erased.
     pub below: u32,
 }
 
@@ -113,57 +120,60 @@ pub(crate) struct Entry {
     pub(crate) key: Option<WrappedV1>,
 }
 
-/// Key-encryption keys of the group, by number.
+/// The ids of the partition's key-encryption keys, and the progress of their rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct KekState {
-    /// Key-encryption key for wrapping.
+    /// Id of the key-encryption key that is currently used for wrapping.
     pub(crate) current: Option<u64>,
-    /// Earlier key-encryption keys that must be destroyed and are not confirmed yet.
+    /// Ids of the retired key-encryption keys whose destruction has not been confirmed yet.
     pub(crate) past: Vec<u64>,
-    /// Erasures up to this revision were made before the last change of the key-encryption key.
+    /// Control revision at the last rotation of the key-encryption key. The rotation covers all
+    /// erasures up to this revision.
     pub(crate) rotated_rev: ControlRevision,
     /// Erasures up to this revision are complete.
     pub(crate) done_rev: ControlRevision,
-    /// Revision of the last erasure that removed a key here.
+    /// Revision of the last erasure that removed a key from this partition.
     pub(crate) erased_rev: ControlRevision,
 }
 
-/// Progress of a group's erasures.
+/// Progress of the erasures in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureState {
-    /// Latest control revision applied.
+    /// Latest control revision that the partition has applied.
     pub control_rev: ControlRevision,
-    /// Revision of the last erasure that removed a key here.
+    /// Revision of the last erasure that removed a key from this partition.
     pub erased_rev: ControlRevision,
     /// Erasures up to this revision are complete.
     pub done_rev: ControlRevision,
 }
 
 impl ErasureState {
-    /// True if nobody can open the data of this erasure from any copy of the group. An erasure that
-    /// found no key waits for earlier ones, which may have removed the same key.
+    /// Returns `true` if the data erased at `revision` can no longer be decrypted from any copy of
+    /// this partition. An erasure that found no key to remove is complete only when all earlier
+    /// erasures are, because one of them may have removed the same key.
     pub fn is_complete(&self, revision: ControlRevision) -> bool {
         self.control_rev >= revision && self.done_rev >= self.erased_rev.min(revision)
     }
 }
 
-/// Keys of one group: about 110 B each. Their number grows with erasures alone.
+/// The wrapped keys and seeds of one partition. Each takes about 110 B, and only erasures increase
+/// their number.
 #[derive(Debug, Clone, Default)]
 pub struct Subjects {
     pub(crate) entries: BTreeMap<KeyId, Entry>,
-    /// Places in the tree of seeds that have subjects.
+    /// The parts of the seed tree from which a subject key has been used.
     pub(crate) seen: UsageBitmap,
     pub(crate) ring: KekState,
-    /// Erased keys that no leaf has recorded yet, in order of erasure.
+    /// Erased keys that have not been recorded in an audit leaf yet, in order of erasure.
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
-    /// Number of keys under another key-encryption key than the current one. Computed from
+    /// Number of keys that are still wrapped with a retired key-encryption key. It is derived from
     /// `entries`.
     pub(crate) unrotated: usize,
 }
 
 impl Subjects {
-    /// Current generation of a subject's key, and the secret that gives it. None if it needs a new
-    /// key.
+    /// Returns the current generation of a subject's key and the secret from which the key is
+    /// derived. The secret is `None` if the subject needs a new key.
     pub fn key(&self, id: &SubjectId) -> (u32, Option<WrappedSecret>) {
         match self.entries.get(&KeyId::Subject(*id)) {
             Some(entry) => (entry.generation, entry.key.map(WrappedSecret::own)),
@@ -173,15 +183,16 @@ impl Subjects {
 
     fn seed_above(&self, id: &SubjectId) -> Option<(Seed, WrappedSecret)> {
         let leaf = seed::leaf_of(id.subject);
-        // No two seeds have a leaf in common, so it can only be the last one that begins before it.
+        // Seeds cover disjoint ranges of leaves, so only the last seed that starts at or before
+        // this leaf can cover it.
         let before = KeyId::Seed(Seed::ROOT)..=KeyId::Seed(Seed { first: leaf, depth: SEED_DEPTH });
         let (KeyId::Seed(seed), entry) = self.entries.range(before).next_back()? else { return None };
         let wrapped = entry.key.filter(|_| seed.covers(leaf))?;
         Some((*seed, WrappedSecret { wrapped, leaf, depth: seed.depth }))
     }
 
-    /// An erased subject whose key still follows from a seed, with that seed. It must be taken out
-    /// before the key-encryption key changes.
+    /// Returns an erased subject whose key can still be derived from a seed, together with that
+    /// seed. The seed must be punctured before the key-encryption key is rotated.
     pub fn to_puncture(&self) -> Option<(SubjectId, Seed, WrappedSecret)> {
         let first = self.erasing.iter().filter(|(_, erased)| erased.below == 1);
         let mut due = first.filter_map(|(_, ErasedV1 { subject, .. })| {
@@ -191,30 +202,32 @@ impl Subjects {
         due.next()
     }
 
-    /// Key-encryption key for wrapping.
+    /// Returns the id of the current key-encryption key.
     pub fn ring(&self) -> Option<u64> {
         self.ring.current
     }
 
-    /// Key-encryption keys that must be destroyed.
+    /// Returns the ids of the retired key-encryption keys that must be destroyed.
     pub fn past(&self) -> &[u64] {
         &self.ring.past
     }
 
-    /// True if the group needs a new key-encryption key: it has none, or a key was erased under the
-    /// current one, and no seed gives it any more.
+    /// Returns `true` if the partition needs a new key-encryption key. This is the case if it has
+    /// none yet, or if a subject key has been erased since the last rotation and can no longer be
+    /// derived from any seed.
     pub fn needs_rotation(&self) -> bool {
         let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.rotated_rev;
         is_due && self.ring.past.len() < RETIRED_KEKS_MAX && self.to_puncture().is_none()
     }
 
-    /// True if key-encryption keys must be destroyed and no subject key is wrapped under them any
-    /// more.
+    /// Returns `true` if there are retired key-encryption keys and they can be destroyed, because
+    /// no subject key is wrapped with them any more.
     pub fn may_settle(&self) -> bool {
         self.unrotated == 0 && !self.ring.past.is_empty()
     }
 
-    /// Up to `count` keys under earlier key-encryption keys, after this one.
+    /// Returns up to `count` keys that are still wrapped with a retired key-encryption key,
+    /// starting after `from`.
     pub fn unrotated(&self, from: Option<KeyId>, count: usize) -> Vec<(KeyId, u32, WrappedV1)> {
         if self.unrotated == 0 {
             return Vec::new();
@@ -226,15 +239,17 @@ impl Subjects {
         keys.filter(|(_, _, key)| Some(key.ring) != self.ring.current).take(count).collect()
     }
 
-    /// Subjects with destroyed keys, each with the generation below which they are destroyed. No
-    /// replica can open bodies encrypted under them.
+    /// Returns the subjects whose keys have been destroyed, each with the generation below which
+    /// all of its keys are destroyed. No replica can decrypt the bodies that were encrypted with
+    /// those keys.
     pub fn gone(&self) -> BTreeMap<SubjectId, u32> {
         let erased = self.entries.iter().filter(|(_, entry)| entry.generation > 0);
         let mut gone: BTreeMap<SubjectId, u32> = erased
             .filter_map(|(id, entry)| if let KeyId::Subject(id) = id { Some((*id, entry.generation)) } else { None })
             .collect();
         for (_, pending) in &self.erasing {
-            // An erasure removes one generation. Earlier ones were recorded before, or are also in
+            // Exclude the generation whose erasure is still in progress. Each erasure removes one
+            // generation, and the earlier generations are either complete or also listed in
             // `erasing`.
             if let Some(below) = gone.get_mut(&pending.subject) {
                 *below = (*below).min(pending.below.saturating_sub(1));
@@ -248,7 +263,8 @@ impl Subjects {
         ErasureState { control_rev, erased_rev: self.ring.erased_rev, done_rev: self.ring.done_rev }
     }
 
-    /// True if the key in state, after this command, can open a body sealed this way.
+    /// Returns `true` if a body encrypted as described by `used` can be decrypted with the key that
+    /// the ledger stores once the command has been applied.
     pub(crate) fn fits(&self, id: &SubjectId, used: &KeyUseV1) -> bool {
         let (generation, held) = self.key(id);
         if used.generation != generation {
@@ -262,8 +278,8 @@ impl Subjects {
         }
     }
 
-    /// Notes the use of a subject's key, and stores a new one. The caller must have checked it with
-    /// [`Subjects::fits`].
+    /// Records that a subject's key was used, and stores the key if it is new. The caller must
+    /// first validate `used` with [`Subjects::fits`].
     pub(crate) fn take(&mut self, id: SubjectId, used: &KeyUseV1) {
         match used.fresh.as_deref() {
             Some(fresh) => {
@@ -275,12 +291,13 @@ impl Subjects {
         }
     }
 
-    /// Notes that something may be encrypted under the key that the seeds give a subject.
+    /// Records that data may have been encrypted with the subject's seed-derived key.
     pub(crate) fn record_use(&mut self, id: &SubjectId) {
         self.seen.note(seed::leaf_of(id.subject));
     }
 
-    /// Forbids the subject's key. False if it has none, or was erased and has not acted since.
+    /// Revokes the subject's key. Returns `false` if the subject never used a key, or if it has not
+    /// acted since its last erasure.
     pub(crate) fn erase(&mut self, subject: SubjectId, at: ControlRevision) -> bool {
         let below = match self.entries.get_mut(&KeyId::Subject(subject)) {
             Some(entry) => {
@@ -300,8 +317,9 @@ impl Subjects {
         true
     }
 
-    /// Takes an erased subject out of the seeds. False if it is out, or if another seed is above it
-    /// now.
+    /// Punctures the seed tree, so that an erased subject's key can no longer be derived. Returns
+    /// `false` if that has already happened, or if the subject is now covered by a different seed
+    /// than the command expects.
     pub(crate) fn puncture(&mut self, puncture: &PunctureV1) -> bool {
         let PunctureV1 { subject, seed, beside } = puncture;
         let above = self.seed_above(subject).filter(|(above, _)| above == seed);
@@ -317,7 +335,8 @@ impl Subjects {
         true
     }
 
-    /// Changes to a new key-encryption key. The first one brings the group's first seed.
+    /// Switches to a new key-encryption key. The first rotation also stores the partition's root
+    /// seed.
     pub(crate) fn rotate(&mut self, rotation: &RotationV1, control_rev: ControlRevision) -> bool {
         let RotationV1 { ring, root } = *rotation;
         if self.ring.current == Some(ring) || self.ring.past.contains(&ring) || !self.needs_rotation() {
@@ -334,7 +353,8 @@ impl Subjects {
         true
     }
 
-    /// Replaces keys under earlier key-encryption keys by the same keys under the current one.
+    /// Replaces keys that are wrapped with a retired key-encryption key with the same keys wrapped
+    /// with the current one.
     pub(crate) fn rewrap(&mut self, rewrap: &RewrapV1) -> bool {
         let current = self.ring.current;
         let mut changed = false;
@@ -350,8 +370,9 @@ impl Subjects {
         changed
     }
 
-    /// Completes erasures after all past key-encryption keys were destroyed, up to
-    /// [`ERASED_PER_LEAF`] at a time. `None` if `past` does not match or nothing is due.
+    /// Completes up to [`ERASED_PER_LEAF`] erasures after all retired key-encryption keys have been
+    /// destroyed. Returns `None` if `past` does not match the retired keys, or if no erasure is
+    /// ready to complete.
     pub(crate) fn settle(&mut self, past: &[u64]) -> Option<Vec<ErasedV1>> {
         if !self.may_settle() || past != self.ring.past {
             return None;
@@ -367,7 +388,7 @@ impl Subjects {
         Some(reported)
     }
 
-    /// Recounts after a restore.
+    /// Recomputes `unrotated` after a rotation or a snapshot restore.
     pub(crate) fn count_unrotated(&mut self) {
         let current = self.ring.current;
         let keys = self.entries.values().filter_map(|entry| entry.key);

@@ -1,5 +1,5 @@
-//! Tests of shares of limits that never refuse: when they are tight, their debt, and the part of it
-//! that is kept.
+//! Tests of the leases of shadow and soft limits: when they report violations, how they go into
+//! debt, and how much of the debt is retained.
 
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 
@@ -32,7 +32,7 @@ fn claim(cost: u64, is_critical: bool) -> Claim {
 }
 
 #[test]
-fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
+fn violations_are_reported_only_from_a_refusal_until_the_parent_has_enough() {
     let mut leases = Leases::default();
     let life = (NOW_NS, NOW_NS + LIFE_NS);
     let fit = |leases: &Leases, cost, critical, now_ns| {
@@ -48,7 +48,7 @@ fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
         (fit(&leases, 2, false, NOW_NS), fit(&leases, 3, false, NOW_NS)),
         (CapacityCheck::Available, CapacityCheck::After(3_000))
     );
-    assert_eq!(fit(&leases, 3, true, NOW_NS), CapacityCheck::Ahead, "what is kept back may be there for it");
+    assert_eq!(fit(&leases, 3, true, NOW_NS), CapacityCheck::Ahead, "the critical reserve may be available");
     assert_eq!(fit(&leases, 3, false, NOW_NS + 3_000), CapacityCheck::Ahead);
     leases.take(&take(life, 2, 5_000, true), NOW_NS);
     assert_eq!(
@@ -63,7 +63,7 @@ fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
 }
 
 #[test]
-fn a_stock_is_tight_until_its_parent_grants_again() {
+fn a_non_refilling_limit_is_exhausted_until_its_parent_grants_again() {
     let mut leases = Leases::default();
     let stock = |granted, refused| LeaseGrantV1 { refused, ..take((0, u64::MAX), granted, 0, false) };
     leases.take(&stock(0, true), NOW_NS);
@@ -76,15 +76,15 @@ fn a_stock_is_tight_until_its_parent_grants_again() {
 }
 
 #[test]
-fn a_flow_owes_one_cap_at_most_and_a_stock_all_that_it_may_give_back() {
+fn debt_is_limited_to_one_cap_only_for_refilling_limits() {
     let mut leases = Leases::default();
     for _ in 0..3 {
         leases.overdraw(LEASE, RATE, 8, NOW_NS);
     }
     assert_eq!(leases.share(&LEASE).debt(NOW_NS), 10);
-    assert_eq!(leases.share(&LEASE).debt(NOW_NS + LIFE_NS), 0, "forgotten: no parent has heard of it");
+    assert_eq!(leases.share(&LEASE).debt(NOW_NS + LIFE_NS), 0, "unreported debt is discarded");
     leases.overdraw(LEASE, RATE, 3, NOW_NS + LIFE_NS);
-    assert_eq!(leases.share(&LEASE).debt(NOW_NS + LIFE_NS), 3, "and what was forgotten does not come back");
+    assert_eq!(leases.share(&LEASE).debt(NOW_NS + LIFE_NS), 3, "discarded debt does not return");
     let mut leases = Leases::default();
     (0..3).for_each(|_| leases.overdraw(LEASE, LIFETIME, 8, NOW_NS));
     assert_eq!(leases.share(&LEASE).debt(u64::MAX - 1), 24);
@@ -95,7 +95,7 @@ fn a_flow_owes_one_cap_at_most_and_a_stock_all_that_it_may_give_back() {
 }
 
 #[test]
-fn a_new_life_takes_over_what_was_owed_and_a_void_share_pays_nothing() {
+fn a_new_lifetime_inherits_the_debt_and_expired_units_do_not_repay_it() {
     let mut leases = Leases::default();
     leases.take(&take((NOW_NS, NOW_NS + LIFE_NS), 5, 0, false), NOW_NS);
     leases.overdraw(LEASE, RATE, 1, NOW_NS);

@@ -1,48 +1,51 @@
-//! A partition's recent use of a leased limit, and the size of the share that it needs for it.
+//! Tracks a partition's recent usage of a shared limit, which determines how large its lease should
+//! be.
 //!
-//! The use is an exponentially weighted moving sum over `HORIZON_NS`, in integers. The *target*
-//! of a share has two parts:
+//! Usage is measured as an exponentially weighted moving sum with the time constant `HORIZON_NS`,
+//! in integer arithmetic. The *target* size of a lease is the sum of two parts:
 //!
-//! - The use of one horizon. A share is renewed at half of its target, and the other half lasts
-//!   longer than a request between the farthest regions takes.
-//! - A margin for random arrivals and for a parent that is away. It is a small part of the cap, so
-//!   that the margins of many partitions do not exhaust the limit.
+//! - The usage of one horizon. A lease is renewed when it falls to half of its target, and the
+//!   remaining half lasts longer than a request between the most distant regions takes.
+//! - A margin for random variation in arrivals and for times when the parent partition is
+//!   unavailable. The margin is a small fraction of the cap, so that the margins of many partitions
+//!   do not exhaust the limit.
 //!
-//! A key that was used only once has no target. Limits by user or session have many such keys, and
-//! these must neither hold units nor cause further requests.
+//! The target is 0 for a counter that was used only once. Per-user and per-session limits have many
+//! such counters, which must neither tie up units nor cause further requests.
 
 use super::bucket::Meter;
 
 /// Time constant of the moving sum.
 const HORIZON_NS: u64 = 2_000_000_000;
-/// Time without use after which a lease is idle.
+/// A lease is considered idle after it has been unused for this long.
 const IDLE_NS: u64 = 30_000_000_000;
-/// Time for which a first use is remembered at least.
+/// Minimum time for which the first use of a lease is retained.
 const FIRST_USE_NS: u64 = 10_000_000_000;
-/// Fixed-point scale of the moving sum, so that many small steps lose nothing to rounding.
+/// Fixed-point scale of the moving sum. It prevents rounding errors from accumulating over many
+/// small decay steps.
 const SCALE: u64 = 4_096;
-/// The margin has the use of this many horizons.
+/// The margin includes the usage of this many horizons.
 const MARGIN_HORIZONS: u64 = 4;
-/// The margin also has the cost of this many actions.
+/// The margin also includes the cost of this many actions.
 const MARGIN_ACTIONS: u64 = 16;
-/// The margin is at most the cap divided by this.
+/// The margin is limited to the cap divided by this value.
 const MARGINS_PER_CAP: u64 = 64;
 
-/// Units that a partition's actions have lately asked of one lease.
+/// The units that a partition's actions have recently requested from one lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RecentUse {
-    /// Log time of the last use; 0 before the first one.
+    /// Log time of the last use, or 0 if the lease has never been used.
     pub at_ns: u64,
-    /// Moving sum at that time, in units times [`SCALE`].
+    /// The moving sum at `at_ns`, in units multiplied by [`SCALE`].
     sum: u64,
-    /// Largest cost of one action. It falls by an eighth with each smaller one.
+    /// The largest recent cost of a single action. It decays by an eighth with each cheaper action.
     cost: u64,
-    /// True if the lease was not idle at its last use.
+    /// Whether the last use followed an earlier use before the lease became idle.
     is_repeated: bool,
 }
 
 impl RecentUse {
-    /// Adds one action's cost.
+    /// Returns the recent usage after adding the cost of one action.
     pub(super) fn with(self, cost: u64, now_ns: u64) -> Self {
         let is_repeated = self.at_ns > 0 && now_ns.saturating_sub(self.at_ns) < IDLE_NS;
         let former_cost = if is_repeated { self.cost - self.cost / 8 } else { 0 };
@@ -50,30 +53,33 @@ impl RecentUse {
         Self { at_ns: now_ns, sum, cost: cost.max(former_cost), is_repeated }
     }
 
-    /// True if the lease was used more than once and is not idle. Only then is its share renewed.
+    /// Returns `true` if the lease was used more than once and is not idle. Only active leases are
+    /// renewed.
     pub fn is_active(&self, now_ns: u64) -> bool {
         self.is_repeated && now_ns < self.needed_until_ns()
     }
 
-    /// Log time from which this may be forgotten.
+    /// Returns the log time from which this usage record can be discarded.
     pub(super) fn needed_until_ns(&self) -> u64 {
         self.at_ns.saturating_add(if self.is_repeated { IDLE_NS } else { FIRST_USE_NS })
     }
 
-    /// Units that the share should have after a grant. At most half of the cap.
+    /// Returns the number of units that the lease should contain after a grant. The result is at
+    /// most half of the cap.
     pub fn target(&self, meter: Meter, now_ns: u64) -> u64 {
         if !self.is_active(now_ns) {
             return 0;
         }
         let used = self.sum_at(now_ns) / SCALE;
         let margin = (used * MARGIN_HORIZONS).saturating_add(self.cost.saturating_mul(MARGIN_ACTIONS));
-        // A reservation gives its place back to the share when it ends.
+        // A concurrency limit does not consume its lease, because each reservation returns its unit
+        // when it ends.
         let consumed = if meter.counts_reservations() { 0 } else { used };
         (consumed + margin.min(meter.cap() / MARGINS_PER_CAP)).min(meter.cap() / 2)
     }
 
-    /// The moving sum, decayed by one step of Euler's method. With a steady use, it is exactly the
-    /// use of one horizon.
+    /// Returns the moving sum at `now_ns`, decayed by one step of Euler's method. Under a steady
+    /// load, the sum equals the usage of exactly one horizon.
     fn sum_at(&self, now_ns: u64) -> u64 {
         let left_ns = HORIZON_NS.saturating_sub(now_ns.saturating_sub(self.at_ns));
         (u128::from(self.sum) * u128::from(left_ns) / u128::from(HORIZON_NS)) as u64
@@ -87,7 +93,7 @@ mod tests {
     const START_NS: u64 = 1_000_000_000_000;
 
     #[test]
-    fn the_target_is_the_use_of_two_seconds_and_a_margin() {
+    fn the_target_is_two_seconds_of_usage_plus_a_margin() {
         let gap_ns = 1_000_000;
         let recent = (0..30_000).fold(RecentUse::default(), |recent, turn| recent.with(1, START_NS + turn * gap_ns));
         let target = |cap| recent.target(Meter::Lifetime { cap }, recent.at_ns);

@@ -1,30 +1,35 @@
-//! Leases of flows: limits that time refills, such as rates and rolling windows. Only the parent
-//! refills them.
+//! Leases of refilling limits, which are rate limits and rolling windows. Only the parent partition
+//! refills such a limit.
 //!
-//! The parent keeps the counter of the whole limit and grants units from it. Let P be the units
-//! left at the parent and H those held by children. Their sum must not exceed a full counter: P + H
-//! ≤ burst. The parent knows H only as O = granted − returned − spent, as far as reported. O
-//! is never less than H. Therefore:
+//! The parent stores the limit's counter and grants units from it. Let P be the units left at the
+//! parent and H the units held by the children. Their sum must not exceed the capacity: P + H ≤
+//! burst. The parent does not know H exactly. It knows only the outstanding units O = granted −
+//! returned − spent, according to the children's reports, and O is never less than H. Therefore:
 //!
-//! - The level of a *rate* never leaks below O. In any interval, at most `rate · t + burst` is
-//!   admitted. Proof: let G be the units granted in the interval. Then admitted ≤ G + H at its
-//!   start, G ≤ burst − level + rate · t, and level ≥ O ≥ H. When a child reports earlier
-//!   spending, the level leaks from that earlier time.
-//! - A *rolling window* counts reported units from the time of the report, plus O.
+//! - The level of a *rate limit* never leaks below O, so at most `rate · t + burst` units are
+//!   admitted in any interval t. Proof: let G be the units granted during the interval, and take H
+//!   and the level at its start. Then admitted ≤ G + H, G ≤ burst − level + rate · t, and level ≥ O
+//!   ≥ H. When a child reports units that it spent earlier, they leak from that earlier time.
+//! - The usage of a *rolling window* is the reported spending, counted from the time of the report,
+//!   plus O.
 //!
-//! A child may report more spending than was granted, because of settlements or counting ahead (see
-//! [`super::overdraft`]). The parent takes over the excess as granted and spent, whatever is left.
-//! Its counter may then exceed the burst or cap, and nobody is granted anything until the excess
-//! has leaked. The excess never adds to G, so it admits nothing more.
+//! A child can report more spending than it was granted, because of a settlement or an overdraft
+//! (see [`super::overdraft`]). The parent records the excess as granted and spent, regardless of
+//! how many units it has left. Its counter can then exceed the burst or cap, and it grants nothing
+//! until the excess has leaked. The excess is never part of G, so it does not cause any additional
+//! action to be admitted.
 //!
-//! A share has *lifetimes*. One ends [`LIFE_NS`] after the parent's last grant or renewal in it.
-//! Unspent units are then void: earlier on the child and later on the parent, by the possible clock
-//! error. An unreachable child therefore blocks units only briefly. A child forgets an ended share
-//! and gets a new lifetime. Clocks of different groups may differ by up to `CLOCKS_NS`. To
-//! compensate, leased rates have a smaller burst and rolling windows are longer. No window admits
-//! too much, whichever group's log time is used.
+//! A lease consists of consecutive *lifetimes*. A lifetime ends [`LIFE_NS`] after the parent last
+//! granted or renewed the lease, and its unspent units then expire. To allow for clock error, they
+//! expire slightly earlier on the child and slightly later on the parent. An unreachable child
+//! therefore ties up units only briefly. A child discards an expired lease, and its next grant
+//! starts a new lifetime.
 //!
-//! This module uses only costs and counters. It must not know tenants or verdicts.
+//! The clocks of two partitions can differ by up to `CLOCKS_NS` over an interval. To compensate,
+//! shared rate limits have a smaller burst and shared rolling windows are longer. As a result, no
+//! window admits more than the limit, measured in the log time of any partition.
+//!
+//! This module uses only costs and counters. It must not depend on tenants or verdicts.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::sometimes;
@@ -35,23 +40,23 @@ use super::rolling::Cells;
 use super::{BucketKey, Quota};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseKey};
 
-/// Time from the last grant or renewal to the end of a share's lifetime.
+/// Time from the last grant or renewal of a lease until its lifetime ends.
 pub const LIFE_NS: u64 = 10_000_000_000;
 
-/// Changes from a child's report, in units, before anything is granted.
+/// The changes that result from a child's report, in units, before any new grant.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ReportDelta {
-    /// Units held by all children before, as known to the parent.
+    /// Units that all children held before the report, as far as the parent knew.
     held_before: u64,
-    /// Held units that are void now.
+    /// Leased units that have now expired.
     void: u64,
-    /// Held units that were returned.
+    /// Leased units that the child returned.
     returned: u64,
-    /// Units spent without a grant. They are counted only now.
+    /// Units that the child spent without a grant, which the parent has not counted before.
     ahead: u64,
-    /// Held units that were spent.
+    /// Leased units that the child spent.
     spent: u64,
-    /// Latest time of that spending, in the parent's log time.
+    /// The latest time at which the child can have spent those units, in the parent's log time.
     spent_by_ns: u64,
 }
 
@@ -62,8 +67,10 @@ impl ReportDelta {
 }
 
 impl Quota {
-    /// Parent's side of a request for a flow. Records spent and returned units, and grants from the
-    /// rest. `None` if this group has reached its bounds.
+    /// Handles a lease request for a refilling limit on the parent. Records the spent and returned
+    /// units, then grants units from the remaining capacity.
+    ///
+    /// Returns `None` if this partition has no room for another account.
     pub fn grant_refilling(&mut self, meter: Meter, demand: &LeaseDemandV1, now_ns: u64) -> Option<Granted> {
         let counter = counter_of(&demand.lease);
         let delta = self.advance(meter, &demand.lease, Some((demand.child, demand.counters)), now_ns);
@@ -71,22 +78,23 @@ impl Quota {
         let bucket = self.buckets.get(&counter);
         let held = delta.held();
         let free = meter.remaining(used_of(meter, bucket, held, now_ns));
-        // Units taken over as debt need no grant.
+        // The child's debt was just recorded as granted and spent, so it must not be granted again.
         let need = demand.need.saturating_sub(delta.ahead).max(demand.need.min(1));
         let waiting = demand.waiting.saturating_sub(delta.ahead).max(need);
         let demand = &LeaseDemandV1 { need, waiting, ..*demand };
         let wait_ns = if demand.need > free { wait_of(meter, bucket, held, demand.need, now_ns) } else { 0 };
         let account_key = account_key_of(&self.leases, demand, now_ns);
         let known = self.leases.accounts.get(&account_key).copied();
-        // If the child has not seen the last grant yet, repeat it and add nothing. Exception: the
-        // child had already spent those units.
+        // If the child has not received the previous grant yet, repeat that grant instead of adding
+        // to it, unless the child has already spent those units.
         let reported = demand.counters;
         let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
         let grant = if is_heard { units_to_grant(free, demand) } else { 0 };
         sometimes!(grant > 0, "a share of a flow was granted");
         let freed = delta.returned + delta.spent;
-        // A child with debt needs a lifetime in which it can report it.
+        // An empty grant normally creates no account. The exception is a child in debt, which needs
+        // a lease lifetime in which to report the debt.
         if grant == 0 && known.is_none() && (demand.need == 0 || reported.debt() == 0) {
             return Some(Granted { life_ns: (0, 0), granted: 0, freed, wait_ns, used });
         }
@@ -109,8 +117,8 @@ impl Quota {
         Some(Granted { life_ns: (account_key.0.window_ns, until_ns), granted, freed, wait_ns, used })
     }
 
-    /// Updates the parent's counter to `now_ns`: drops ended lifetimes and records the child's
-    /// report.
+    /// Advances the parent's counter to `now_ns` by removing expired lease lifetimes and recording
+    /// the child's report, if there is one.
     pub(super) fn advance(
         &mut self,
         meter: Meter,
@@ -141,8 +149,8 @@ impl Quota {
         delta
     }
 
-    /// Updates the counter from a report. Without news it stays as it is, because only a report
-    /// determines its lower bound.
+    /// Applies the changes from a report to the counter. If nothing changed, the counter is left
+    /// untouched, because only a report can change its lower bound.
     fn apply_delta(&mut self, meter: Meter, counter: BucketKey, delta: &ReportDelta, now_ns: u64) {
         if delta.void == 0 && delta.returned == 0 && delta.spent == 0 && delta.ahead == 0 {
             return;
@@ -160,7 +168,7 @@ impl Quota {
         self.buckets.insert(counter, brought);
     }
 
-    /// Visits the next few leases after this one and removes expired ones.
+    /// Visits the next few leases, starting at `after`, and removes any that have expired.
     pub fn sweep_leases(&mut self, after: &LeaseKey, now_ns: u64) {
         let (shares, accounts) = self.leases.next_after(after);
         for lease in shares {
@@ -196,8 +204,8 @@ pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
     BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }
 }
 
-/// Finds the account for a request: that of the named lifetime, or of a new one if it is over or
-/// unknown.
+/// Returns the key of the account for a request. The key refers to the lifetime that the request
+/// names, or to a new lifetime if the named one has expired or is unknown.
 fn account_key_of(leases: &Leases, demand: &LeaseDemandV1, now_ns: u64) -> (LeaseKey, u32) {
     let named = (LeaseKey { window_ns: demand.counters.born_ns, ..demand.lease }, demand.child);
     let lives = leases.accounts.get(&named).is_some_and(|account| !is_expired(account, now_ns));
@@ -223,7 +231,8 @@ fn note(account: &mut Account, reported: &CountersV1, delta: &mut ReportDelta, n
     account.used = spent;
 }
 
-/// Updates the counter of a rate: it leaks, but never below the units that children held.
+/// Returns the updated counter of a rate limit. The level leaks over time, but never below the
+/// units that the children held at that time.
 fn level(meter: Meter, bucket: Option<&Bucket>, delta: &ReportDelta, now_ns: u64) -> Bucket {
     let (Meter::Rate { amount, period_ns, .. }, floor) = (meter, |units: u64| meter.scaled(units)) else {
         return Bucket::Lifetime { spent: u64::MAX };
@@ -237,7 +246,7 @@ fn level(meter: Meter, bucket: Option<&Bucket>, delta: &ReportDelta, now_ns: u64
     Bucket::Rate { at_ns: now_ns, level: after, period_ns }
 }
 
-/// Units used or held, in the meter's scale.
+/// Returns the units that are either used or leased to children, in the meter's scale.
 pub(super) fn used_of(meter: Meter, bucket: Option<&Bucket>, held: u64, now_ns: u64) -> u128 {
     let used = meter.used(bucket, now_ns);
     let held = meter.scaled(held);
@@ -247,8 +256,8 @@ pub(super) fn used_of(meter: Meter, bucket: Option<&Bucket>, held: u64, now_ns: 
     }
 }
 
-/// Nanoseconds until `need` units are free, if nobody else takes any. Returns the length of a
-/// lifetime if time alone does not help.
+/// Returns the nanoseconds until `need` units are free, assuming that no other request takes them.
+/// Returns the length of a lease lifetime if refilling alone cannot free that many units.
 fn wait_of(meter: Meter, bucket: Option<&Bucket>, held: u64, need: u64, now_ns: u64) -> u64 {
     match meter.cap().checked_sub(held).and_then(|capacity| capacity.checked_sub(need)) {
         None => LIFE_NS,

@@ -1,15 +1,17 @@
-//! Renewal of shares of enforced limits in the background, so that actions do not wait for the
-//! parent.
+//! Background renewal of the leases of enforced limits, so that actions do not have to wait for the
+//! parent partition.
 //!
-//! A partition asks for more at half of its share's target (see [`super::recent`]), and at half of
-//! the lifetime of a flow's share. Shortly before a budget's window ends, it also asks for a share
-//! of the next one. A flow's share that is not renewed is returned before it ends, because the
-//! parent must count void units as spent.
+//! A partition requests a renewal when its lease has fallen to half of the target size (see
+//! [`super::recent`]). The lease of a refilling limit is also renewed halfway through its lifetime.
+//! Shortly before a budget's window ends, the partition requests a lease for the next window. If
+//! the lease of a refilling limit is not renewed, it is returned before it expires, because the
+//! parent has to count expired units as spent.
 //!
-//! A renewal is an ordinary grant, so it cannot exceed a limit. It must not keep a limit from being
-//! used to its end either: it gets at most a quarter of what is left, recalls nothing and is never
-//! refused. After a recall, a refusal or an empty answer, a partition asks for units again only
-//! once an action has come after a pause.
+//! A renewal is an ordinary grant, so it cannot cause a limit to be exceeded. It also must not
+//! prevent the limit from being fully used. A renewal therefore receives at most a quarter of the
+//! remaining units, never recalls units from other partitions, and is never answered with a
+//! refusal. After a recall, a refusal or an empty grant, the partition pauses renewals, and
+//! requests more units only when an action arrives after the pause.
 
 use super::Quota;
 use super::bucket::{CapacityCheck, Meter};
@@ -19,22 +21,23 @@ use super::refill::LIFE_NS;
 use crate::command::LeaseKey;
 use crate::outcome::LeasePrefetchV1;
 
-/// Interval at which a leader looks for renewals and returns that no action has triggered.
+/// Interval at which a leader scans for leases that are due for renewal or return even though no
+/// action has arrived.
 pub const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
-/// Time before the end of a window or a lifetime from which the leader prepares for it. Covers one
-/// scan interval, one request, and the difference between clocks.
+/// How long before the end of a budget window or lease lifetime the leader starts preparing for it.
+/// This allows for one scan interval, one request and clock skew.
 const LEAD_NS: u64 = 3 * SCAN_INTERVAL_NS;
 
 impl Share {
-    /// True if the share has units that will soon be void.
+    /// Returns `true` if the lease has unspent units that are about to expire.
     pub fn is_ending(&self, now_ns: u64) -> bool {
         self.balance(now_ns) > 0 && self.until_ns.saturating_sub(now_ns) <= LEAD_NS
     }
 }
 
 impl Meter {
-    /// The leases of a counter that should have a share now: that of the current window, and that
-    /// of the next one if it begins soon.
+    /// Returns the leases that a partition should currently hold for a counter: the lease for the
+    /// current window and, if the next window starts soon, the lease for that window.
     pub fn leases_in_use(self, lease: LeaseKey, now_ns: u64) -> impl Iterator<Item = LeaseKey> {
         let left_ns = if let Self::Budget { window, .. } = self { window.left_ns(now_ns) } else { u64::MAX };
         let next_ns = (left_ns <= LEAD_NS).then_some(now_ns.saturating_add(left_ns));
@@ -43,13 +46,15 @@ impl Meter {
 }
 
 impl Leases {
-    /// Units to ask for if the share is due for renewal once `spending` is charged. They are 0 if
-    /// only its lifetime must be extended. `None` if nothing is due.
+    /// Returns the number of units to request if the lease is due for renewal after `spending`
+    /// units are charged, or `None` if it is not due. `Some(0)` means that only the lease's
+    /// lifetime needs to be extended.
     pub fn renewal(&self, lease: &LeaseKey, meter: Meter, spending: u64, now_ns: u64) -> Option<u64> {
         let share = self.share(lease);
         let recent = self.recent_use(lease);
         let is_useless = lease.window_ns < meter.lease_window(now_ns) || self.has_no_share(lease);
-        // An answer would end a refusal.
+        // Do not renew while a refusal is in effect, because the parent's response would clear the
+        // refusal.
         if is_useless || !recent.is_active(now_ns) || share.is_refused(true, now_ns) {
             return None;
         }
@@ -63,7 +68,8 @@ impl Leases {
 }
 
 impl Quota {
-    /// Counts an action's costs as recent use of its leased limits, whether it must wait or not.
+    /// Adds an action's costs to the recent usage of its shared limits, whether or not the action
+    /// has to wait for a lease.
     pub fn record_use(&mut self, judgement: &QuotaCheck) {
         for item in judgement.items.iter().filter(|item| item.cost > 0 && item.fit != CapacityCheck::Never) {
             let Some(lease) = item.lease.filter(|lease| !self.leases.has_no_share(lease)) else { continue };
@@ -72,8 +78,8 @@ impl Quota {
         }
     }
 
-    /// Shares that are due for renewal once an allowed action is charged. The part of a limit that
-    /// is reserved for critical actions is never granted in advance.
+    /// Returns the leases that are due for renewal after an allowed action is charged. The part of
+    /// a limit that is set aside for critical actions is never leased in advance.
     pub(super) fn renewals_for(&self, judgement: &QuotaCheck) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let mut due = Vec::new();

@@ -1,11 +1,14 @@
-//! Live reservations: units that an allowed decision holds in the limits' counters until its
-//! outcome is known.
+//! Live reservations. A reservation is the units that an allowed action sets aside in the counters
+//! of its limits until its actual usage is known.
 //!
-//! The id of a reservation is the leaf index of its decision. It ends by settlement or
-//! expiry, each at a log position. Ended reservations are remembered like requests (`dedup`), so
-//! a second settlement gets the first one's record. Each end takes one of the tenant's remembered
-//! ids. Bounds apply per agent, and tenants share the group's capacity ([`crate::share`]). `quota`
-//! changes the counters.
+//! A reservation is identified by the leaf index of its decision. It ends at a definite log
+//! position, when it is settled or expires. Ended reservations are stored in the same deduplication
+//! table as requests (`dedup`), so a repeated settlement receives the record of the first one. Each
+//! ended reservation occupies one of the tenant's entries in that table.
+//!
+//! The number of reservations is bounded per agent, and each tenant has a fair share of the
+//! partition's capacity ([`crate::share`]). This module only tracks reservations; the `quota`
+//! module updates the counters.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +21,23 @@ use crate::command::{BillingV1, CostV1, RequestKey};
 use crate::quota::judgement::Hold;
 use crate::share::{FairMap, TenantOwned};
 
-/// Stored content for the end of an expired reservation. A settlement's MAC equals it with a chance
-/// of only one in 2^64.
+/// The value that is stored for an expired reservation instead of a settlement's content MAC. The
+/// probability that a real MAC equals it is 1 in 2^64.
 pub const EXPIRED: [u8; 8] = *b"expired.";
 
-/// Key of a reservation. The slot comes first, so that a slot is one contiguous range.
+/// The key of a reservation. The slot comes first, so that the reservations of a slot form one
+/// contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReservationKey {
-    /// Slot of the agent.
+    /// The slot of the agent that made the reservation.
     pub slot: Slot,
-    /// Leaf index of the decision.
+    /// The leaf index of the decision that made the reservation.
     pub leaf_index: u64,
 }
 
 impl ReservationKey {
-    /// Key under which its end is remembered. No client request has this id.
+    /// Returns the key under which the end of this reservation is stored in the deduplication
+    /// table. Its id cannot collide with the id of a client request.
     pub fn request(&self, content: [u8; 8], now_ms: u64) -> RequestKey {
         let digest = Sha256::new_with_prefix(b"nethical reservation 1").chain_update(self.leaf_index.to_le_bytes());
         let mut id = KeyedId::NONE;
@@ -44,19 +49,20 @@ impl ReservationKey {
 /// A live reservation.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Reservation {
-    /// The agent that reserved.
+    /// The agent that made the reservation.
     pub agent: AgentKey,
-    /// Log time of the decision, nanoseconds.
+    /// Log time of the decision, in nanoseconds.
     pub at_ns: u64,
-    /// Log time at which it expires, nanoseconds, excluded.
+    /// Log time at which the reservation expires, in nanoseconds (exclusive).
     pub until_ns: u64,
-    /// Reserved costs, by unit.
+    /// The reserved cost in each unit.
     pub costs: Vec<CostV1>,
-    /// Held units, by limit.
+    /// The units set aside in each limit.
     pub holds: Vec<Hold>,
-    /// How it is charged.
+    /// How the reservation is charged.
     pub billing: BillingV1,
-    /// True if it has expired and was charged in full. It only waits for a late settlement then.
+    /// Whether the reservation has expired and was charged in full. An overdue reservation is kept
+    /// only so that it can still be settled late.
     pub is_overdue: bool,
 }
 
@@ -66,47 +72,49 @@ impl TenantOwned<Reservation> for ReservationKey {
     }
 }
 
-/// All reservations of a group, with their number by agent.
+/// All reservations of a partition, with a count per agent.
 #[derive(Debug, Clone, Default)]
 pub struct Reservations {
     live: FairMap<ReservationKey, Reservation>,
-    /// Index built from `live`.
+    /// The number of live reservations of each agent. Derived from `live`.
     by_agent: BTreeMap<AgentKey, usize>,
 }
 
 impl Reservations {
-    /// True if agent and tenant are within their bounds for one more reservation.
+    /// Returns `true` if both the agent and its tenant have room for another reservation.
     pub fn has_capacity(&self, agent: &AgentKey) -> bool {
         let is_admitted = self.live.tenants().admits(agent.tenant, RESERVATIONS_PER_GROUP_MAX);
         is_admitted && self.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
     }
 
-    /// True if a tenant may keep one more overdue reservation. These never take all of its capacity.
+    /// Returns `true` if the tenant has room to keep another overdue reservation. The check uses
+    /// half of the usual capacity, so that overdue reservations never use up all of it.
     pub fn may_keep_overdue(&self, tenant: KeyedId) -> bool {
         self.live.tenants().admits(tenant, RESERVATIONS_PER_GROUP_MAX / 2)
     }
 
-    /// A reservation that is live or overdue.
+    /// Returns a reservation, whether it is live or overdue.
     pub fn get(&self, key: &ReservationKey) -> Option<&Reservation> {
         self.live.get(key)
     }
 
-    /// Number of an agent's live reservations.
+    /// Returns the number of the agent's live reservations, excluding overdue ones.
     pub fn count_of(&self, agent: &AgentKey) -> usize {
         self.by_agent.get(agent).copied().unwrap_or(0)
     }
 
-    /// Number of live reservations.
+    /// Returns the number of reservations, including overdue ones.
     pub(crate) fn len(&self) -> usize {
         self.live.len()
     }
 
-    /// All reservations, by key.
+    /// Iterates over all reservations in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&ReservationKey, &Reservation)> {
         self.live.iter()
     }
 
-    /// The units that live reservations hold, by limit and id of the counter's key parts.
+    /// Returns the total units that live reservations have set aside in each counter. A counter is
+    /// identified by its limit and the id of its key parts.
     pub fn held(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
         let mut held = BTreeMap::new();
         for hold in self.live.values().filter(|one| !one.is_overdue).flat_map(|one| &one.holds) {
@@ -125,7 +133,7 @@ impl Reservations {
         }
     }
 
-    /// Ends a reservation.
+    /// Removes a reservation and returns it.
     pub fn take(&mut self, key: &ReservationKey) -> Option<Reservation> {
         let taken = self.live.remove(key)?;
         let left = self.count_of(&taken.agent).saturating_sub(usize::from(!taken.is_overdue));

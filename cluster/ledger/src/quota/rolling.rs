@@ -1,26 +1,28 @@
-//! Counter of a rolling window: the units charged within the last `window_ns`, in at most 33 cells.
+//! The counter of a rolling window, which tracks the units charged within the last `window_ns` in
+//! at most 33 cells.
 //!
-//! No window of this length, wherever it begins, admits more than the cap. A window W has 32
-//! sub-windows of `ceil(W / 32)` nanoseconds. All charges within one sub-window share a cell. A
-//! cell counts until W after its *latest* charge. This is the timestamping of Datar, Gionis, Indyk
-//! and Motwani ("Maintaining Stream Statistics over Sliding Windows", SIAM J. Comput. 31(6), 2002,
-//! section 3) with cells of equal width. An old charge may count up to one sub-window (W / 32, 3.2
-//! %) too long, but never too short. A single charge in a sub-window expires to the nanosecond.
+//! No interval of the window's length admits more than the cap, regardless of when it starts. A
+//! window of length W is divided into 32 sub-windows of `ceil(W / 32)` nanoseconds. All charges in
+//! a sub-window are added to one cell, which expires W after its *latest* charge. This is the
+//! timestamping technique of Datar, Gionis, Indyk and Motwani ("Maintaining Stream Statistics over
+//! Sliding Windows", SIAM J. Comput. 31(6), 2002, section 3), with cells of equal width. A charge
+//! can expire up to one sub-window (W / 32, about 3.2%) late, but never early. A charge that is
+//! alone in its sub-window expires at the exact nanosecond.
 //!
-//! This module stores only amounts and times. It must not know caps, modes or limits.
+//! This module stores only amounts and times. It must not depend on caps, modes or limits.
 
 /// Number of sub-windows in a window.
 const SUB_WINDOWS: u64 = 32;
-/// Most cells that can be live. One more than sub-windows, because the window may start inside the
-/// oldest one. 16 B each.
+/// Maximum number of live cells, at 16 bytes each. It is one more than the number of sub-windows,
+/// because the window can start in the middle of the oldest sub-window.
 pub const CELLS_MAX: usize = SUB_WINDOWS as usize + 1;
 
-/// Charges within one sub-window.
+/// The sum of the charges within one sub-window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Cell {
-    /// Log time of its latest charge, nanoseconds.
+    /// Log time of the cell's latest charge, in nanoseconds.
     pub last_ns: u64,
-    /// Units, never 0.
+    /// Total units charged in the sub-window. Never 0.
     pub amount: u64,
 }
 
@@ -39,14 +41,14 @@ impl Cell {
 pub struct Cells(Vec<Cell>);
 
 impl Cells {
-    /// True if the cells are in order, within their bound, and none is empty. A snapshot may hold
-    /// others.
+    /// Returns `true` if the cells are sorted by time, none is empty, and there are at most
+    /// [`CELLS_MAX`]. Cells that were read from a snapshot may violate these invariants.
     pub fn is_valid(&self) -> bool {
         let is_sorted = self.0.windows(2).all(|pair| pair[0].last_ns < pair[1].last_ns);
         self.0.len() <= CELLS_MAX && is_sorted && self.0.iter().all(|cell| cell.amount > 0)
     }
 
-    /// Counts all later charges as made at `now_ns`.
+    /// Treats all charges made after `now_ns` as if they had been made at `now_ns`.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         let later = self.0.split_off(self.0.partition_point(|cell| cell.last_ns < now_ns));
         let amount = later.iter().map(|cell| cell.amount).reduce(u64::saturating_add);
@@ -57,12 +59,13 @@ impl Cells {
         self.0.iter().copied().filter(move |cell| cell.is_live(window_ns, now_ns))
     }
 
-    /// Units that count at `now_ns`.
+    /// Returns the units that are within the window at `now_ns`.
     pub fn used(&self, window_ns: u64, now_ns: u64) -> u128 {
         self.live(window_ns, now_ns).map(|cell| u128::from(cell.amount)).sum()
     }
 
-    /// Nanoseconds until at most `capacity` units count, if nothing else is charged.
+    /// Returns the nanoseconds until at most `capacity` units are within the window, provided that
+    /// nothing else is charged.
     pub fn wait_ns(&self, capacity: u128, window_ns: u64, now_ns: u64) -> u64 {
         let mut used = self.used(window_ns, now_ns);
         let mut wait_ns = 0;
@@ -76,9 +79,10 @@ impl Cells {
         wait_ns
     }
 
-    /// Returns the counter after a charge, without expired cells. Merges cells within one
-    /// sub-window under the later time, also after a change of the window's length. The number of
-    /// cells therefore stays within its bound.
+    /// Returns the counter after `cost` is charged, with expired cells removed.
+    ///
+    /// Cells that fall into the same sub-window are merged and keep the later time. This keeps the
+    /// number of cells within [`CELLS_MAX`] even after the window's length has changed.
     pub fn charged(&self, cost: u64, window_ns: u64, now_ns: u64) -> Self {
         let sub_ns = window_ns.div_ceil(SUB_WINDOWS).max(1);
         let newest_ns = self.0.last().map_or(now_ns, |cell| cell.last_ns.max(now_ns));
@@ -95,8 +99,9 @@ impl Cells {
         Self(kept)
     }
 
-    /// Returns the counter after a refund of units charged at `held_ns`, under the same window as
-    /// now. The cell of that sub-window loses the units, if it still counts.
+    /// Returns the counter after refunding `units` that were charged at `held_ns`. The units are
+    /// subtracted from the cell of that sub-window, unless the cell has expired. The window's
+    /// length must not have changed since the charge.
     pub fn refunded(&self, units: u64, held_ns: u64, window_ns: u64, now_ns: u64) -> Self {
         let mut cells = self.clone();
         let sub_ns = window_ns.div_ceil(SUB_WINDOWS).max(1);
@@ -124,14 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn charges_of_one_sub_window_expire_with_its_latest() {
+    fn charges_in_one_sub_window_expire_with_the_latest_charge() {
         let cells = Cells::default().charged(1, WINDOW_NS, 100).charged(1, WINDOW_NS, 199);
         assert_eq!(cells.0.len(), 1);
         assert_eq!((cells.used(WINDOW_NS, 3_398), cells.used(WINDOW_NS, 3_399)), (2, 0));
     }
 
     #[test]
-    fn there_are_never_more_cells_than_the_bound_whatever_becomes_of_the_window() {
+    fn the_number_of_cells_stays_bounded_when_the_window_changes() {
         for (first_ns, second_ns) in [(3_200, 3_200), (3_200, 320_000), (320_000, 3_200), (64, 3_201), (1, 7)] {
             let mut cells = Cells::default();
             for now_ns in (0..400_000).step_by(9) {
@@ -143,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_out_of_order_or_beyond_the_bound_are_refused() {
+    fn unsorted_empty_or_too_many_cells_are_invalid() {
         let cell = |last_ns| Cell { last_ns, amount: 1 };
         assert!(!Cells(vec![cell(2), cell(2)]).is_valid());
         assert!(!Cells(vec![Cell { last_ns: 1, amount: 0 }]).is_valid());

@@ -1,4 +1,5 @@
-//! Limits in force, by tenant. A decision reads only the limits of its own tenant.
+//! The active limits, indexed by tenant so that a decision does not have to read the limits of
+//! other tenants.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -11,24 +12,26 @@ use super::bucket::Meter;
 use super::calendar::Window;
 use crate::command::LeaseKey;
 
-/// A limit in force.
+/// An active limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
-    /// The limit as the control group set it.
+    /// The definition of the limit, as received from the control group.
     pub fact: LimitFact,
-    /// Control revision from which its counters count.
+    /// The control revision at which the limit's counters started counting.
     pub born: ControlRevision,
-    /// Control revision that last changed its amounts. Units held under earlier amounts are not
-    /// returned.
+    /// The control revision that last changed the limit's amounts. Units that were reserved under
+    /// earlier amounts are not refunded.
     pub changed: ControlRevision,
-    /// Arithmetic of the limit, without the window of people's calendar.
+    /// The limit's meter. For a calendar budget, it does not contain the current window.
     meter: Meter,
-    /// True if it counts agents of several partitions. Each partition then spends a share.
+    /// Whether the limit counts agents in several partitions. If so, each partition spends a lease
+    /// of the limit.
     pub is_leased: bool,
 }
 
 impl Limit {
-    /// Arithmetic of the limit at this time.
+    /// Returns the limit's meter. For a calendar budget, the meter has the window that contains
+    /// `now_ns`.
     pub fn meter(&self, now_ns: u64) -> Meter {
         match (self.meter, self.fact.kind) {
             (Meter::Budget { cap, .. }, LimitKind::Calendar { window, .. }) => {
@@ -38,43 +41,47 @@ impl Limit {
         }
     }
 
-    /// The part of the limit that an action may fill: everything, or everything except the reserve
-    /// for critical actions.
+    /// Returns a meter for the part of the limit that an action may use. A critical action may use
+    /// the full cap, and other actions may use the cap minus the reserve for critical actions.
     pub fn open_to(&self, is_critical: bool, now_ns: u64) -> Meter {
         self.meter(now_ns).keeping(self.critical_reserve(is_critical))
     }
 
-    /// Units that the action may not use, because they are reserved for critical actions.
+    /// Returns the units that the action may not use because they are set aside for critical
+    /// actions.
     pub fn critical_reserve(&self, is_critical: bool) -> u64 {
         if is_critical { 0 } else { self.fact.reserve }
     }
 
-    /// The lease for a counter's spending. `None` if this group keeps the exact counter.
+    /// Returns the key of the lease that a counter is charged to at `now_ns`, or `None` if the
+    /// limit is not shared and this partition stores the exact counter.
     pub fn lease_at(&self, key: BucketKey, now_ns: u64) -> Option<LeaseKey> {
         self.is_leased.then(|| LeaseKey::of(key, self.meter(now_ns).lease_window(now_ns)))
     }
 }
 
-/// All limits of this group's tenants. The control group allows at most `LIMITS_PER_TENANT_MAX` per
-/// tenant.
+/// All limits of this partition's tenants. The control group allows at most `LIMITS_PER_TENANT_MAX`
+/// limits per tenant.
 #[derive(Debug, Clone, Default)]
 pub struct LimitTable {
-    /// Limits of each tenant, by number.
+    /// The limits of each tenant, sorted by limit number.
     by_tenant: BTreeMap<KeyedId, Vec<Limit>>,
-    /// Index built from `by_tenant`.
+    /// The tenant of each limit. Derived from `by_tenant`.
     tenant_of: BTreeMap<LimitNumber, KeyedId>,
 }
 
 impl LimitTable {
-    /// Sets a limit. Replaces a limit of the same number and keeps its counters, unless the old one
-    /// counted something else (another tenant, unit or kind). `placement` is the tenant's.
+    /// Adds a limit, or replaces the limit with the same number. `placement` is the placement of
+    /// the limit's tenant.
+    ///
+    /// A replaced limit keeps its counters, unless its tenant, unit or kind has changed.
     pub fn set(&mut self, fact: LimitFact, revision: ControlRevision, placement: Placement) {
         let old = self.remove(fact.number).filter(|old| counts_alike(&old.fact, &fact));
         let changed = old.as_ref().filter(|old| old.fact.kind == fact.kind).map_or(revision, |old| old.changed);
         self.restore(fact, old.map_or(revision, |old| old.born), changed, placement);
     }
 
-    /// Restores a limit with its revisions.
+    /// Inserts a limit with the given `born` and `changed` revisions.
     pub(crate) fn restore(
         &mut self,
         fact: LimitFact,
@@ -90,7 +97,7 @@ impl LimitTable {
         limits.insert(at, Limit { fact, born, changed, meter, is_leased });
     }
 
-    /// Removes a limit. Its counters can no longer be found and are swept later.
+    /// Removes a limit. Its counters become unreachable, and a later sweep deletes them.
     pub fn remove(&mut self, number: LimitNumber) -> Option<Limit> {
         let tenant = self.tenant_of.remove(&number)?;
         let limits = self.by_tenant.get_mut(&tenant)?;
@@ -102,34 +109,36 @@ impl LimitTable {
         Some(removed)
     }
 
-    /// Limits for a tenant's actions: the tenant's own by number, then those for all tenants.
+    /// Iterates over the limits that apply to a tenant's actions: first the tenant's own limits in
+    /// order of their numbers, then the cluster-wide limits.
     pub fn binding(&self, tenant: KeyedId) -> impl Iterator<Item = &Limit> {
         let cluster_wide = if tenant.is_none() { &[] } else { self.of(KeyedId::NONE) };
         self.of(tenant).iter().chain(cluster_wide)
     }
 
-    /// Limits of a tenant, by number.
+    /// Returns the limits of a tenant, sorted by limit number.
     pub fn of(&self, tenant: KeyedId) -> &[Limit] {
         self.by_tenant.get(&tenant).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns one limit.
+    /// Returns the limit with this number.
     pub fn get(&self, number: LimitNumber) -> Option<&Limit> {
         let limits = self.of(*self.tenant_of.get(&number)?);
         limits.binary_search_by_key(&number, |limit| limit.fact.number).ok().map(|at| &limits[at])
     }
 
-    /// Returns a limit, unless it was removed or started counting again since `born`.
+    /// Returns the limit with this number, unless it was removed or its counters were reset after
+    /// the revision `born`.
     pub fn version(&self, number: LimitNumber, born: ControlRevision) -> Option<&Limit> {
         self.get(number).filter(|limit| limit.born == born)
     }
 
-    /// All limits, by tenant and number.
+    /// Iterates over all limits, ordered by tenant and limit number.
     pub fn iter(&self) -> impl Iterator<Item = &Limit> {
         self.by_tenant.values().flatten()
     }
 
-    /// Number of limits.
+    /// Returns the number of limits.
     pub(crate) fn len(&self) -> usize {
         self.tenant_of.len()
     }

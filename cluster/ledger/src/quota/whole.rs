@@ -1,12 +1,12 @@
-//! Total use of a limit that partitions share, for reports.
+//! Reporting of the total usage of a shared limit.
 //!
-//! The parent knows the units that its children have reported as spent or held. It also counts
-//! grants to waiting actions as spent. Every answer to a request contains this total, the *word*. A
-//! child reports the last word plus its own spending since then. Numbers in a decision may
-//! therefore miss recent spending by other partitions. With current reports from all children
-//! ([`Quota::whole`]), nothing is missing.
+//! The parent partition knows how many units its children have reported as spent or still hold. It
+//! also treats units that it granted to waiting actions as spent. Every response to a lease request
+//! includes this total. A child reports the latest total from the parent plus its own spending
+//! since then, so the figures in a decision can miss recent spending by other partitions.
+//! [`Quota::whole`] computes the exact total from current reports of all children.
 //!
-//! This module only reports. It must not grant, refuse or charge anything.
+//! This module only reports usage. It must not grant, refuse or charge anything.
 
 use nethical_protocol::ids::{KeyedId, LimitNumber};
 
@@ -17,46 +17,51 @@ use super::table::Limit;
 use super::{BucketKey, Quota, Subject};
 use crate::command::{CountersV1, LeaseKey};
 
-/// Age at which information about the whole limit is old (2 s). The next action that spends from
-/// the share then asks for it again.
+/// Age at which the parent's report of the total usage becomes stale (2 s). The next action that
+/// spends from the lease then triggers a request for a new report.
 const USAGE_STALE_AFTER_NS: u64 = 2_000_000_000;
 
-/// Usage of one limit for reports, as the agent's group knows it.
+/// The usage of one limit, as known to the agent's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LimitUsageV1 {
-    /// The limit.
+    /// The number of the limit.
     pub limit: LimitNumber,
-    /// Id of the counter's key parts, see [`Subject::key_for`].
+    /// The id of the values of the counter's key parts. See [`Subject::key_for`].
     pub key: KeyedId,
-    /// The agent among these parts, if there is one.
+    /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
-    /// Burst or cap without the reserve for critical actions.
+    /// The limit's burst or cap, minus the reserve for critical actions.
     pub cap: u64,
-    /// Units charged. May exceed the cap.
+    /// Units charged, which can exceed the cap.
     pub used: u64,
-    /// The part of them that live reservations of this group hold.
+    /// The part of `used` that is set aside by live reservations in this partition.
     pub reserved: u64,
-    /// Nanoseconds until the full amount is available again; [`u64::MAX`] for never.
+    /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
+    /// resets.
     pub reset_ns: u64,
-    /// Lease to ask all partitions about, if they share the limit. The numbers are then only this
-    /// group's information.
+    /// For a shared limit, the lease to query on all partitions to get the total usage. If it is
+    /// set, the other fields reflect only what this partition knows.
     pub lease: Option<LeaseKey>,
 }
 
-/// Total use of a shared limit.
+/// The total usage of a shared limit across all partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TotalUsageV1 {
-    /// Units charged. May exceed the cap.
+    /// Units charged, which can exceed the cap.
     pub used: u64,
-    /// Units held by partitions that did not report. They may be used or free.
+    /// Units leased to partitions that did not report. It is unknown whether they were spent.
     pub unknown: u64,
-    /// Nanoseconds until the full amount is available again; [`u64::MAX`] for never.
+    /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
+    /// resets.
     pub reset_ns: u64,
 }
 
 impl Share {
-    /// True if the leader should ask the parent for the total use, although the share needs no
-    /// units. False while a refusal applies, because an answer would end it.
+    /// Returns `true` if the leader should request the total usage from the parent, even if the
+    /// lease needs no more units.
+    ///
+    /// Returns `false` while a refusal is in effect, because the parent's response would clear the
+    /// refusal.
     pub fn is_usage_stale(&self, now_ns: u64) -> bool {
         let is_refused = self.is_refused(true, now_ns)
             || self.is_parent_exhausted(false, now_ns)
@@ -64,8 +69,8 @@ impl Share {
         !is_refused && now_ns.saturating_sub(self.word.at_ns) >= USAGE_STALE_AFTER_NS
     }
 
-    /// Units used by all partitions together, in the meter's scale: the parent's last information
-    /// plus the spending here since then.
+    /// Returns the total usage of all partitions, in the meter's scale. This is the parent's latest
+    /// report plus this partition's spending since then.
     pub fn total_used(&self, meter: Meter, now_ns: u64) -> u128 {
         let ParentUsage { used, spent: reported, at_ns } = self.word;
         let counters = self.counters;
@@ -95,8 +100,8 @@ impl Meter {
 }
 
 impl Quota {
-    /// Units used by all children together, in the meter's scale, as far as reported to this
-    /// parent.
+    /// Returns the total usage that the children have reported to this parent, in the meter's
+    /// scale.
     pub(super) fn in_use(&self, meter: Meter, lease: &LeaseKey, now_ns: u64) -> u128 {
         let accounts = || self.leases.held(lease, meter.is_flow()).map(|(_, account)| account);
         if !meter.is_flow() {
@@ -107,8 +112,10 @@ impl Quota {
         used_of(meter, self.buckets.get(&counter_of(lease)), held, now_ns).saturating_sub(meter.scaled(idle))
     }
 
-    /// Total use of a lease. This group is the parent; `reported` holds the children's current
-    /// counters. `None` if this group does not know this version of the limit. Changes nothing.
+    /// Computes the total usage of a shared limit on its parent partition, without changing any
+    /// state. `reported` contains the current counters of the children.
+    ///
+    /// Returns `None` if this partition does not have this version of the limit.
     pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         let limit = self.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let meter = limit.meter(now_ns);
@@ -129,7 +136,7 @@ impl Quota {
         Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.time_until_unused_ns(used, now_ns) })
     }
 
-    /// Records a child's report. Returns the spent units that belong to no account.
+    /// Records a child's report. Returns the units that the child spent but that no account covers.
     fn apply_report(
         &mut self,
         meter: Meter,
@@ -149,8 +156,9 @@ impl Quota {
         0
     }
 
-    /// Limits that may bind a subject's actions, with their usage. Missing key parts count as
-    /// absent. Changes nothing.
+    /// Returns the usage of every limit that can apply to the subject's actions, without changing
+    /// any state. Key parts that are not set in `subject` select the counter for actions that lack
+    /// those parts.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         let binds = |limit: &&Limit| limit.fact.agent.is_none() || limit.fact.agent == subject.actor.agent;
         let bound = self.limits.binding(subject.actor.tenant).filter(binds);
@@ -158,13 +166,14 @@ impl Quota {
     }
 
     fn used_of_one(&self, limit: &Limit, subject: &Subject<'_>, now_ns: u64) -> LimitUsageV1 {
-        // A limit on one cohort counts only that one, whatever the subject did last.
+        // A limit that is restricted to one cohort counts only that cohort, regardless of the
+        // cohort of the agent's last action.
         let cohort = if limit.fact.cohort.is_none() { subject.cohort } else { limit.fact.cohort };
         self.used_at(limit, Subject { cohort, ..*subject }.counter(limit), subject.is_critical, now_ns)
     }
 
-    /// The counters of a tenant's own limits that are in use here, in no order. Reads all counters of
-    /// the group.
+    /// Returns the counters of the tenant's own limits that have nonzero usage in this partition,
+    /// in no particular order. This scans all counters of the partition.
     pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
         let of_lease = |&LeaseKey { slot, limit, born, key, tenant, .. }: &LeaseKey| {
             (BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }, true)

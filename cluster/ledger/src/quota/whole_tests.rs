@@ -1,4 +1,5 @@
-//! Tests of the total use of shared limits, compared with the children's actual spending.
+//! Tests that compare the reported total usage of shared limits with the children's actual
+//! spending.
 
 use nethical_protocol::control::{KeyPart, LimitFact, LimitKind, Placement};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -9,7 +10,8 @@ use crate::quota::lease::slot_of_lease;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Creates the parent of a tenant's limit, and the lease of its only counter.
+/// Creates the parent partition of a tenant-wide limit. Returns its state and the lease key of the
+/// limit's only counter.
 fn parent(kind: LimitKind, now_ns: u64) -> (Quota, LeaseKey) {
     let number = LimitNumber(1);
     let none = KeyedId::NONE;
@@ -23,7 +25,8 @@ fn parent(kind: LimitKind, now_ns: u64) -> (Quota, LeaseKey) {
     (quota, LeaseKey { slot, limit: number, born, key: none, tenant, window_ns })
 }
 
-/// A child asks for one unit, which it spends at once, and gets some more. Returns its counters.
+/// Simulates a child that needs one unit, is granted more than that, and immediately spends the one
+/// unit. Returns the child's counters.
 fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV1 {
     let need = 1;
     let waiting = 1;
@@ -42,7 +45,7 @@ fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV
 }
 
 #[test]
-fn shares_that_nobody_has_spent_are_not_used() {
+fn unspent_leases_do_not_count_as_usage() {
     let now_ns = 100 * SECOND_NS;
     for kind in [
         LimitKind::Budget { cap: 1_000, window_s: 3_600 },
@@ -55,7 +58,8 @@ fn shares_that_nobody_has_spent_are_not_used() {
         let reported = [2, 3, 4].map(|child| (child, ask(&mut quota, lease, child, now_ns)));
         let of = |reported: &[(u32, CountersV1)]| quota.whole(&lease, reported, now_ns).expect("the limit is known");
         assert_eq!((of(&reported).used, of(&reported).unknown), (3, 0), "{kind:?}");
-        // A silent partition got one unit to spend at once. Nobody knows if it spent the others.
+        // The partition that did not report was granted one unit for a waiting action, which counts
+        // as used. It is unknown whether it spent its other units.
         let silent = of(&reported[..2]);
         assert_eq!((silent.used, silent.unknown), (3, reported[2].1.granted - 1), "{kind:?}");
         let more = reported.map(|(child, counters)| (child, CountersV1 { spent: 7, ..counters }));
@@ -64,7 +68,7 @@ fn shares_that_nobody_has_spent_are_not_used() {
 }
 
 #[test]
-fn what_was_spent_of_a_rate_is_used_until_it_has_leaked() {
+fn spent_units_of_a_rate_count_as_usage_until_they_leak() {
     let now_ns = 100 * SECOND_NS;
     let (mut quota, lease) = parent(LimitKind::Rate { amount: 1, period_s: 1, burst: 100 }, now_ns);
     let reported = [(2, CountersV1 { spent: 5, ..ask(&mut quota, lease, 2, now_ns) })];
@@ -74,7 +78,7 @@ fn what_was_spent_of_a_rate_is_used_until_it_has_leaked() {
 }
 
 #[test]
-fn what_was_counted_ahead_of_any_grant_is_used() {
+fn an_overdraft_without_any_grant_counts_as_usage() {
     let now_ns = 100 * SECOND_NS;
     for kind in [LimitKind::Budget { cap: 5, window_s: 3_600 }, LimitKind::Rate { amount: 1, period_s: 60, burst: 5 }] {
         let (quota, lease) = parent(kind, now_ns);

@@ -1,5 +1,5 @@
-//! Tests of retention: time of expiry, the effect of legal holds, and that an expired body never
-//! returns.
+//! Tests when bodies expire, how legal holds affect them, and that an expired body never becomes
+//! readable again.
 
 use proptest::prelude::*;
 
@@ -27,13 +27,13 @@ fn on(scope: LegalScope) -> LegalHoldFact {
     LegalHoldFact { tenant: T, scope, from_ns: 0, to_ns: 0 }
 }
 
-/// Returns two flags: the body has expired, and it may be deleted.
+/// Returns whether the body has expired and whether it may be deleted at the hour `at_h`.
 fn state_at(retention: &Retention, body: &BodyFacts, at_h: u64) -> (bool, bool) {
     (retention.is_expired(body, at_h * HOUR_NS), retention.may_drop(body, at_h * HOUR_NS))
 }
 
 #[test]
-fn a_body_expires_at_its_age_and_may_be_dropped_an_hour_later() {
+fn a_body_expires_after_its_retention_period_and_may_be_deleted_an_hour_later() {
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     let body = routine(5);
@@ -54,7 +54,7 @@ fn a_body_expires_at_its_age_and_may_be_dropped_an_hour_later() {
 }
 
 #[test]
-fn defaults_are_a_year_and_seven() {
+fn the_default_retention_periods_are_one_year_and_seven_years() {
     let retention = Retention::default();
     let day_ns = 24 * HOUR_NS;
     for (class, days) in [(RetentionClass::Routine, 365), (RetentionClass::Notable, 7 * 366)] {
@@ -65,7 +65,7 @@ fn defaults_are_a_year_and_seven() {
 }
 
 #[test]
-fn longer_ages_do_not_bring_back_what_has_expired_and_shorter_ones_end_it_at_once() {
+fn a_longer_period_does_not_revive_expired_bodies_and_a_shorter_one_applies_immediately() {
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     retention.set(T, ages(100), 12 * HOUR_NS);
@@ -82,7 +82,7 @@ fn longer_ages_do_not_bring_back_what_has_expired_and_shorter_ones_end_it_at_onc
 }
 
 #[test]
-fn a_legal_hold_keeps_what_it_covers_until_it_is_lifted() {
+fn a_legal_hold_protects_the_bodies_in_its_scope_until_it_is_lifted() {
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     let about = BodyFacts { person: Some(P), ..routine(5) };
@@ -90,7 +90,7 @@ fn a_legal_hold_keeps_what_it_covers_until_it_is_lifted() {
     retention.hold(ControlRevision(3), in_time, 7 * HOUR_NS);
     retention.hold(ControlRevision(4), on(LegalScope::Person(P)), 7 * HOUR_NS);
     assert_eq!(state_at(&retention, &routine(5), 100), (false, false));
-    assert_eq!(state_at(&retention, &routine(6), 100), (true, true), "behind the time of the hold");
+    assert_eq!(state_at(&retention, &routine(6), 100), (true, true), "after the hold's time range");
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 100), (true, true), "another agent's");
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..about }, 100), (false, false));
     retention.lift(ControlRevision(3), 100 * HOUR_NS);
@@ -103,7 +103,7 @@ fn a_legal_hold_keeps_what_it_covers_until_it_is_lifted() {
 }
 
 #[test]
-fn a_hold_that_comes_late_keeps_what_could_not_be_dropped_yet() {
+fn a_legal_hold_protects_expired_bodies_that_are_still_in_the_grace_period() {
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     let half_ns = 15 * HOUR_NS + HOUR_NS / 2;
@@ -124,7 +124,7 @@ fn one_hold_takes_over_from_another() {
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 300), (true, true), "no hold kept this one");
 }
 
-/// Possible events, at most an hour apart.
+/// An event in a randomly generated history. One step advances time by at most an hour.
 #[derive(Debug, Clone)]
 enum Step {
     Pass(u64),
@@ -144,9 +144,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// A body that may be deleted has expired and stays so. A standing hold keeps its bodies.
+    /// A body that may be deleted has expired and remains deletable. A body protected by an active
+    /// legal hold never expires.
     #[test]
-    fn what_may_be_dropped_never_comes_back_and_what_is_held_never_goes(steps in steps(), at_s in 0..40_000u64) {
+    fn deletable_bodies_stay_deletable_and_held_bodies_never_expire(steps in steps(), at_s in 0..40_000u64) {
         let of_person = BodyFacts { person: Some(P), ..body(RetentionClass::Routine, at_s * SECOND_NS) };
         let mut retention = Retention::default();
         let mut now_ns = 0;
@@ -177,15 +178,15 @@ proptest! {
             let is_expired = retention.is_expired(&of_person, now_ns);
             let may_drop = retention.may_drop(&of_person, now_ns);
             prop_assert!(is_expired || !may_drop);
-            prop_assert!(!was_dropped || may_drop, "what could be dropped cannot any more");
-            prop_assert!(kept_by.is_none() || !is_expired, "a standing hold does not keep it");
+            prop_assert!(!was_dropped || may_drop, "a deletable body is no longer deletable");
+            prop_assert!(kept_by.is_none() || !is_expired, "the body expired despite an active hold");
             was_dropped |= may_drop;
         }
     }
 }
 
 #[test]
-fn lifted_holds_do_not_pile_up_although_one_always_stands() {
+fn lifted_holds_do_not_accumulate_while_another_hold_is_always_active() {
     let mut retention = Retention::default();
     for turn in 1..=5_000u64 {
         let agent = KeyedId(u128::from(turn).to_le_bytes());
@@ -197,7 +198,7 @@ fn lifted_holds_do_not_pile_up_although_one_always_stands() {
 
 proptest! {
     #[test]
-    fn forgetting_lifted_holds_changes_the_state_of_no_body(
+    fn discarding_lifted_holds_does_not_change_the_state_of_any_body(
         steps in prop::collection::vec((0..4u64, 0..8usize), 1..40),
     ) {
         let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Agent(P), LegalScope::Person(P)];

@@ -1,41 +1,44 @@
-//! Accuracy of a score compared with the rules: agreement, confusion matrix, calibration, and the
-//! checks for a promotion.
+//! Statistics that compare a candidate risk score with the rule-based score and with policy
+//! verdicts. They cover agreement, a confusion matrix, calibration, and the checks that a candidate
+//! must pass to be promoted.
 //!
-//! Counters only rise and can be added up over nodes. No records of single actions, no floats. No
-//! decision reads them.
+//! All counters only increase and can be summed across nodes. This module stores nothing about
+//! individual actions and uses no floats. The statistics never affect a decision.
 
 use super::{Class, GRAY_ZONE};
 
-/// Largest difference between two scores that agree.
+/// Maximum difference at which two scores are considered to agree.
 pub const AGREE_WITHIN: u16 = 100;
-/// Calibration bins, each 200 points wide.
+/// Number of calibration bins. Each bin is 200 points wide.
 pub const BINS: usize = 5;
 const BIN_WIDTH: u16 = 200;
-/// Fewest samples in the gray zone for a promotion.
+/// Minimum number of gray-zone samples required to promote a candidate score.
 pub const GATE_GRAY_MIN: u64 = 100;
-/// Largest difference between the false positives of score and baseline, in thousandths of the
-/// negatives.
+/// Maximum difference between the false positive rates of the candidate score and the rule-based
+/// score, in thousandths.
 pub const GATE_FALSE_PERMILLE_MAX: u64 = 50;
 
-/// Reference for a score: the rules' score and policy's verdict.
+/// The values against which a candidate score is compared: the rule-based score and the policy
+/// verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScoreReference {
-    /// Score of the rules.
+    /// The rule-based risk score.
     pub rule: u16,
-    /// True if policy refused the action: blocked it or terminated the agent.
+    /// Whether policy blocked the action or terminated the agent.
     pub refused: bool,
 }
 
-/// Confusion matrix of the score's denials (positive) and policy's refusals.
+/// A confusion matrix in which a score in the `Deny` class is a positive prediction, and a denial
+/// by policy is the ground truth.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Confusion {
-    /// Denied by both.
+    /// Actions that both the score and policy denied.
     pub true_positives: u64,
-    /// Denied only by the score.
+    /// Actions that only the score denied.
     pub false_positives: u64,
-    /// Refused only by policy.
+    /// Actions that only policy denied.
     pub false_negatives: u64,
-    /// Denied by neither.
+    /// Actions that neither the score nor policy denied.
     pub true_negatives: u64,
 }
 
@@ -62,55 +65,59 @@ impl Confusion {
     }
 }
 
-/// Samples with a score in one fifth of the scale.
+/// A calibration bin, which counts the samples whose scores fall in one fifth of the range.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Bin {
     /// Number of samples.
     pub samples: u64,
-    /// Sum of their scores.
+    /// Sum of the samples' scores.
     pub scores: u64,
-    /// Samples that policy refused.
+    /// Number of samples that policy denied.
     pub refused: u64,
 }
 
 impl Bin {
-    /// Mean score as a share in thousandths; 0 without samples.
+    /// Returns the mean score, read as a predicted denial rate in thousandths, or 0 if the bin is
+    /// empty.
     pub fn predicted_permille(&self) -> u64 {
         self.scores.checked_div(self.samples).unwrap_or(0)
     }
 
-    /// Share of samples that policy refused, in thousandths; 0 without samples.
+    /// Returns the fraction of samples that policy denied, in thousandths, or 0 if the bin is
+    /// empty.
     pub fn observed_permille(&self) -> u64 {
         permille(self.refused, self.samples)
     }
 
-    /// Number of samples × difference between the two shares, in thousandths of a sample. Exact.
+    /// Returns the difference between the predicted and the observed denial rate in thousandths,
+    /// multiplied by the number of samples. The result involves no rounding.
     fn error(&self) -> u128 {
         u128::from(self.scores).abs_diff(u128::from(self.refused) * 1_000)
     }
 }
 
-/// Counts for one score.
+/// Accuracy statistics for one candidate score.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Tally {
-    /// Decisions with this score.
+    /// Number of decisions for which the candidate score was available.
     pub samples: u64,
-    /// Samples within [`AGREE_WITHIN`] of the rules' score.
+    /// Number of samples within [`AGREE_WITHIN`] of the rule-based score.
     pub agreed: u64,
-    /// Samples with a rules' score in the gray zone.
+    /// Number of samples whose rule-based score is in the gray zone.
     pub gray: u64,
-    /// Sum of the confidences, 0..1000 each.
+    /// Sum of the samples' confidence values, each from 0 to 1000.
     pub confidence: u64,
-    /// The score compared with policy.
+    /// The candidate score compared with the policy verdict.
     pub confusion: Confusion,
-    /// The rules' score compared with policy, on the same samples.
+    /// The rule-based score compared with the policy verdict, on the same samples.
     pub baseline: Confusion,
-    /// Bins from [0, 200) to [800, 1000].
+    /// The calibration bins, from `0..200` to `800..=1000`.
     pub bins: [Bin; BINS],
 }
 
 impl Tally {
-    /// Counts a decision. True if the scores agree.
+    /// Adds a decision to the statistics. Returns `true` if the candidate score agrees with the
+    /// rule-based score.
     pub fn note(&mut self, score: u16, confidence: u16, truth: ScoreReference) -> bool {
         let agrees = score.abs_diff(truth.rule) <= AGREE_WITHIN;
         self.samples = self.samples.saturating_add(1);
@@ -141,24 +148,26 @@ impl Tally {
         }
     }
 
-    /// Share of samples that agree, in thousandths; 0 without samples.
+    /// Returns the fraction of samples for which the scores agree, in thousandths, or 0 if there
+    /// are no samples.
     pub fn agreement_permille(&self) -> u64 {
         permille(self.agreed, self.samples)
     }
 
-    /// Mean confidence, 0..1000; 0 without samples.
+    /// Returns the mean confidence from 0 to 1000, or 0 if there are no samples.
     pub fn confidence_mean(&self) -> u64 {
         self.confidence.checked_div(self.samples).unwrap_or(0)
     }
 
-    /// Expected calibration error in thousandths: difference between mean score and share of
-    /// refusals, weighted by samples.
+    /// Returns the expected calibration error in thousandths. This is the difference between each
+    /// bin's mean score and its denial rate, averaged over the bins and weighted by their sample
+    /// counts.
     pub fn calibration_error_permille(&self) -> u64 {
         let error = self.bins.iter().map(Bin::error).fold(0, u128::saturating_add);
         error.checked_div(u128::from(self.samples)).unwrap_or(0) as u64
     }
 
-    /// Checks for a promotion with their results.
+    /// Runs the three checks that a candidate score must pass to be promoted.
     pub fn gate(&self) -> [Check; 3] {
         let mine = &self.confusion;
         let rules = &self.baseline;
@@ -179,17 +188,18 @@ impl Tally {
     }
 }
 
-/// One check for a promotion.
+/// The result of one check that a candidate score must pass to be promoted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Check {
-    /// `false-positives`, `true-positives` or `gray-samples`.
+    /// Name of the check: `false-positives`, `true-positives` or `gray-samples`.
     pub name: &'static str,
-    /// True if the check passes.
+    /// Whether the check passed.
     pub holds: bool,
-    /// Measured value: thousandths of negatives, positives, or samples.
+    /// The measured value. Depending on the check, it is the false positive rate in thousandths,
+    /// the number of true positives, or the number of gray-zone samples.
     pub found: u64,
-    /// Value to compare with: the baseline's thousandths, the baseline's positives, or
-    /// [`GATE_GRAY_MIN`].
+    /// The value that `found` is compared with. It is the same measure for the rule-based score, or
+    /// [`GATE_GRAY_MIN`] for the `gray-samples` check.
     pub bound: u64,
 }
 
@@ -208,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn agreement_ends_at_a_tenth() {
+    fn scores_agree_if_they_differ_by_at_most_100() {
         let mut tally = Tally::default();
         assert!(tally.note(400, 800, truth(500, false)) && tally.note(600, 400, truth(500, false)));
         assert!(!tally.note(399, 0, truth(500, false)) && !tally.note(601, 0, truth(500, false)));
@@ -228,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn calibration_is_right_for_a_score_that_says_what_comes() {
+    fn the_calibration_error_is_zero_if_the_score_predicts_the_denial_rate() {
         let mut tally = Tally::default();
         for at in 0..10 {
             tally.note(900, 0, truth(0, at < 9));
@@ -250,9 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn the_gate_takes_more_hits_no_more_alarms_and_a_hundred_gray_samples() {
+    fn promotion_requires_more_true_positives_similar_false_positives_and_100_gray_samples() {
         let mut tally = Tally::default();
-        // The rules leave a hundred refusals in the gray zone, and the score finds them.
+        // Policy denies 100 actions whose rule-based score is in the gray zone, and the candidate
+        // score detects all of them.
         for _ in 0..100 {
             tally.note(800, 0, truth(500, true));
         }
@@ -260,7 +271,7 @@ mod tests {
             tally.note(0, 0, truth(0, false));
         }
         assert!(tally.gate().iter().all(|check| check.holds));
-        // Five false positives of 105 negatives are allowed, six are not.
+        // Five false positives among 105 negatives pass the check, but a sixth fails it.
         for _ in 0..5 {
             tally.note(900, 0, truth(0, false));
         }
@@ -268,7 +279,7 @@ mod tests {
         tally.note(900, 0, truth(0, false));
         let holds = tally.gate().map(|check| (check.holds, check.found, check.bound));
         assert_eq!(holds, [(false, 56, 0), (true, 100, 0), (true, 100, 100)]);
-        // Hits that the rules find too are no gain.
+        // True positives that the rule-based score also detects do not count as an improvement.
         let mut same = Tally::default();
         for _ in 0..100 {
             same.note(800, 0, truth(800, true));
@@ -278,7 +289,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_nodes_count_apart_adds_up(
+        fn tallies_from_separate_nodes_add_up(
             samples in prop::collection::vec((0..=1_000u16, 0..=1_000u16, any::<bool>(), any::<bool>()), 0..60),
         ) {
             let (mut whole, mut here, mut there) = <(Tally, Tally, Tally)>::default();

@@ -1,4 +1,4 @@
-//! Checks the approvals of a snapshot, and its releases that need several approvers.
+//! Validates the approvals and the agent release conditions in a snapshot.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_USES_MAX, HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX};
@@ -9,7 +9,7 @@ use crate::approval::Approval;
 
 pub(super) fn check_approval(approval: &Approval) -> Result<(), SnapshotError> {
     if approval.until_ns <= approval.at_ns {
-        return Err(contents("an approval ends before it begins"));
+        return Err(contents("an approval expires before it was created"));
     }
     if approval.uses_left > APPROVAL_USES_MAX {
         return Err(contents("an approval has too many uses"));
@@ -21,11 +21,11 @@ pub(super) fn check_release(release: &ReleaseApprovals) -> Result<(), SnapshotEr
     let ReleaseApprovals { needed, names, approved_by, .. } = release;
     let needed = usize::from(*needed);
     if needed > HOLD_APPROVERS_MAX || approved_by.len() > needed || names.len() > HOLD_APPROVER_NAMES_MAX {
-        return Err(contents("a release is out of its bounds"));
+        return Err(contents("the release conditions of an agent have too many approvers"));
     }
     let rises = |ids: &[KeyedId]| ids.is_sorted_by(|left, right| left < right);
     if !rises(names) || !rises(approved_by) {
-        return Err(contents("the approvers of a release are out of order"));
+        return Err(contents("the approvers in the release conditions of an agent are not sorted"));
     }
     Ok(())
 }

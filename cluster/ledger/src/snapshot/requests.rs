@@ -1,4 +1,4 @@
-//! Snapshot records of remembered requests, by tenant.
+//! Snapshot encoding of a request deduplication table, grouped by tenant.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::probe;
@@ -6,7 +6,7 @@ use nethical_protocol::probe;
 use super::{SnapshotError, contents, pairs};
 use crate::dedup::{Dedup, DedupBounds, Record, TenantRequests};
 
-/// A request with its id.
+/// A request id and its deduplication record.
 type RecordV1 = (KeyedId, Record);
 
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -14,7 +14,7 @@ pub(super) struct RequestsV1 {
     entries_max: u64,
     window_ms: u64,
     low_water_ms: u64,
-    /// Each tenant with its low-water time and its requests.
+    /// The id, low-water mark and records of each tenant.
     tenants: Vec<(KeyedId, u64, Vec<RecordV1>)>,
 }
 
@@ -36,7 +36,7 @@ pub(super) fn read(record: RequestsV1) -> Result<Dedup, SnapshotError> {
     let entries_max = usize::try_from(entries_max).map_err(contents)?;
     let rises = |records: &[RecordV1]| records.windows(2).all(|pair| pair[0].0 < pair[1].0);
     if !tenants.windows(2).all(|pair| pair[0].0 < pair[1].0) || !tenants.iter().all(|(.., records)| rises(records)) {
-        return Err(contents("the remembered requests are out of order"));
+        return Err(contents("the request deduplication records are not sorted"));
     }
     let memory = |(tenant, low_water_ms, records): (KeyedId, u64, Vec<RecordV1>)| {
         (tenant, TenantRequests::new(low_water_ms, records.into_iter().collect()))

@@ -1,4 +1,4 @@
-//! Snapshot records of retention times and legal holds.
+//! Snapshot encoding of retention periods and legal holds.
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::TENANTS_MAX;
@@ -20,12 +20,12 @@ pub(super) fn record(retention: &Retention) -> RetentionV1 {
 pub(super) fn read(record: RetentionV1) -> Result<Retention, SnapshotError> {
     let counts = (record.tenants.len(), record.holds.len());
     if counts.0 > TENANTS_MAX {
-        return Err(contents("more tenants have ages than a cluster can have"));
+        return Err(contents("the retention settings list more tenants than a cluster can have"));
     }
     let retention = Retention {
         tenants: record.tenants.into_iter().collect(),
         holds: record.holds.into_iter().map(|(id, hold)| ((hold.fact.tenant, id), hold)).collect(),
     };
     let restored = (retention.tenants.len(), retention.holds.len());
-    if restored == counts { Ok(retention) } else { Err(contents("a tenant's ages or a legal hold occur twice")) }
+    if restored == counts { Ok(retention) } else { Err(contents("duplicate retention setting or legal hold")) }
 }

@@ -1,4 +1,4 @@
-//! Snapshot records of wrapped keys and of key-encryption keys by number.
+//! Snapshot encoding of wrapped subject keys and the ids of key-encryption keys.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::RETIRED_KEKS_MAX;
@@ -9,7 +9,7 @@ use crate::subject::{Entry, ErasedV1, KekState, KeyId, Subjects, UsageBitmap};
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct SubjectsV1 {
     keys: Vec<(KeyId, Entry)>,
-    /// Parts of the tree of seeds with subjects, by number.
+    /// The words of the bitmap of used seed tree regions, each with its index.
     seen: Vec<(u32, u64)>,
     ring: KekState,
     erasing: Vec<(ControlRevision, ErasedV1)>,
@@ -25,10 +25,10 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
     let is_bounded = ring.past.len() <= RETIRED_KEKS_MAX;
     if !are_valid || !is_bounded {
-        return Err(contents("the subjects' keys are out of their bounds"));
+        return Err(contents("a key seed is invalid, or there are too many retired key-encryption keys"));
     }
     if !keys.windows(2).all(|pair| pair[0].0 < pair[1].0) || !erasing.windows(2).all(|pair| pair[0].0 <= pair[1].0) {
-        return Err(contents("the subjects' keys are out of order"));
+        return Err(contents("the subject keys or pending erasures are not sorted"));
     }
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
     subjects.seen = UsageBitmap(seen.into_iter().collect());
@@ -43,7 +43,8 @@ mod tests {
     use super::*;
     use crate::subject::SubjectId;
 
-    /// The deletion of a tenant erases all its agents at once.
+    /// Deleting a tenant erases all of its agents at once, so this many erasures can be in
+    /// progress.
     #[test]
     fn a_snapshot_with_a_hundred_thousand_unfinished_erasures_can_be_read() {
         let mut subjects = Subjects::default();

@@ -1,57 +1,64 @@
-//! Seeds: secrets from which the first keys of all subjects follow.
+//! Seeds, the secrets from which the first key of every data subject is derived.
 //!
-//! A group sees more subjects than it could keep keys for: agents that live for one session, and
-//! all the persons whom they deal with. So nobody stores a subject's first key. It follows from a
-//! seed, and costs nothing until the subject is erased.
+//! A partition sees too many subjects to store a key for each, because they include agents that
+//! exist for a single session and every person those agents deal with. A subject's first key is
+//! therefore derived from a seed, and needs no storage until the subject is erased.
 //!
-//! The seeds belong to a binary tree with [`SEED_DEPTH`] levels. Each subject has a leaf in it, by
-//! the first bits of its keyed id. A node's secret gives those of its two children, and none can be
-//! computed back (`nethical_audit::keys::subject::descend`). A new group has one seed, the root's.
-//! An erasure takes one leaf out: the seed above it is replaced by the seeds beside the path that
-//! leads from there to the leaf. All other leaves still follow from the seeds, this one does not.
-//! This is the puncturable function of Goldreich, Goldwasser and Micali (How to construct random
-//! functions, 1986). It costs up to [`SEED_DEPTH`] seeds for each erased subject.
+//! Seeds are nodes of a binary tree with [`SEED_DEPTH`] levels. The leading bits of a subject's
+//! keyed id select its leaf. The secret of a node yields the secrets of its two children through a
+//! one-way function (`nethical_audit::keys::subject::descend`). A new partition stores only the
+//! root seed.
 //!
-//! Two subjects share a leaf with a chance of one in 2^48. Both keys are then erased together.
+//! An erasure *punctures* the tree at one leaf. The seed that covers the leaf is replaced with the
+//! siblings of the nodes on the path from that seed to the leaf. Every other leaf can still be
+//! derived from the stored seeds, but the punctured leaf cannot. This is a puncturable pseudorandom
+//! function based on the GGM construction (Goldreich, Goldwasser and Micali, "How to construct
+//! random functions", 1986). Each erased subject adds up to [`SEED_DEPTH`] seeds.
+//!
+//! Two subjects share a leaf with a probability of one in 2^48. Erasing one of them then erases
+//! both keys.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SEED_DEPTH;
 
 use super::WrappedV1;
 
-/// Bits of a leaf's number that [`UsageBitmap`] tells apart.
+/// Number of leading bits of a leaf number that [`UsageBitmap`] distinguishes.
 const SEEN_DEPTH: u8 = 23;
 
-/// Leaf of a subject: the first bits of its keyed id, which looks random.
+/// Returns a subject's leaf number, which consists of the leading bits of its pseudorandom keyed
+/// id.
 pub(super) fn leaf_of(subject: KeyedId) -> u64 {
     let first = u64::from_be_bytes(*subject.0.first_chunk().expect("a keyed id has 16 bytes"));
     first >> (64 - SEED_DEPTH)
 }
 
-/// Place of a seed in the tree: the first leaf below it, and its depth.
+/// The position of a seed in the tree, given by the first leaf that it covers and by its depth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Seed {
-    /// Number of the first leaf below it.
+    /// Number of the first leaf that the seed covers.
     pub first: u64,
-    /// Number of turns from the root to it.
+    /// Number of edges between the root and the seed.
     pub depth: u8,
 }
 
 impl Seed {
-    /// The seed of a new group.
+    /// The root of the tree, which is the only seed of a new partition.
     pub const ROOT: Seed = Seed { first: 0, depth: 0 };
 
-    /// True for a node of the tree. Others come from damaged bytes only.
+    /// Returns `true` if this position is a node of the tree. Invalid positions can only come from
+    /// corrupt data.
     pub(crate) fn is_valid(self) -> bool {
         self.depth <= SEED_DEPTH && self.first >> SEED_DEPTH == 0 && self.first == self.above(self.first)
     }
 
-    /// True if the leaf is below it.
+    /// Returns `true` if `leaf` is in the subtree of this seed.
     pub(super) fn covers(self, leaf: u64) -> bool {
         self.above(leaf) == self.first
     }
 
-    /// The seeds beside the path to a leaf below, from the top.
+    /// Returns the sibling of each node on the path from this seed down to `leaf`, from top to
+    /// bottom.
     pub fn beside(self, leaf: u64) -> impl Iterator<Item = Seed> {
         (self.depth + 1..=SEED_DEPTH).map(move |depth| {
             let below = SEED_DEPTH - depth;
@@ -59,44 +66,47 @@ impl Seed {
         })
     }
 
-    /// First leaf below the node of this depth above a leaf.
+    /// Returns the first leaf of the subtree that contains `leaf` and is rooted at this seed's
+    /// depth.
     fn above(self, leaf: u64) -> u64 {
         let below = SEED_DEPTH - self.depth;
         leaf >> below << below
     }
 }
 
-/// A wrapped secret, and the way from it to the subject's key.
+/// A wrapped secret, together with the derivation path from that secret to a subject's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrappedSecret {
-    /// The secret: a seed, or the subject's own key.
+    /// The wrapped secret, which is either a seed or the subject's individually stored key.
     pub wrapped: WrappedV1,
     pub(super) leaf: u64,
     pub(super) depth: u8,
 }
 
 impl WrappedSecret {
-    /// A subject's own key.
+    /// Creates a secret for an individually stored subject key, which needs no derivation.
     pub(super) fn own(wrapped: WrappedV1) -> Self {
         Self { wrapped, leaf: 0, depth: SEED_DEPTH }
     }
 
-    /// True if the secret is the subject's own key.
+    /// Returns `true` if the secret is the subject's key itself.
     pub(super) fn is_own(&self) -> bool {
         self.depth == SEED_DEPTH
     }
 
-    /// The turns from the secret down to the subject's key, false for the first child. None for an
-    /// own key.
+    /// Returns the derivation path from the secret to the subject's key, where `false` selects the
+    /// first child. The path is empty if the secret is the key itself.
     pub fn path_bits(&self) -> impl Iterator<Item = bool> + use<> {
         let leaf = self.leaf;
         (self.depth..SEED_DEPTH).map(move |depth| leaf >> (SEED_DEPTH - 1 - depth) & 1 == 1)
     }
 }
 
-/// Parts of the tree in which a key was ever used, as bits by the leaves' first `SEEN_DEPTH`
-/// bits. At most 3 MB. An erasure of a subject without records in this group then costs nothing,
-/// except for few that have a neighbour with records.
+/// A bitmap of the regions of the seed tree from which a key has ever been used. It is indexed by
+/// the first `SEEN_DEPTH` bits of the leaf number and takes at most 3 MB.
+///
+/// The bitmap makes it free to erase a subject that has no records in this partition, except in the
+/// rare case that another subject in the same region has records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UsageBitmap(pub(crate) std::collections::BTreeMap<u32, u64>);
 
@@ -126,10 +136,10 @@ mod tests {
     const LEAVES: u64 = 1 << SEED_DEPTH;
 
     proptest! {
-        /// Whatever leaves are taken out one after the other, every other leaf stays below exactly
+        /// After any sequence of punctures, every leaf that was not punctured is covered by exactly
         /// one seed.
         #[test]
-        fn the_seeds_beside_a_path_cover_all_but_its_leaf(
+        fn the_sibling_seeds_of_a_path_cover_every_leaf_except_the_punctured_one(
             gone in prop::collection::btree_set(prop_oneof![0..40u64, 0..LEAVES], 1..12),
             others in prop::collection::vec(prop_oneof![0..40u64, 0..LEAVES], 40),
         ) {
@@ -148,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_turns_lead_to_the_leaf() {
+    fn the_path_bits_lead_to_the_leaf() {
         let leaf = 0b101 << (SEED_DEPTH - 3) | 1;
         let held = WrappedSecret { wrapped: WrappedV1 { ring: 0, bytes: [0; 60] }, leaf, depth: 0 };
         let path_bits: Vec<bool> = held.path_bits().collect();

@@ -1,5 +1,5 @@
-//! Tests of erasures against a simple model, with any order of steps: a key reported as gone never
-//! returns, and an erased key is never used again.
+//! Tests erasure against a simple model, with the steps in arbitrary order. A key that is reported
+//! as destroyed must never become recoverable, and an erased key must never be used again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ fn erase(subjects: &mut Subjects, subject: u8, at: u64) -> bool {
     subjects.erase(id(subject), ControlRevision(at))
 }
 
-/// Takes one erased subject out of the seeds, as a leader does.
+/// Punctures the seed tree for one erased subject, as a leader would.
 fn puncture(subjects: &mut Subjects) -> bool {
     let (Some((subject, seed, held)), Some(ring)) = (subjects.to_puncture(), subjects.ring()) else { return false };
     let beside = held.path_bits().map(|_| wrapped(ring, 9)).collect();
@@ -47,7 +47,8 @@ fn rewrap(subjects: &mut Subjects, count: usize) -> bool {
     subjects.rewrap(&RewrapV1 { keys })
 }
 
-/// A group with a key-encryption key and subjects 0 to 39, who have records.
+/// Creates the key state of a partition that has a key-encryption key and records for subjects 0 to
+/// 39.
 fn forty() -> Subjects {
     let mut subjects = Subjects::default();
     assert!(rotate(&mut subjects, 1, 0));
@@ -70,7 +71,7 @@ fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() 
     assert_eq!(subjects.key(&id(7)), (1, None));
     assert!(!subjects.fits(&id(7), &held(0)) && !subjects.fits(&id(7), &fresh(0, 1, 1)));
     assert!(!subjects.fits(&id(7), &fresh(1, 2, 3)), "under another key-encryption key");
-    assert!(subjects.fits(&id(7), &fresh(1, 1, 3)), "who acts on gets a key of the next generation");
+    assert!(subjects.fits(&id(7), &fresh(1, 1, 3)), "an erased subject that acts again gets a new key");
     subjects.take(id(7), &fresh(1, 1, 3));
     assert!(subjects.fits(&id(7), &held(1)) && subjects.fits(&id(7), &fresh(1, 1, 3)));
     assert!(!subjects.fits(&id(7), &fresh(1, 1, 4)), "another key for a subject that has one");
@@ -79,14 +80,14 @@ fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() 
 }
 
 #[test]
-fn an_erasure_of_somebody_without_records_has_nothing_to_do() {
+fn erasing_a_subject_without_records_completes_immediately() {
     let mut subjects = forty();
     assert!(!erase(&mut subjects, 200, 5) && !subjects.needs_rotation());
     assert!(subjects.state(ControlRevision(5)).is_complete(ControlRevision(5)));
 }
 
 #[test]
-fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_is_gone() {
+fn an_erasure_completes_once_the_other_keys_are_rewrapped_and_the_old_kek_is_destroyed() {
     let mut subjects = forty();
     (0..20).for_each(|subject| assert!(erase(&mut subjects, subject, 5 + u64::from(subject))));
     assert!(subjects.settle(&[]).is_none() && !subjects.needs_rotation() && !rotate(&mut subjects, 2, 24));
@@ -115,18 +116,18 @@ fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_
 }
 
 #[test]
-fn a_later_erasure_waits_for_the_next_turn() {
+fn a_later_erasure_waits_for_the_next_key_rotation() {
     let mut subjects = forty();
     assert!(erase(&mut subjects, 0, 5) && puncture(&mut subjects) && rotate(&mut subjects, 2, 5));
     assert!(erase(&mut subjects, 1, 6) && puncture(&mut subjects));
     while rewrap(&mut subjects, 100) {}
-    assert_eq!(subjects.settle(&[1]).expect("due").len(), 1, "only what was erased before the turn");
+    assert_eq!(subjects.settle(&[1]).expect("due").len(), 1, "only what was erased before the rotation");
     let state = subjects.state(ControlRevision(6));
     assert!(!state.is_complete(ControlRevision(6)) && subjects.needs_rotation());
 }
 
 #[test]
-fn an_erasure_that_is_asked_for_again_is_not_complete_before_the_first_one() {
+fn a_repeated_erasure_does_not_complete_before_the_first_one() {
     let mut subjects = forty();
     assert!(erase(&mut subjects, 7, 5) && !erase(&mut subjects, 7, 6) && puncture(&mut subjects));
     assert!(rotate(&mut subjects, 2, 6));
@@ -160,16 +161,17 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// A key reported as gone was erased and is reported once. Every wrapped copy of it, and of
-    /// every seed from which it follows, is under a destroyed key-encryption key.
+    /// A key is reported as destroyed only if it was erased, and only once. Every wrapped copy of
+    /// the key, and of every seed from which it can be derived, uses a destroyed key-encryption
+    /// key.
     #[test]
-    fn what_is_told_as_gone_cannot_come_back(steps in proptest::collection::vec(step(), 1..120)) {
+    fn a_key_reported_as_destroyed_cannot_be_recovered(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();
         let mut ring = 0u64;
         let mut revision = 0u64;
         let mut reports = BTreeSet::new();
-        // All key-encryption keys that ever wrapped a secret that gives each (subject, generation),
-        // and the destroyed key-encryption keys.
+        // For each (subject, generation), track every key-encryption key that has ever wrapped a
+        // secret from which that key can be derived. Also track the destroyed key-encryption keys.
         let mut under: BTreeMap<(SubjectId, u32), BTreeSet<u64>> = BTreeMap::new();
         let mut destroyed = BTreeSet::new();
         for step in steps {
@@ -194,7 +196,7 @@ proptest! {
                         destroyed.extend(past);
                         for erased in gone {
                             let generation = erased.below - 1;
-                            prop_assert!(reports.insert((erased.subject, generation)), "told twice");
+                            prop_assert!(reports.insert((erased.subject, generation)), "reported twice");
                             let rings = &under[&(erased.subject, generation)];
                             prop_assert!(rings.is_subset(&destroyed), "{rings:?} of {destroyed:?}");
                             prop_assert!(subjects.key(&erased.subject).0 > generation);

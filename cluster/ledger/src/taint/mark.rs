@@ -1,22 +1,23 @@
-//! Marks: short keyed digests of words, with the origin of a tainted word.
+//! Taint marks. A mark is a short keyed hash of a word, and the mark of a tainted word also encodes
+//! the word's origin.
 
-/// The first 30 bits of SHA-256(key ‖ word). In the mark of a tainted word, the other two say its
-/// origin.
+/// The first 30 bits of SHA-256(key ‖ word). In the mark of a tainted word, the remaining two bits
+/// encode its [`Origin`].
 pub type WordHash = u32;
 
 /// Where a tainted word came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// It is any word of an order to an agent, in untrusted content.
+    /// The word is part of an instruction to the agent that was injected into untrusted content.
     Order,
-    /// It is an address in untrusted content.
+    /// The word is an address in untrusted content.
     Untrusted,
-    /// It is an address in a file or an output of the workspace.
+    /// The word is an address in a workspace file or in output from the workspace.
     Workspace,
 }
 
 impl Origin {
-    /// All origins, the least trusted first.
+    /// All origins, from least to most trusted.
     pub const ALL: [Self; 3] = [Self::Order, Self::Untrusted, Self::Workspace];
 
     /// Returns the mark of a word with this origin.

@@ -1,4 +1,5 @@
-//! What the ledger keeps of one session. Nothing that calls for care is ever dropped to make space.
+//! The taint-tracking state of one session. Its size is bounded, but taint marks and sensitive
+//! files are never discarded to make room, so flooding a session cannot clear them.
 
 use nethical_protocol::danger::Danger;
 
@@ -6,47 +7,54 @@ use super::{Origin, SOURCE_ELSEWHERE, WordHash};
 use crate::command::TaintUpdateV1;
 use crate::file_state::FileState;
 
-/// Marks of one kind that a session keeps exactly, and the most that a command has.
+/// Maximum number of marks of each kind that a session stores exactly. This is also the maximum
+/// number in one command.
 pub const MARKS_MAX: usize = 512;
-/// Words of the Bloom filter. With 2,000 marks in it, one lookup in 200 is a false positive.
+/// Size of each Bloom filter in 64-bit words. With 2,000 marks in a filter, one lookup in 200 is a
+/// false positive.
 const FILTER_WORDS: usize = 512;
 const DAY_NS: u64 = 86_400_000_000_000;
 
-/// A tainted word, and the content that had it last.
+/// A tainted word, with a reference to the content in which it last appeared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Taint {
     mark: WordHash,
-    /// Mark of the name of the content's source.
+    /// Keyed hash of the name of the content's source.
     pub source: WordHash,
-    /// Leaf index of the content, or [`SOURCE_ELSEWHERE`].
+    /// Leaf index of the content's audit record, or [`SOURCE_ELSEWHERE`].
     pub leaf_index: u64,
 }
 
-/// The memory of a session: at most 34 KB. Lists have their oldest entry first.
+/// The taint-tracking state of a session. It takes at most 34 KB. All lists are ordered oldest
+/// first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Session {
-    /// Log time of the latest change, nanoseconds since 1970.
+    /// Log time of the latest change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
     trusted: Vec<WordHash>,
     listed: Vec<WordHash>,
     tools: Vec<WordHash>,
     tainted: Vec<Taint>,
-    /// Marks that have left `tainted` on the session's latest day, and on the one before, as Bloom
-    /// filters (Bloom, 1970). Each is empty until it has any.
+    /// Bloom filters (Bloom, 1970) of the marks that overflowed from `tainted` on the session's
+    /// latest active day and on the active day before. Each filter is allocated when it receives
+    /// its first mark.
     older: [Vec<u64>; 2],
     files: Vec<(u64, FileState)>,
 }
 
 impl Session {
-    /// True if the lists are bounded.
+    /// Returns `true` if all lists and filters have valid sizes.
     pub fn is_valid(&self) -> bool {
         let lengths = [self.trusted.len(), self.listed.len(), self.tools.len(), self.tainted.len(), self.files.len()];
         lengths.into_iter().all(|length| length <= MARKS_MAX)
             && self.older.iter().all(|filter| matches!(filter.len(), 0 | FILTER_WORDS))
     }
 
-    /// Notes a change at this log time. The first one of a day drops the earlier filter, or a session
-    /// that never ends would come to hold every address for tainted. No traffic can hasten this.
+    /// Records that the session changed at `now_ns`.
+    ///
+    /// The first change on a new day discards the older Bloom filter. Otherwise the filters of a
+    /// long-running session would fill up and report every address as tainted. The rotation depends
+    /// only on log time, so an attacker cannot speed it up by sending traffic.
     pub(super) fn advance(&mut self, now_ns: u64) {
         if now_ns / DAY_NS > self.at_ns / DAY_NS {
             self.older = [Vec::new(), std::mem::take(&mut self.older[0])];
@@ -54,32 +62,33 @@ impl Session {
         self.at_ns = now_ns;
     }
 
-    /// True if the user has written the word.
+    /// Returns `true` if the word came from the user or another trusted source.
     pub fn is_trusted(&self, word: WordHash) -> bool {
         self.trusted.contains(&word)
     }
 
-    /// True if a trusted source has listed the mark.
+    /// Returns `true` if a trusted source has listed the value with this mark.
     pub fn is_listed(&self, mark: WordHash) -> bool {
         self.listed.contains(&mark)
     }
 
-    /// True if the session has called the tool.
+    /// Returns `true` if the session has called the tool.
     pub fn has_used(&self, tool: WordHash) -> bool {
         self.tools.contains(&tool)
     }
 
-    /// True if the session has seen a tainted word.
+    /// Returns `true` if the session has seen a tainted word.
     pub fn has_taint(&self) -> bool {
         !self.tainted.is_empty()
     }
 
-    /// True if the session remembers a file.
+    /// Returns `true` if the session tracks at least one written file.
     pub fn has_files(&self) -> bool {
         !self.files.is_empty()
     }
 
-    /// The content that had a word with this origin.
+    /// Returns the content in which the word appeared with this origin, or `None` if the word has
+    /// no such taint.
     pub fn taint(&self, word: WordHash, origin: Origin) -> Option<Taint> {
         let mark = origin.mark(word);
         let has_it = |filter: &Vec<u64>| !filter.is_empty() && bits(mark).all(|(at, bit)| filter[at] & bit != 0);
@@ -88,19 +97,21 @@ impl Session {
         exact.or_else(|| is_older().then_some(Taint { mark, source: 0, leaf_index: SOURCE_ELSEWHERE }))
     }
 
-    /// The state of the file with this mark, if the session has written it.
+    /// Returns the state of the file with this path hash, if the session has written it.
     pub fn file(&self, path: u64) -> Option<FileState> {
         self.files.iter().find(|(known, _)| *known == path).map(|(_, state)| *state)
     }
 
-    /// Number of further sensitive files that the session can remember.
+    /// Returns how many more sensitive files the session can track.
     pub fn capacity_for_files(&self) -> usize {
         MARKS_MAX.saturating_sub(self.files.iter().filter(|(_, state)| state.is_sensitive()).count())
     }
 
-    /// Leaves out what would change nothing, so that most commands have no marks.
+    /// Removes the marks that would not change the session from an update. As a result, most
+    /// commands carry no marks.
     pub fn news(&self, mut marks: TaintUpdateV1) -> TaintUpdateV1 {
-        // A list stays whole, so that its new marks do not push its known ones out.
+        // Keep or drop each list as a whole. Sending only the new marks could evict the known marks
+        // that appeared with them.
         for (list, known) in
             [(&mut marks.trusted, &self.trusted), (&mut marks.listed, &self.listed), (&mut marks.tools, &self.tools)]
         {
@@ -113,7 +124,8 @@ impl Session {
         if marks.is_empty() { TaintUpdateV1::default() } else { marks }
     }
 
-    /// The session in another partition, where its leaf indexes mean nothing.
+    /// Returns a copy of the session for use in another partition. Leaf indexes are meaningless
+    /// there, so they are replaced with [`SOURCE_ELSEWHERE`].
     pub(super) fn moved(&self) -> Self {
         let tainted = self.tainted.iter().map(|taint| Taint { leaf_index: SOURCE_ELSEWHERE, ..*taint }).collect();
         Self { tainted, ..self.clone() }
@@ -137,7 +149,9 @@ impl Session {
         more.files.iter().for_each(|(path, state)| self.write(*path, *state));
     }
 
-    /// Notes a write. Without capacity it is lost, but then the actor has made it a question.
+    /// Records a write to a file. If the session already tracks the maximum number of sensitive
+    /// files, the write is not recorded. In that case the actor has marked the action as not fully
+    /// analysed, so that it requires approval.
     fn write(&mut self, path: u64, state: FileState) {
         if let Some((_, known)) = self.files.iter_mut().find(|(known, _)| *known == path) {
             *known = rewritten(*known, state);
@@ -151,28 +165,31 @@ impl Session {
 }
 
 impl TaintUpdateV1 {
-    /// True without marks.
+    /// Returns `true` if the update contains no marks and no files.
     pub fn is_empty(&self) -> bool {
         [&self.trusted, &self.listed, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
             && self.files.is_empty()
     }
 }
 
-/// A file after a write that may not have happened. If the write replaces a dangerous script, it is
-/// not known which of the two would run.
+/// Returns the state of a file after a write that may or may not have been executed. If the write
+/// replaces a dangerous script, it is unknown which version would run, so the file is marked as not
+/// fully analysed.
 fn rewritten(known: FileState, later: FileState) -> FileState {
     let danger = if later.is_replaced { known.danger.map(|_| Danger::AnalysisIncomplete) } else { known.danger };
     FileState { danger, ..known }.then(FileState { is_replaced: false, ..later })
 }
 
-/// Moves marks to the end of a list, and drops its oldest ones. They only permit, so that is safe.
+/// Moves or appends the marks in `more` to the end of a list, and evicts the oldest marks beyond
+/// the maximum. Eviction is safe, because these marks can only permit actions.
 fn renew(list: &mut Vec<WordHash>, more: &[WordHash]) {
     list.retain(|mark| !more.contains(mark));
     list.extend(more);
     list.drain(..list.len().saturating_sub(MARKS_MAX));
 }
 
-/// The three bits of a mark in the filter. Marks are keyed, so nobody can choose them.
+/// Returns the three Bloom filter bits for a mark. Marks are keyed hashes, so an attacker cannot
+/// choose the bits.
 fn bits(mark: WordHash) -> impl Iterator<Item = (usize, u64)> {
     let spread = u64::from(mark).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     [19, 34, 49]
@@ -200,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_is_bounded_and_washes_nothing_out() {
+    fn a_flood_of_marks_is_bounded_and_evicts_no_taint_or_sensitive_file() {
         let mut session = Session::default();
         let secret = FileState { is_secret: true, ..FileState::default() };
         session.add(
