@@ -1,6 +1,7 @@
-//! Tests of shared limits in every mode over a simulated network. Limits in shadow and soft mode
-//! report the same as one exact counter, within the bound in ARCHITECTURE 7, and do not influence
-//! other limits.
+//! Tests of shared limits in every mode, over a simulated network.
+//!
+//! Limits in shadow and soft mode must report the same violations as a single exact counter, within
+//! the error bound that `quota::overdraft` describes. They also must not affect other limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use crate::model::{History, check_never_over};
 
 const CHILDREN: usize = 3;
 const MS: u64 = 1_000_000;
-/// Longest delay of a message.
+/// Maximum delay of a message, in milliseconds.
 const WAY_MS_MAX: u64 = 60;
 
 fn ready(group: u32, placement: Placement, limits: &[LimitFact]) -> Bench {
@@ -34,14 +35,14 @@ fn in_mode(number: u32, kind: LimitKind, mode: LimitMode) -> LimitFact {
     LimitFact { mode, ..limit(number, "requests", kind) }
 }
 
-/// A message that will arrive later.
+/// A message in flight.
 #[derive(Clone)]
 enum Message {
     Ask(usize, LeaseDemandV1),
     Take(usize, LeaseDemandV1, LeaseGrantV1),
 }
 
-/// A parent, its children, and the messages between them. The requests follow
+/// A parent partition, its children, and the messages between them. The lease protocol mirrors
 /// `cluster/src/quota/lease.rs`.
 pub struct Cluster {
     parent: Bench,
@@ -94,7 +95,7 @@ impl Cluster {
         self.way.insert((at_ns, self.sent), message);
     }
 
-    /// Delivers all messages that arrive by then, in order.
+    /// Delivers all messages that arrive up to `now_ns`, in order of arrival.
     fn run_to(&mut self, now_ns: u64) {
         while let Some(((at_ns, _), message)) = self.way.first_key_value().map(|(at, what)| (*at, what.clone())) {
             if at_ns > now_ns {
@@ -114,8 +115,8 @@ impl Cluster {
     fn prefetch_request(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
         let ask = self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false }, now_ns);
         let Some(ask) = ask.filter(|_| !self.is_cut) else { return };
-        // An enforced limit gets all answers at once, so that its verdicts do not depend on the
-        // delays that other limits draw.
+        // Requests for an enforced limit are answered immediately, so that its verdicts do not
+        // depend on the random delays drawn for other limits.
         if ask.waiting == 0 {
             let take = self.answer(child, &ask, now_ns);
             self.children[child].apply(HeaderV1::LeaseTake(take));
@@ -161,8 +162,9 @@ impl Cluster {
         }
     }
 
-    /// Answers like the parent's leader: grants, otherwise recalls units from other children and
-    /// grants again, otherwise refuses.
+    /// Responds to a lease request as the parent's leader does. If the first grant is too small, it
+    /// recalls units from the other children and tries again. If that is still not enough, it
+    /// refuses.
     pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseGrantV1 {
         let given = |take: &LeaseGrantV1| {
             take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
@@ -196,7 +198,7 @@ impl Cluster {
         LeaseGrantV1 { refused, ..last }
     }
 
-    /// Decides an action. Missing shares are fetched at once.
+    /// Decides an action. Missing leases are fetched without any network delay.
     fn decide(&mut self, child: usize, cost: u64, now_ns: u64) -> DecidedV1 {
         self.run_to(now_ns);
         self.children[child].now_ns = now_ns;
@@ -238,10 +240,11 @@ impl Cluster {
     }
 }
 
-/// Time, child and cost of each action.
+/// The time, child partition and cost of each action.
 type Demand = Vec<(u64, usize, u64)>;
 
-/// Generates actions at random children, for phases of (actions per second, seconds).
+/// Generates actions at random children. Each phase is given as (actions per second, duration in
+/// seconds).
 fn demand(phases: &[(u64, u64)], costs: u64, seed: u64) -> Demand {
     let mut rng = seed | 1;
     let mut now_ns = START_NS + SECOND_NS;
@@ -263,7 +266,8 @@ fn report(decided: &DecidedV1, number: u32) -> QuotaV1 {
     *decided.quota.iter().find(|quota| quota.limit == LimitNumber(number)).expect("it matches")
 }
 
-/// One exact counter with the amounts that a leased limit shares.
+/// Creates a ledger with an unshared limit that has the same effective amounts as a shared limit of
+/// this kind, including the adjustment for clock skew.
 fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
     let kind = match kind {
         LimitKind::Rate { amount, period_s, burst } => {
@@ -275,7 +279,8 @@ fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
     ready(9, Placement::Single, &[in_mode(1, kind, mode)])
 }
 
-/// Units reported as violations: (by the partitions, by one exact counter).
+/// Returns the units that the partitions report as violations, and the units that a single exact
+/// counter reports as violations.
 fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u64, u64) {
     let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], seed);
     let mut one = exact(kind, mode);
@@ -295,8 +300,8 @@ fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u6
     sums
 }
 
-/// Most units that can arrive at all partitions during two requests and before a third one, plus
-/// the cost of one action at each.
+/// Returns the maximum number of units that can arrive at all partitions during three consecutive
+/// lease requests, plus the cost of one action per partition.
 fn in_flight(per_second: u64, costs: u64) -> u64 {
     (per_second * 6 * WAY_MS_MAX / 1_000 + CHILDREN as u64) * costs
 }
@@ -309,7 +314,7 @@ fn modes() -> impl Strategy<Value = LimitMode> {
     prop_oneof![Just(LimitMode::Shadow), Just(LimitMode::Soft)]
 }
 
-/// Phases of high and low load, well above and well below the limits.
+/// Generates phases whose load is either well above or well below the limits.
 fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
     let high = (60..250u64, 5..40u64);
     let low = (1..5u64, 10..60u64);
@@ -319,10 +324,10 @@ fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A rate compensates for units counted ahead. A window may exceed the bound each time it fills
-    /// up.
+    /// A rate limit compensates for overdrafts over time, so the error bound applies once per load
+    /// phase. A limit with a window can incur the error again each time that it fills up.
     #[test]
-    fn what_would_be_denied_is_counted_as_by_one_exact_counter(
+    fn violations_are_counted_like_a_single_exact_counter(
         (mode, phases, costs, seed) in (modes(), phases(), 1..4u64, any::<u64>())
     ) {
         let demand = demand(&phases, costs, seed);
@@ -336,10 +341,10 @@ proptest! {
         }
     }
 
-    /// Results are not compared after a quiet phase. They then depend on the first request after
-    /// the end of a share's lifetime.
+    /// This test has no idle phase. After an idle phase, the results would depend on the first
+    /// request that arrives after a lease has expired.
     #[test]
-    fn an_enforced_limit_decides_the_same_beside_limits_that_refuse_nobody(
+    fn shadow_and_soft_limits_do_not_affect_an_enforced_limit(
         (is_stock, pace, costs, seed) in (any::<bool>(), (60..250u64, 5..40u64), 1..4u64, any::<u64>())
     ) {
         let enforced = in_mode(1, if is_stock { BUDGET } else { RATE }, LimitMode::Enforce);
@@ -361,10 +366,11 @@ proptest! {
         }
     }
 
-    /// While the limit is enforced, it admits no more than its amount, whatever was counted in
-    /// between. It never blocks for ever.
+    /// The limit alternates between enforce mode and shadow or soft mode. While it is enforced, it
+    /// admits no more than its amount, regardless of the usage counted in the other mode. It also
+    /// never stays exhausted permanently.
     #[test]
-    fn an_enforced_limit_that_only_counted_for_a_while_admits_no_more_than_it_says(
+    fn a_limit_that_switches_modes_is_never_exceeded_while_enforced(
         (mode, kind, phases, seed) in (modes(), prop_oneof![Just(RATE), Just(ROLLING), Just(BUDGET)], phases(), any::<u64>())
     ) {
         let mut cluster = Cluster::new(&[in_mode(1, kind, LimitMode::Enforce)], seed);
@@ -383,9 +389,10 @@ proptest! {
             total = now_ns;
         }
         check_never_over(&kind, &admitted);
-        // The last windows end, and debt leaks or is forgotten.
+        // Let the last windows end, and let any debt leak or expire.
         cluster.fact(&in_mode(1, kind, LimitMode::Enforce));
-        // Only this makes the parent notice void shares. It counts them as spent at that time.
+        // The parent notices expired leases only when it receives these requests. It counts their
+        // units as spent at that time.
         let later_ns = total + 3_600 * SECOND_NS;
         (0..CHILDREN).for_each(|child| drop(cluster.decide(child, 1, later_ns + child as u64)));
         let later_ns = later_ns + 40 * SECOND_NS;
@@ -393,8 +400,8 @@ proptest! {
     }
 }
 
-/// Runs actions of one unit at one child. Returns the units reported as within the limit, and each
-/// child's debt.
+/// Runs `times` actions that each cost one unit at the first child. Returns the units that were
+/// reported as within the limit, and the debt of each child.
 fn counted(cluster: &mut Cluster, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
     let had_capacity = (0..times).filter(|turn| !report(&cluster.decide(0, 1, now_ns + turn * MS), 1).violated).count();
     let lease = LeaseKey {
@@ -410,13 +417,13 @@ fn counted(cluster: &mut Cluster, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
 }
 
 #[test]
-fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
+fn an_isolated_partition_owes_at_most_one_cap_and_the_debt_expires() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {
         let mut cluster = Cluster::new(&[in_mode(1, RATE, mode)], 7);
         cluster.is_cut = true;
         assert_eq!(counted(&mut cluster, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
         cluster.is_cut = false;
-        // It is forgotten ten seconds later. The parent never knew it.
+        // The debt is discarded after ten seconds, without ever being reported to the parent.
         let (had_capacity, owed) = counted(&mut cluster, 1, START_NS + 3_600 * SECOND_NS);
         assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
         cluster.run_to(START_NS + 3_601 * SECOND_NS);
@@ -426,15 +433,15 @@ fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
 }
 
 #[test]
-fn what_is_owed_of_a_stock_is_paid_before_anything_is_admitted_again() {
+fn debt_on_a_non_refilling_limit_is_repaid_before_more_is_admitted() {
     let lifetime = |mode| in_mode(1, LimitKind::Lifetime { cap: 50 }, mode);
     let mut cluster = Cluster::new(&[lifetime(LimitMode::Soft)], 7);
     cluster.is_cut = true;
     assert_eq!(counted(&mut cluster, 30, START_NS + SECOND_NS), (30, vec![30, 0, 0]));
     cluster.is_cut = false;
     cluster.fact(&lifetime(LimitMode::Enforce));
-    // The first child has used thirty of fifty units. Its first grant pays for them, and twenty are
-    // left for all.
+    // The first child has used 30 of the 50 units. Its first grant repays that debt, which leaves
+    // 20 units for all children together.
     let at = |turn: u64| START_NS + (5 + 2 * turn) * SECOND_NS;
     assert!(cluster.decide(0, 15, at(0)).verdict.is_allowed());
     assert!(!cluster.decide(1, 6, at(1)).verdict.is_allowed());
@@ -443,7 +450,7 @@ fn what_is_owed_of_a_stock_is_paid_before_anything_is_admitted_again() {
 }
 
 #[test]
-fn costs_beyond_all_bounds_overflow_nothing() {
+fn extreme_costs_do_not_overflow() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {
         for kind in [RATE, ROLLING, BUDGET, LimitKind::Lifetime { cap: 1 << 48 }] {
             let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], 7);

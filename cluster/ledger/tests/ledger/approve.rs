@@ -1,5 +1,5 @@
-//! Tests of approvals against a simple model: a list of all requests with their agents, actions and
-//! answers.
+//! Tests of approvals against a simple model, which is a list of all approval requests with their
+//! agents, actions and answers.
 
 use nethical_ledger::command::{
     ApprovalClaimV1, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, HeaderV1, VerdictOrAllow,
@@ -23,7 +23,7 @@ struct Asked {
     leaf_index: u64,
     at_ns: u64,
     until_ns: u64,
-    /// The first answer.
+    /// The first answer that an approver gave, if any.
     approved: Option<bool>,
     is_used: bool,
 }
@@ -53,7 +53,8 @@ fn has_capacity(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
     pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
 }
 
-/// Waiting time, kind of step, agent, action, approval, and time to live.
+/// A test step: the time to wait, the kind of step, the agent, the action, which approval to use,
+/// and the time to live.
 type Step = (u64, u8, usize, usize, usize, u32);
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -61,7 +62,8 @@ fn any_step() -> impl Strategy<Value = Step> {
     (wait_ns, 0..100u8, 0..AGENTS.len(), 0..ACTIONS.len(), any::<usize>(), prop_oneof![1..10u32, 1..4_000u32])
 }
 
-/// Submits an action, which may name an approval, and compares the result with the model.
+/// Submits an action, optionally with a reference to an approval, and compares the result with the
+/// model.
 fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<usize>) {
     let (_, what, agent, action, _, ttl_s) = step;
     let mut decide = bench.decision(AGENTS[agent]);
@@ -74,7 +76,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
         bench.apply(HeaderV1::PlaceHold(bench.order(AGENTS[agent], Default::default(), 0)));
         decide.agent_version = bench.ledger.agent_version(&decide.actor);
     }
-    // Advance the time first, so that the next leaf belongs to this command and not to an expiry.
+    // Advance log time first, so that the next leaf belongs to this command and not to an expiry.
     bench.apply(HeaderV1::Tick);
     let policy = decide.policy_rev;
     let leaf_index = bench.ledger.leaf_count();
@@ -115,7 +117,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_approval_lifts_one_escalation_of_its_action_and_the_bounds_hold(
+    fn an_approval_allows_its_action_once_and_approval_limits_are_enforced(
         steps in prop::collection::vec(any_step(), 1..250),
     ) {
         let mut bench = Bench::ready();
@@ -141,7 +143,7 @@ proptest! {
 }
 
 #[test]
-fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_out() {
+fn a_widened_approval_allows_covered_actions_until_it_is_used_up_or_expires() {
     let mut bench = Bench::ready();
     let escalated = |bench: &Bench, action: &str, covered: Option<ApprovalClaimV1>| {
         let mut decide = bench.decision("a");
@@ -165,7 +167,7 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
         let decide = escalated(bench, action, covered);
         bench.decide(decide).verdict
     };
-    assert_eq!(verdict(&mut bench, "commit: two", of("commit")), Verdict::Allow, "its first time of 10 s is over");
+    assert_eq!(verdict(&mut bench, "commit: two", of("commit")), Verdict::Allow, "the original 10 s TTL was extended");
     assert_eq!(verdict(&mut bench, "push", of("push")), Verdict::Escalate, "it opens an approval of its own");
     assert_eq!(verdict(&mut bench, "commit: three", of("commit")), Verdict::Allow);
     assert_eq!(verdict(&mut bench, "commit: four", of("commit")), Verdict::Allow);
@@ -180,7 +182,7 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
 }
 
 #[test]
-fn a_closed_approval_lets_nothing_through_and_counts_toward_no_bound() {
+fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
     let mut bench = Bench::ready();
     let mut closed = None;
     for _ in 0..=APPROVALS_PER_AGENT_HOUR_MAX {

@@ -1,5 +1,5 @@
-//! Tests of automatic quarantine against a model that remembers every action. An agent must be held
-//! exactly when the rules say so, and only once.
+//! Tests of automatic quarantine against a model that records every action. A hold must be placed
+//! on an agent exactly when a quarantine rule matches, and only once.
 
 use proptest::prelude::*;
 
@@ -12,12 +12,13 @@ use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineFact, Quaran
 
 use crate::bench::{Bench, SECOND_NS, id};
 
-/// Events since the last hold began or ended.
+/// The events since a hold was last placed or lifted.
 #[derive(Default)]
 struct Model {
-    /// Time and severity of every violation.
+    /// The time and severity of each violation.
     violations: Vec<(u64, u16)>,
-    /// Tier after every judged action.
+    /// The risk tier after each action that counts towards the rules, which is any action that was
+    /// a violation or was not blocked by a hold.
     tiers: Vec<RiskTier>,
     held: Option<HoldEffect>,
 }
@@ -56,11 +57,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn agents_are_held_where_the_rules_say_and_once(
+    fn a_hold_is_placed_exactly_once_when_a_rule_matches(
         rules in prop::collection::vec(any_rule(), 1..5),
         cluster_wide in 0..5usize,
-        // Severity (0 without a finding), seconds since the previous action, and true to release
-        // the agent first.
+        // Each step consists of the severity (0 for no finding), the seconds since the previous
+        // action, and whether to release the agent first.
         steps in prop::collection::vec((prop_oneof![Just(0u16), 1..1_001u16], 0..15u64, any::<bool>()), 1..80),
     ) {
         let mut bench = Bench::ready();
@@ -70,7 +71,7 @@ proptest! {
         for (tenant, rules) in [(id("t"), &rules[cluster_wide..]), (KeyedId::NONE, &rules[..cluster_wide])] {
             bench.fact(ControlFact::Quarantine(QuarantineFact { tenant, rules: rules.to_vec() }));
         }
-        // The tenant's rules come first.
+        // The tenant's rules are evaluated before the cluster-wide rules.
         let in_order: Vec<QuarantineRuleFact> =
             rules[cluster_wide..].iter().chain(&rules[..cluster_wide]).copied().collect();
         for (severity, wait_s, is_released) in steps {

@@ -1,4 +1,5 @@
-//! Test bench for a ledger: builds commands from plain names and applies each as one entry.
+//! A test harness for the ledger. It builds commands from plain names and applies each command in
+//! its own log entry.
 
 use nethical_ledger::command::{
     APPLY_VERSION, ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalInputV1, ApprovalScopeV1, CommandV1, CostV1,
@@ -18,7 +19,7 @@ use sha2::{Digest, Sha256};
 pub const START_NS: u64 = 1_767_225_600 * SECOND_NS;
 pub const SECOND_NS: u64 = 1_000_000_000;
 
-/// Keyed id of a name. An empty name gives none.
+/// Returns the keyed id of a name, or `KeyedId::NONE` for an empty name.
 pub fn id(name: &str) -> KeyedId {
     let mut id = KeyedId::NONE;
     if !name.is_empty() {
@@ -27,7 +28,8 @@ pub fn id(name: &str) -> KeyedId {
     id
 }
 
-/// Keys of an agent. All agents of a tenant share a slot, as with placement `single`.
+/// Returns the keys of an agent. All agents of a tenant are in the same slot, as with placement
+/// `single`.
 pub fn actor(tenant: &str, agent: &str) -> ActorKeys {
     ActorKeys { slot: slot_of(tenant, agent, Placement::Single), tenant: id(tenant), agent: id(agent) }
 }
@@ -67,7 +69,7 @@ impl Bench {
         Self::ready_with(Ledger::new(2))
     }
 
-    /// Gives a new ledger tenant `t` and a policy.
+    /// Creates a bench with this ledger, and adds tenant `t` and a policy to it.
     pub fn ready_with(ledger: Ledger) -> Self {
         let mut bench = Self::empty(ledger);
         bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement: Placement::Single }));
@@ -80,13 +82,14 @@ impl Bench {
         self.ledger.apply_entry(1, &entry).expect("our own apply version").remove(0)
     }
 
-    /// Applies the next control revision.
+    /// Applies a control update as the next control revision.
     pub fn fact(&mut self, fact: ControlFact) -> Applied {
         let from = self.ledger.control_revision().0;
         self.apply(control(from, from + 1, vec![fact]))
     }
 
-    /// A decision with a current evaluation, the cost `requests: 1` and no findings.
+    /// Builds a decision command with an up-to-date evaluation, a cost of `requests: 1` and no
+    /// findings.
     pub fn decision(&self, agent: &str) -> DecideV1 {
         let actor = actor("t", agent);
         DecideV1 {
@@ -126,7 +129,7 @@ impl Bench {
         }
     }
 
-    /// A person's answer to an approval of tenant `t`.
+    /// Builds an approver's answer to an approval of tenant `t`.
     pub fn word(&self, decision: u64, approves: bool, approver: &str) -> ApprovalDecisionV1 {
         let slot = actor("t", "a").slot;
         let approver = id(approver);
@@ -169,7 +172,7 @@ pub fn subject(agent: &str) -> Subject<'static> {
     Subject::of(actor("t", agent))
 }
 
-/// Parses `5s`, `250ms` and similar times to nanoseconds.
+/// Parses a duration such as `5s` or `250ms` and returns it in nanoseconds.
 pub fn nanoseconds(text: &str) -> Result<u64, Box<dyn std::error::Error>> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or("a time needs a unit")?;
     let unit_ns = match &text[digits..] {
@@ -184,7 +187,7 @@ pub fn nanoseconds(text: &str) -> Result<u64, Box<dyn std::error::Error>> {
     Ok(text[..digits].parse::<u64>()? * unit_ns)
 }
 
-/// Formats nanoseconds in the same way.
+/// Formats nanoseconds as a duration such as `5s` or `250ms`.
 pub fn duration(ns: u64) -> String {
     match ns {
         _ if ns.is_multiple_of(SECOND_NS) => format!("{}s", ns / SECOND_NS),

@@ -1,5 +1,6 @@
-//! Tests of blended model scores on the same history. `off` and `shadow` give equal commands.
-//! `enforce` changes the risk of an action and may restrict it, but changes no state.
+//! Tests that apply the same history under each setting for blending model scores into the risk
+//! score. `off` and `shadow` produce identical commands. `enforce` changes an action's risk score
+//! and may restrict the action, but does not change the ledger's state.
 
 use proptest::prelude::*;
 
@@ -13,7 +14,8 @@ use nethical_protocol::settings::model::ModelBlending;
 use crate::bench::Bench;
 use crate::survival::{any_rng, header_of};
 
-/// A tenant's command under a setting, with this score from the caller's model.
+/// Returns the command that a tenant with this setting would propose, given this score from the
+/// caller's model.
 fn under(setting: ModelBlending, header: &HeaderV1, score: Option<u16>) -> HeaderV1 {
     let mut header = header.clone();
     if let HeaderV1::Decide(decide) = &mut header {
@@ -73,7 +75,8 @@ proptest! {
     }
 }
 
-/// Number of decisions that blending changed, over all cases. Ensures that the test covers some.
+/// The number of decisions that blending changed, across all test cases. It is used to verify that
+/// the property test exercises blending.
 static BLENDED: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
 
 #[test]

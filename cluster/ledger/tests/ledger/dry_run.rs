@@ -1,4 +1,5 @@
-//! Tests that a dry run says what the decision that follows says, and changes nothing.
+//! Tests that a dry run returns the same result as the real decision that follows it, and does not
+//! change any state.
 
 use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseGrantV1};
 use nethical_ledger::ledger::{DecideRejection, Ledger};
@@ -17,7 +18,7 @@ pub fn ready(placement: Placement) -> Bench {
     bench
 }
 
-/// Gets a share from the lease's parent, which is the same group here.
+/// Obtains a lease from the parent. In these tests, one partition is both the parent and the child.
 pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
     let OutcomeV1::LeaseGranted { life_ns, granted, wait_ns, used, .. } =
@@ -35,7 +36,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_dry_run_says_what_the_decision_that_follows_says(
+    fn a_dry_run_matches_the_decision_that_follows(
         rng in prop::collection::vec(any_rng(), 3..250),
         is_shared in any::<bool>(),
     ) {
@@ -47,7 +48,7 @@ proptest! {
                 bench.apply(header);
                 continue;
             };
-            // The leader lets due items expire.
+            // Apply a tick, as the leader would, so that all due items expire first.
             bench.apply(HeaderV1::Tick);
             let before = bench.ledger.digest();
             let foretold = bench.ledger.dry_run(bench.now_ns, decide);
@@ -79,19 +80,20 @@ fn a_dry_run_needs_no_log_entry_to_see_time_pass() {
 }
 
 #[test]
-fn a_shared_limit_is_judged_by_its_parents_last_word() {
+fn a_dry_run_checks_a_shared_limit_against_the_parents_last_report() {
     let mut bench = ready(Placement::Spread);
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
     let decide = bench.decision("a");
     assert_eq!(bench.ledger.dry_run(bench.now_ns, &decide).map(|decided| decided.verdict), Ok(Verdict::Allow));
-    // It asks for the only unit, uses it, and is refused another one.
+    // The partition requests the only unit, spends it, and is refused when it requests another.
     for has_asked in [false, true, false] {
         let decide = DecideV1 { has_asked, ..bench.decision("a") };
         if let OutcomeV1::LeaseShort(asks) = bench.apply(HeaderV1::Decide(decide)).outcome {
             asks.into_iter().for_each(|ask| fetch(&mut bench, ask));
         }
     }
-    // Long after the refusal, a decision would ask again. A dry run does not.
+    // Long after the refusal, a real decision would send another lease request. A dry run uses the
+    // parent's last report instead.
     bench.now_ns += 60_000_000_000;
     let decided = bench.ledger.dry_run(bench.now_ns, &bench.decision("a")).expect("it fits");
     assert_eq!((decided.verdict, decided.reasons.len()), (Verdict::Block, 1));

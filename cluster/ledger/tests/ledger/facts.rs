@@ -1,4 +1,4 @@
-//! Control facts of scripts, and the arguments of their commands.
+//! Parses the arguments of script commands, and the commands that represent control updates.
 
 use std::error::Error;
 
@@ -16,10 +16,11 @@ use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineFact, Quaran
 
 use crate::bench::{SECOND_NS, START_NS, id, limit, nanoseconds};
 
-/// Reason why a command fails.
+/// The error of a failed script command.
 pub type Failure = Box<dyn Error>;
 
-/// Control facts as commands. Each becomes the next control revision.
+/// Parses a script command as a control update. Each update is applied as the next control
+/// revision.
 pub fn fact(name: &str, words: &mut Words<'_>) -> Result<ControlFact, Failure> {
     Ok(match name {
         "tenant" => {
@@ -56,6 +57,8 @@ pub fn fact(name: &str, words: &mut Words<'_>) -> Result<ControlFact, Failure> {
     })
 }
 
+/// Parses the quarantine rules of a `rules` command, which has this syntax:
+///
 /// `rules [tenant=t] elevated=N[/effect[/ttl]] violations=COUNT+SEVERITY+TIME[/…]
 /// finding=NAME+SEVERITY[/…]`
 fn rules(words: &mut Words<'_>) -> Result<QuarantineFact, Failure> {
@@ -137,12 +140,12 @@ fn limit_fact(words: &mut Words<'_>) -> Result<LimitFact, Failure> {
     Ok(fact)
 }
 
-/// Keyed ids of names with commas between them.
+/// Returns the keyed ids of a comma-separated list of names.
 pub fn ids(names: &str) -> Vec<KeyedId> {
     names.split(',').map(id).filter(|id| !id.is_none()).collect()
 }
 
-/// Arguments of a command, read one by one.
+/// The arguments of a script command, which are consumed one at a time.
 pub struct Words<'a>(pub ArgumentConsumer<'a>);
 
 impl<'a> Words<'a> {

@@ -1,4 +1,5 @@
-//! Tests of handoffs. All agents of the bench's tenant are in one slot, which moves.
+//! Tests of handoffs. All agents of the test tenant are in one slot, which is migrated between
+//! partitions.
 
 use proptest::prelude::*;
 
@@ -20,7 +21,7 @@ pub fn slot() -> Slot {
     actor("t", "a").slot
 }
 
-/// A new partition with the rules and the time of another one, and no slots.
+/// Creates a partition that has the same control state and time as `of`, but owns no slots.
 pub fn sibling(of: &Bench) -> Bench {
     let mut new = Bench { ledger: Ledger::new(3), now_ns: of.now_ns };
     stage(&mut new, &rules_of(of));
@@ -32,7 +33,7 @@ fn release(id: u64, since: u64) -> TransferV1 {
     TransferV1::Release { id, slots: vec![slot()], since: ControlRevision(since) }
 }
 
-/// Takes the steps of a handoff before the adoption.
+/// Performs the steps of a handoff up to, but not including, the receiver's adoption of the slot.
 pub fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
     assert!(step(to, TransferV1::Expect(id)));
     assert!(step(from, release(id, to.ledger.control_revision().0)));
@@ -66,13 +67,13 @@ fn a_slot_is_decided_in_one_partition_at_a_time() {
     assert!(step(&mut receiver, TransferV1::Adopt) && step(&mut source, TransferV1::Forget(7)));
     assert_eq!([&mut source, &mut receiver].map(decides), [false, true]);
     hand_over(9, &mut receiver, &mut source);
-    assert!(!step(&mut source, release(7, 0)) && !step(&mut receiver, TransferV1::Expect(7)), "that one is over");
+    assert!(!step(&mut source, release(7, 0)) && !step(&mut receiver, TransferV1::Expect(7)), "handoff 7 is over");
     assert_eq!([&mut source, &mut receiver].map(decides), [true, false]);
     assert_eq!(source.ledger.agent_view(&actor("t", "a")).actions, 3);
 }
 
 #[test]
-fn requests_and_holds_keep_the_partition_of_their_leaves() {
+fn migrated_requests_and_holds_refer_to_their_original_partition() {
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);
     let mut decide = source.decision("a");
@@ -87,7 +88,7 @@ fn requests_and_holds_keep_the_partition_of_their_leaves() {
 }
 
 #[test]
-fn a_slot_stays_while_it_has_a_reservation_or_an_approval_and_their_ends_stay_for_ever() {
+fn open_reservations_and_approvals_block_a_handoff_and_ended_ones_stay_behind() {
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);
     let mut reserving = source.decision("a");
@@ -105,12 +106,13 @@ fn a_slot_stays_while_it_has_a_reservation_or_an_approval_and_their_ends_stay_fo
     hand_over(8, &mut source, &mut receiver);
     assert!(receiver.ledger.owns(slot()));
     assert_eq!(source.apply(settle.clone()).outcome, OutcomeV1::Duplicate { leaf_index: 4, group: None });
-    assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is another one there");
+    assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is a different record there");
 }
 
-/// Regression test: the parent's counter left with its slot, and the whole cap was granted again.
+/// Regression test: the parent's counter was migrated with its slot, so the full cap was granted a
+/// second time.
 #[test]
-fn a_shared_limit_stays_used_up_when_the_slot_of_its_leases_moves() {
+fn a_shared_limit_stays_exhausted_when_the_slot_of_its_leases_moves() {
     let mut parent = ready(Placement::Spread);
     parent.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Rolling { cap: 5, window_s: 3_600 })));
     let allowed_a_minute_later = |bench: &mut Bench| {
@@ -132,7 +134,7 @@ fn a_shared_limit_stays_used_up_when_the_slot_of_its_leases_moves() {
 }
 
 #[test]
-fn erasures_after_the_release_reach_the_state_that_is_adopted() {
+fn erasures_after_the_release_apply_to_the_adopted_state() {
     let erase = ControlFact::Erase { tenant: id("t"), subject: id("a") };
     for (fact, kept) in
         [(ControlFact::Nothing, (1, true)), (erase, (0, true)), (ControlFact::TenantEnded(id("t")), (0, false))]
@@ -155,7 +157,7 @@ fn erasures_after_the_release_reach_the_state_that_is_adopted() {
 }
 
 #[test]
-fn neither_side_goes_on_while_it_lacks_a_control_revision_of_the_other() {
+fn neither_side_proceeds_until_it_has_the_other_sides_control_revision() {
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);
     assert!(!step(&mut source, release(7, 3)));
@@ -167,7 +169,8 @@ fn neither_side_goes_on_while_it_lacks_a_control_revision_of_the_other() {
     assert!(step(&mut receiver, TransferV1::Adopt));
 }
 
-/// A random command that names no leaf, and leaves nothing open that would keep the slot.
+/// Returns a random command that does not refer to a leaf and does not create a reservation or
+/// approval, which would prevent the slot from moving.
 fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
     match header_of(bench, draws) {
         HeaderV1::Decide(mut decide) => {
@@ -179,7 +182,7 @@ fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
     }
 }
 
-/// The outcome without its place in a log.
+/// Returns the outcome with its partition and leaf index cleared.
 fn unplaced(outcome: OutcomeV1) -> OutcomeV1 {
     match outcome {
         OutcomeV1::Duplicate { .. } => OutcomeV1::Duplicate { leaf_index: 0, group: None },
@@ -204,8 +207,8 @@ proptest! {
                 hand_over(at, &mut owner, &mut other);
                 std::mem::swap(&mut owner, &mut other);
             }
-            // Counters that are empty may be swept at other times, which only a later change of
-            // their limit could show. So each limit is set once.
+            // The two ledgers may sweep empty counters at different times. That is observable only
+            // if the limit changes later, so each limit is set only once.
             let header = match portable(&whole, draws) {
                 HeaderV1::ApplyControl(control) if changes_limit(&whole, &control.facts[0].fact) => HeaderV1::Tick,
                 header => header,

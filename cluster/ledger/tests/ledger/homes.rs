@@ -1,5 +1,6 @@
-//! Tests what the ledger contributes when a tenant's agents get another home: it says who has state
-//! here, and lets nobody in by older rules afterwards.
+//! Tests of the ledger's role in assigning a tenant's agents to another home. The ledger reports
+//! which agents have state in this partition, and afterwards rejects commands that would create an
+//! agent under the previous assignment rules.
 
 use nethical_ledger::agent::FORGET_AFTER_NS;
 use nethical_ledger::command::HeaderV1;
@@ -15,7 +16,7 @@ fn census(bench: &Bench) -> Vec<KeyedId> {
 }
 
 #[test]
-fn a_change_of_the_tenant_stops_older_commands_for_new_agents() {
+fn a_tenant_update_makes_older_commands_for_new_agents_stale() {
     let mut bench = Bench::ready();
     bench.decide(bench.decision("known"));
     let decide = bench.decision("new");
@@ -29,7 +30,7 @@ fn a_change_of_the_tenant_stops_older_commands_for_new_agents() {
 }
 
 #[test]
-fn an_agent_that_is_only_held_has_state() {
+fn an_agent_with_only_a_hold_has_state() {
     let mut bench = Bench::ready();
     bench.apply(HeaderV1::PlaceHold(bench.order("held", HoldEffect::Block, 0)));
     assert_eq!(census(&bench), [id("held")]);
@@ -37,7 +38,7 @@ fn an_agent_that_is_only_held_has_state() {
 }
 
 #[test]
-fn a_forgotten_agent_has_state_as_long_as_a_counter_of_it_is_in_use() {
+fn an_evicted_agent_has_state_while_one_of_its_counters_is_in_use() {
     for (key, expected) in [
         (None, vec![]),
         (Some(vec![KeyPart::Agent]), vec![id("idle")]),
@@ -51,7 +52,7 @@ fn a_forgotten_agent_has_state_as_long_as_a_counter_of_it_is_in_use() {
         bench.decide(bench.decision("idle"));
         assert_eq!(census(&bench), [id("idle")]);
         bench.now_ns += FORGET_AFTER_NS;
-        // The first sweep may begin behind the agent.
+        // The first sweep may start after the agent's key, so two ticks are needed.
         bench.apply(HeaderV1::Tick);
         bench.apply(HeaderV1::Tick);
         assert!(!bench.ledger.knows(&actor("t", "idle")));

@@ -1,5 +1,5 @@
-//! Tests of the ledger through its public interface: readable scripts, and properties against
-//! simple models.
+//! Tests of the ledger through its public interface. They consist of golden scripts and of property
+//! tests against simple models.
 
 mod ahead;
 mod approve;

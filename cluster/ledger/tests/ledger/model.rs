@@ -1,5 +1,5 @@
-//! Property tests of limits and idempotency against very simple models. The models keep the whole
-//! history and recount it for every question.
+//! Property tests of limits and idempotency against naive models. The models store the complete
+//! history and recompute every result from it.
 
 use nethical_ledger::command::{CostV1, HeaderV1};
 use nethical_ledger::dedup::DedupBounds;
@@ -13,10 +13,11 @@ use proptest::prelude::*;
 
 use crate::bench::{Bench, SECOND_NS, START_NS, id, limit, request};
 
-/// Admitted charges of one limit: time and cost.
+/// The time and cost of each charge that one limit admitted.
 pub type History = Vec<(u64, u64)>;
 
-/// Used units of a rate in units/period_ns, computed from the whole history.
+/// Computes the level of a rate limit from the complete history, in steps of 1/`period_ns` of a
+/// unit.
 pub fn level(history: &History, amount: u64, period_ns: u64, now_ns: u64) -> u128 {
     let mut level = 0u128;
     let mut last_ns = 0u64;
@@ -28,7 +29,7 @@ pub fn level(history: &History, amount: u64, period_ns: u64, now_ns: u64) -> u12
     leak(level, now_ns - last_ns)
 }
 
-/// True if the model has enough quota.
+/// Returns `true` if the model has enough quota for `cost`.
 pub fn has_capacity(kind: &LimitKind, history: &History, cost: u64, now_ns: u64) -> bool {
     match *kind {
         LimitKind::Rate { amount, period_s, burst } => {
@@ -47,8 +48,8 @@ pub fn has_capacity(kind: &LimitKind, history: &History, cost: u64, now_ns: u64)
     }
 }
 
-/// Units in a rolling window. Each charge counts until one window after the latest charge in the
-/// same 1/32 of a window.
+/// Returns the usage of a rolling window. Each charge expires one window length after the latest
+/// charge in the same sub-window, which is 1/32 of the window.
 pub fn rolled(history: &History, window_ns: u64, now_ns: u64) -> u64 {
     let part = |ns: u64| ns / window_ns.div_ceil(32);
     let latest = |at_ns: u64| history.iter().map(|(at, _)| *at).filter(|at| part(*at) == part(at_ns)).max();
@@ -56,7 +57,7 @@ pub fn rolled(history: &History, window_ns: u64, now_ns: u64) -> u64 {
     history.iter().filter(|(at_ns, _)| counts(*at_ns)).map(|(_, cost)| cost).sum()
 }
 
-/// Checks the guarantee to users: no interval admits more than the limit.
+/// Asserts that no interval admits more than the limit (guarantee G5 in ARCHITECTURE.md).
 pub fn check_never_over(kind: &LimitKind, history: &History) {
     for first in 0..history.len() {
         let mut sum = 0u128;
@@ -129,7 +130,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 const AGENTS: [&str; 2] = ["a", "b"];
 
-/// One limit and the histories of its counters: one per agent, or one for the tenant.
+/// A limit and the histories of its counters. It has either one counter per agent or a single
+/// counter for the tenant.
 struct Modelled {
     fact: LimitFact,
     histories: [History; 2],
@@ -145,14 +147,15 @@ impl Modelled {
     }
 }
 
-/// Runs one decision on the bench and on the model. Both must agree on all limits.
+/// Runs one decision on both the ledger and the model, and asserts that they agree on every limit.
 fn step(bench: &mut Bench, limits: &mut [Modelled], step: &Step) {
     bench.now_ns += step.wait_ns;
     let now_ns = bench.now_ns;
     let mut decide = bench.decision(AGENTS[step.agent]);
     decide.costs = vec![CostV1 { unit: id("requests"), amount: step.cost, is_reserved: false }];
     if step.policy_blocks {
-        // Escalation denies without a violation, so the risk does not change.
+        // An escalation denies the action without being a violation, so the agent's risk score does
+        // not change.
         decide.evaluation.verdict.0 = Verdict::Escalate;
     }
     let probe = bench.ledger.clone();
@@ -187,8 +190,7 @@ fn step(bench: &mut Bench, limits: &mut [Modelled], step: &Step) {
     }
 }
 
-/// Checks `retry_after`: all refusing limits have enough quota at that time, but not one nanosecond
-/// earlier.
+/// Asserts that the action is allowed after `retry_after_ns`, but not one nanosecond earlier.
 fn check_retry_after(
     probe: Ledger,
     bench: &Bench,
@@ -215,7 +217,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn limits_admit_what_the_naive_model_admits_all_or_none_and_never_more(
+    fn limits_match_the_naive_model_and_are_charged_atomically(
         limits in (any_limit(1), any_limit(2), any_limit(3)),
         steps in prop::collection::vec(any_step(), 1..60),
     ) {
@@ -234,11 +236,12 @@ proptest! {
     }
 }
 
-/// A list of all executed requests. The oldest id is evicted first.
+/// A model of request deduplication that stores executed requests in a list. The oldest id is
+/// evicted first.
 struct NaiveDedup {
     bounds: DedupBounds,
     low_water_ms: u64,
-    /// Id, content, time of issue, leaf.
+    /// The id, content, issue time and leaf index of each executed request.
     executed: Vec<(u8, u8, u64, u64)>,
 }
 
@@ -272,7 +275,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn requests_are_executed_exactly_when_a_naive_list_says_so(
+    fn request_deduplication_matches_the_naive_model(
         entries_max in 1..6usize,
         steps in prop::collection::vec((0..3_000u64, 0..12u8, 0..2u8, 0..200_000u64), 1..80),
     ) {

@@ -1,5 +1,6 @@
-//! Tests of the renewal of shares, with partitions that are 15 to 330 ms from the parent and take
-//! 120 ms for each commit. Few actions may wait, limits stay exact, and renewals end.
+//! Tests of lease renewal, with partitions that are 15 to 330 ms away from the parent and take 120
+//! ms per commit. The tests check that few actions wait for a lease, that limits stay exact, and
+//! that renewals eventually stop.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const BEGIN_NS: u64 = START_NS + 86_390 * SECOND_NS;
 const RATE: LimitKind = LimitKind::Rate { amount: 1_000, period_s: 1, burst: 3_000 };
 const LARGE_RATE: LimitKind = LimitKind::Rate { amount: 10_000, period_s: 1, burst: 30_000 };
 
-/// Something that happens at a child, or for it at the parent.
+/// A simulated event at a child, or the arrival of a child's request at the parent.
 enum Event {
     Action { user: u64, has_asked: bool },
     Scan,
@@ -27,27 +28,30 @@ enum Event {
     Take(LeaseGrantV1),
 }
 
-/// The actions that wait for one request: the request for all of them, and their users.
+/// The combined lease request of a batch of waiting actions, and the users of those actions.
 type Waiters = Option<(LeaseDemandV1, Vec<u64>)>;
 
-/// Partitions whose leaders do what `cluster/src/quota/lease.rs` does. Recalls take no time.
+/// Simulated partitions whose leaders follow the protocol in `cluster/src/quota/lease.rs`. Recalls
+/// complete instantly.
 struct Regions {
     cluster: Cluster,
     events: BTreeMap<(u64, u64), (usize, Event)>,
     scheduled: u64,
-    /// Users who wait for the request under way, and the next request.
+    /// For each child and lease, the users who are waiting for the request in flight, and the next
+    /// queued request.
     in_flight: BTreeMap<(usize, LeaseKey), (Vec<u64>, Waiters)>,
     now_ns: u64,
     is_parent_dead: bool,
     admitted: History,
-    /// Time of each action, and true if it waited.
+    /// The time of each action, and whether it waited for a lease.
     actions: Vec<(u64, bool)>,
-    /// Requests for which no action waited, with their times.
+    /// Background requests, for which no action waited, with the times at which they were sent.
     background: Vec<(u64, LeaseDemandV1)>,
 }
 
 impl Regions {
-    /// Spreads `actions` over the children and over `seconds`, at random. Each has its own user.
+    /// Schedules `actions` actions at random children and at random times within `seconds`. Each
+    /// action has a different user.
     fn new(kind: LimitKind, key: KeyPart, children: usize, actions: u64, seconds: u64) -> Self {
         let fact = LimitFact { key: vec![key], ..limit(1, "requests", kind) };
         let mut regions = Self {
@@ -75,7 +79,8 @@ impl Regions {
         self.events.insert((self.now_ns + after_ns, self.scheduled), (child, event));
     }
 
-    /// Time for a message between a child and the parent, and for its commit there.
+    /// Returns the one-way latency between a child and the parent, plus the time to commit the
+    /// message.
     fn way_ns(&self, child: usize) -> u64 {
         (15 + 315 * child as u64 / (self.cluster.children.len() as u64 - 1)) * MS / 2 + COMMIT_NS
     }
@@ -159,7 +164,8 @@ impl Regions {
         }
     }
 
-    /// Actions from this second on: (those that waited, all).
+    /// Returns how many of the actions from this second on waited for a lease, and how many actions
+    /// there were in total.
     fn waited_from(&self, second: u64) -> (usize, usize) {
         let late = self.actions.iter().filter(|(at_ns, _)| *at_ns >= BEGIN_NS + second * SECOND_NS);
         (late.clone().filter(|(_, has_waited)| *has_waited).count(), late.count())
@@ -195,14 +201,14 @@ fn fewer_than_one_action_in_a_hundred_waits_in_thirty_partitions() {
 }
 
 #[test]
-fn few_actions_wait_at_one_in_five_seconds_and_at_a_thousand_a_second() {
+fn few_actions_wait_at_very_low_and_very_high_rates() {
     check_few_wait(RATE, 30, 6, 30, 600);
     check_few_wait(LimitKind::Budget { cap: 5_000, window_s: 60 }, 30, 6, 30, 600);
     check_few_wait(LARGE_RATE, 3, 3_000, 3, 6);
 }
 
 #[test]
-fn a_limit_is_used_to_its_end_and_no_further() {
+fn a_limit_is_fully_used_but_not_exceeded() {
     let mut regions = Regions::new(LimitKind::Lifetime { cap: 1_500 }, KeyPart::Tenant, 30, 6_000, 20);
     regions.run_to(60);
     assert_eq!(regions.admitted.len(), 1_500);
@@ -216,7 +222,7 @@ fn a_limit_is_used_to_its_end_and_no_further() {
 }
 
 #[test]
-fn an_idle_share_is_returned_and_not_renewed_any_more() {
+fn an_idle_lease_is_returned_and_no_longer_renewed() {
     let mut regions = Regions::new(LimitKind::Rolling { cap: 6_400, window_s: 3_600 }, KeyPart::Tenant, 30, 1_500, 5);
     regions.run_to(90);
     assert_eq!(regions.background_from(50), 0);
@@ -225,7 +231,7 @@ fn an_idle_share_is_returned_and_not_renewed_any_more() {
 }
 
 #[test]
-fn keys_that_are_used_once_cause_no_request_in_the_background() {
+fn counters_that_are_used_once_cause_no_background_requests() {
     for kind in [RATE, LimitKind::Budget { cap: 5_000, window_s: 60 }] {
         let mut regions = Regions::new(kind, KeyPart::User, 30, 500, 5);
         regions.run_to(45);
@@ -234,7 +240,7 @@ fn keys_that_are_used_once_cause_no_request_in_the_background() {
 }
 
 #[test]
-fn shares_last_for_a_while_after_the_parent_has_died() {
+fn leases_last_for_a_while_after_the_parent_fails() {
     let mut regions = Regions::new(LARGE_RATE, KeyPart::Tenant, 30, 3_000, 10);
     regions.run_to(8);
     regions.is_parent_dead = true;

@@ -1,5 +1,6 @@
-//! Tests of reservations against a model with the whole history. An ended reservation counts with
-//! its final charge from the time of its decision, a live one with its reserved units.
+//! Tests of reservations against a model that stores the complete history. In the model, an ended
+//! reservation counts with its final charge, dated at the time of its decision. A live reservation
+//! counts with its reserved units.
 
 use proptest::prelude::*;
 
@@ -12,11 +13,11 @@ use crate::model::{History, check_never_over, has_capacity, level, rolled};
 
 /// A reservation in the model.
 struct Held {
-    /// Its position in the history.
+    /// The index of the reservation's charge in the history.
     at: usize,
     leaf_index: u64,
     until_ns: u64,
-    /// Amounts of its settlement, if it has one. The inner `None` is a release.
+    /// The settled amount, if the reservation was settled. `Some(None)` means that it was released.
     settled: Option<Option<u64>>,
     is_over: bool,
 }
@@ -46,7 +47,8 @@ impl Model {
         }
     }
 
-    /// Compares the counter with the model. The counter of a rate may be higher, never lower.
+    /// Compares the ledger's counter with the model. The counter of a rate limit may be higher than
+    /// the model's, but never lower.
     fn check(&self, bench: &Bench) {
         let now_ns = bench.now_ns;
         let quota = bench.ledger.usage(&subject("a"), now_ns).remove(0);
@@ -69,7 +71,7 @@ impl Model {
     }
 }
 
-/// Waiting time, kind of step, amount, reservation.
+/// A test step: the time to wait, the kind of step, an amount, and which reservation to use.
 type Step = (u64, u8, u64, usize);
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -92,7 +94,7 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
     let is_reserved = ttl_s.is_some();
     decide.costs = vec![CostV1 { unit: id("tokens"), amount, is_reserved }];
     decide.reserve_ttl_s = ttl_s.unwrap_or(0);
-    // Advance the time first, so that the next leaf belongs to this command and not to an expiry.
+    // Advance log time first, so that the next leaf belongs to this command and not to an expiry.
     bench.apply(HeaderV1::Tick);
     let leaf_index = bench.ledger.leaf_count();
     let allowed = bench.decide(decide).verdict.is_allowed();
@@ -143,7 +145,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_reservation_ends_once_and_its_limit_counts_what_was_charged_never_less(
+    fn a_reservation_ends_once_and_its_limit_never_undercounts(
         kind in any_kind(),
         steps in prop::collection::vec(any_step(), 1..80),
     ) {

@@ -1,4 +1,4 @@
-//! Tests of what a restore does to ledgers whose backups end at different moments.
+//! Tests of restoring ledgers from backups that end at different points in time.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn ledgers(benches: &mut [Bench]) -> BTreeMap<GroupId, &mut Ledger> {
 }
 
 #[test]
-fn a_new_era_ends_approvals_charges_reservations_and_refuses_old_requests() {
+fn a_new_era_expires_approvals_charges_reservations_and_refuses_old_requests() {
     let mut bench = Bench::ready();
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
     let mut escalated = bench.decision("a");
@@ -49,7 +49,7 @@ fn a_new_era_ends_approvals_charges_reservations_and_refuses_old_requests() {
 }
 
 #[test]
-fn what_a_partition_has_spent_of_its_share_is_not_granted_again() {
+fn units_spent_from_a_lease_are_not_granted_again() {
     let allowed = |bench: &mut Bench, wanted: usize| {
         let decide = |bench: &Bench, agent| DecideV1 { has_asked: true, ..bench.decision(&format!("a{agent}")) };
         let is_allowed = |agent: &u32| match bench.apply(HeaderV1::Decide(decide(bench, *agent))).outcome {
@@ -69,7 +69,7 @@ fn what_a_partition_has_spent_of_its_share_is_not_granted_again() {
 }
 
 #[test]
-fn a_slot_has_one_owner_and_keeps_its_hold_wherever_the_backups_cut_its_handoff() {
+fn a_slot_has_one_owner_and_keeps_its_hold_if_backups_end_during_its_handoff() {
     let mut source = Bench::ready();
     source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
     let mut receiver = sibling(&source);
@@ -92,19 +92,21 @@ fn a_slot_has_one_owner_and_keeps_its_hold_wherever_the_backups_cut_its_handoff(
         let case = (from, to, has_ended);
         assert_eq!([0, 1].map(|at| benches[at].ledger.owns(slot())), [owner == 0, owner == 1], "{case:?}");
         let is_held = benches[owner].ledger.agent_view(&actor("t", "a")).status == AgentStatus::Quarantined;
-        // Only a source that has forgotten, beside a receiver that has not adopted, loses the state.
+        // The state is lost only if the source has already discarded it and the receiver has not
+        // adopted it yet.
         assert_eq!(is_held, from < 2 || to == 2, "{case:?}");
         assert!(is_held || cut == 1, "the loss is reported: {case:?}");
     }
 }
 
 #[test]
-fn state_that_was_released_under_a_wrong_time_refuses_no_request() {
+fn state_released_with_a_wrong_clock_does_not_refuse_new_requests() {
     let mut source = Bench::ready();
     let right_ns = source.now_ns + SECOND_NS;
     source.now_ns += YEAR_NS;
     source.decide(source.decision("a"));
-    // This moves the low-water marks, as the passing of a window does.
+    // Opening an era advances the deduplication low-water marks, just as the end of a deduplication
+    // window does.
     source.ledger.open_era(source.now_ns);
     source.now_ns += SECOND_NS;
     let mut receiver = sibling(&source);
@@ -122,7 +124,7 @@ fn state_that_was_released_under_a_wrong_time_refuses_no_request() {
 }
 
 #[test]
-fn after_a_wrong_time_limits_keep_their_charges_and_refill_by_the_right_one() {
+fn after_a_clock_correction_limits_keep_their_charges_and_refill_on_time() {
     let kinds = [
         (LimitKind::Rate { amount: 2, period_s: 3_600, burst: 2 }, true),
         (LimitKind::Budget { cap: 2, window_s: 3_600 }, true),

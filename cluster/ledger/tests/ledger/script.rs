@@ -1,6 +1,8 @@
-//! Golden scripts. Each file under `tests/scripts` tests one behaviour; its name describes it.
+//! Runner for the golden scripts. Each file in `tests/scripts` tests one behaviour, which the file
+//! name describes.
 //!
-//! `UPDATE_GOLDENFILES=1` rewrites the expected output. Check the differences before you keep it.
+//! Set `UPDATE_GOLDENFILES=1` to rewrite the expected output, and review the diff before you commit
+//! it.
 
 use std::fmt::Write as _;
 
@@ -40,7 +42,8 @@ fn every_script_holds() {
     }
 }
 
-/// Runs one script. `log_term` is the log's term, `entry_term` that of the proposer.
+/// Runs one script. `log_term` is the Raft term in which entries are committed, and `entry_term` is
+/// the term in which they were proposed.
 struct Script {
     bench: Bench,
     log_term: u64,
@@ -90,8 +93,10 @@ impl Runner for Script {
 }
 
 impl Script {
-    /// Applies one command as its own entry. Also restores a twin from a snapshot before every
-    /// command. The twin must give the same result and the same state.
+    /// Applies one command in its own log entry.
+    ///
+    /// The command is also applied to a second ledger that was just restored from a snapshot of the
+    /// first. Both ledgers must produce the same result and the same state.
     fn apply(&mut self, header: HeaderV1) -> String {
         let entry = entry(self.entry_term, self.bench.now_ns, vec![command(header)]);
         let bytes = self.bench.ledger.to_bytes().expect("a small ledger");
@@ -105,8 +110,9 @@ impl Script {
         lapsed.iter().map(show_lapsed).chain([show(&applied)]).collect()
     }
 
-    /// Commands about the lease of a tenant-wide limit that was created at control revision 3, in
-    /// the current window.
+    /// Runs a `grant`, `take` or `return` command on the lease of a tenant-wide limit. By default,
+    /// the command refers to the current window and to a limit that was created at control revision
+    /// 3.
     fn lease(&mut self, name: &str, words: &mut Words<'_>) -> Result<String, Failure> {
         let number = LimitNumber(words.next()?.parse()?);
         let window: u64 = nanoseconds(words.key("window").ok_or("window=")?)?;
@@ -119,8 +125,8 @@ impl Script {
         let born = ControlRevision(count("born")?.max(3));
         let at_ns = count("windows")? * window + self.bench.now_ns;
         let key = KeyedId::NONE;
-        // A flow's lease has no window. Its lifetime and last charge are given in seconds since the
-        // start.
+        // The lease of a refilling limit has no window. Scripts give its lifetime and the time of
+        // its last charge in seconds since the start of the script.
         let window_ns = if window == 0 { 0 } else { at_ns - at_ns % window };
         let since_start = |seconds: u64| if seconds == 0 { 0 } else { START_NS + seconds * 1_000_000_000 };
         let born_ns = since_start(count("life")?);
@@ -215,7 +221,7 @@ impl Script {
         Ok(output)
     }
 
-    /// Repeats an action with time in between. Prints only those with findings.
+    /// Repeats an action at a fixed interval, and prints only the decisions that have findings.
     fn every(&mut self, words: &mut Words<'_>) -> Result<String, Failure> {
         let gap_ns = nanoseconds(words.next()?)?;
         let times = words.next()?.parse::<u32>()?;

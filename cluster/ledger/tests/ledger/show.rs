@@ -1,4 +1,4 @@
-//! Output of golden scripts: outcomes, agents and limits as readable lines.
+//! Formats outcomes, agents and limits as the output lines of golden scripts.
 
 use std::fmt::Write as _;
 
@@ -83,7 +83,7 @@ fn decision(decided: &DecidedV1) -> String {
     text
 }
 
-/// Counters of a share, with times in seconds since the start.
+/// Formats the counters of a lease, with times in seconds since the start of the script.
 fn counters(reported: &CountersV1) -> String {
     let CountersV1 { born_ns, granted, returned, spent, spent_at_ns } = *reported;
     let life = match born_ns {

@@ -1,5 +1,5 @@
-//! Tests of replay and snapshots. Each way to a log position must give the same ledger there, and
-//! no bytes may cause a panic.
+//! Tests of log replay and snapshots. The ledger must have the same state at a log position
+//! regardless of how it got there, and no input bytes may cause a panic.
 
 use proptest::prelude::*;
 
@@ -16,8 +16,8 @@ use nethical_protocol::settings::retention::{Age, LegalHoldFact, LegalScope, Ret
 
 use crate::bench::{Bench, SECOND_NS, actor, command, control, entry, id, limit, request};
 
-/// Random numbers for a command. Their meaning depends on the current ledger, as for a real
-/// proposer.
+/// The random numbers from which a command is generated. The command also depends on the ledger's
+/// current state, as it does for a real proposer.
 pub type Draws = (u8, u8, u8, u16);
 
 pub fn any_rng() -> impl Strategy<Value = Draws> {
@@ -63,7 +63,7 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
             HeaderV1::PlaceHold(HoldCommandV1 { approvers: how % 3, ..order })
         }
         215..=219 => {
-            // One of the last decisions, most of which have a reservation.
+            // Pick one of the most recent decisions, most of which have a reservation.
             let decision = bench.ledger.leaf_count().saturating_sub(1 + u64::from(much % 12));
             let slot = actor("t", agent).slot;
             let tenant = id("t");
@@ -153,7 +153,8 @@ fn any_fact(number: LimitNumber, how: u8, much: u16) -> nethical_protocol::contr
     fact
 }
 
-/// Runs random commands in small entries, some from another term. Returns the resulting log.
+/// Applies random commands in small entries, some of which are from a stale term. Returns the log,
+/// the results and the final state.
 fn history(rng: &[Draws]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
     let mut bench = Bench::ready();
     let mut log = Vec::new();
@@ -177,7 +178,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn replay_and_snapshots_come_to_the_same_digest_and_answers(
+    fn replay_and_snapshots_produce_the_same_digest_and_results(
         rng in prop::collection::vec(any_rng(), 3..400),
         cut in 0..1_000usize,
     ) {
@@ -201,8 +202,8 @@ proptest! {
     #[test]
     fn leaves_are_numbered_without_gaps(rng in prop::collection::vec(any_rng(), 3..200)) {
         let (_, answers, mut bench) = history(&rng);
-        // The opening of the era, the tenant and the policy came first. Expiries fill the gaps
-        // between the commands' leaves.
+        // The first three leaves record the start of the era, the tenant and the policy. Any gaps
+        // between the leaves of commands are filled by expiries.
         let mut expected = 3;
         let mut lapsed = bench.ledger.take_expired().into_iter().map(|lapsed| lapsed.leaf_index).peekable();
         for applied in answers.iter().flatten() {
@@ -219,9 +220,10 @@ proptest! {
         prop_assert_eq!(bench.ledger.leaf_count(), expected + rest);
     }
 
-    /// The checksum is corrected after each change, so that the contents themselves are tested.
+    /// The checksum is recomputed after the bytes are corrupted, so that the test exercises the
+    /// validation of the contents.
     #[test]
-    fn battered_snapshots_are_refused_or_usable_never_fatal(
+    fn corrupt_snapshots_are_rejected_or_usable_and_never_panic(
         rng in prop::collection::vec(any_rng(), 30..60),
         blows in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
@@ -246,7 +248,7 @@ proptest! {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_of_a_snapshot_is_refused() {
+fn every_bit_flip_and_truncation_of_a_snapshot_is_rejected() {
     let mut bench = Bench::ready();
     let decide = bench.decision("a");
     bench.decide(decide);
@@ -254,7 +256,8 @@ fn every_flipped_bit_and_every_cut_of_a_snapshot_is_refused() {
     for bit in 0..bytes.len() * 8 {
         let mut bad = bytes.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
-        // Two reserved bytes are covered by the checksum, four must be zero.
+        // This includes the reserved bytes: two are covered by the checksum, and the other four
+        // must be zero.
         assert!(Ledger::from_bytes(&bad).is_err(), "bit {bit} flipped and accepted");
     }
     for cut in 0..bytes.len() {
@@ -268,7 +271,7 @@ fn every_flipped_bit_and_every_cut_of_a_snapshot_is_refused() {
 }
 
 #[test]
-fn an_entry_of_unknown_rules_stops_the_replica_and_changes_nothing() {
+fn an_unknown_apply_version_stops_the_replica_and_changes_nothing() {
     let mut bench = Bench::ready();
     let before = bench.ledger.digest();
     let mut newer = entry(1, bench.now_ns + 1, vec![command(HeaderV1::Tick)]);
@@ -278,7 +281,7 @@ fn an_entry_of_unknown_rules_stops_the_replica_and_changes_nothing() {
 }
 
 #[test]
-fn the_digest_sees_every_kind_of_state() {
+fn the_digest_covers_every_kind_of_state() {
     let mut bench = Bench::ready();
     let mut digests = vec![bench.ledger.digest()];
     let mut fact = limit(1, "requests", LimitKind::Budget { cap: 5, window_s: 60 });
@@ -286,7 +289,8 @@ fn the_digest_sees_every_kind_of_state() {
     let decide = bench.decision("a");
     let mut remembered = decide.clone();
     remembered.request = request("r1", "x", bench.now_ns / 1_000_000);
-    // These commands follow the control facts below, and must know them.
+    // These commands are applied after the control updates below, so they must carry the latest
+    // control revision.
     let last = ControlRevision(6);
     let order = HoldCommandV1 { control_rev: last, ..bench.order("b", HoldEffect::Block, SECOND_NS) };
     let mut reserving = bench.decision("c");
@@ -332,7 +336,8 @@ fn the_digest_sees_every_kind_of_state() {
 
 #[test]
 fn the_digest_of_a_known_history_is_pinned() {
-    // The bounds are part of the state, so the history names its own.
+    // The deduplication bounds are part of the state, so they are set explicitly instead of using
+    // the defaults.
     let bounds = DedupBounds { entries_max: 262_144, window_ms: 3_600_000 };
     let mut bench = Bench::ready_with(Ledger::with_bounds(2, bounds));
     for agent in ["a", "b", "a"] {
@@ -340,7 +345,8 @@ fn the_digest_of_a_known_history_is_pinned() {
         bench.decide(decide);
         bench.now_ns += SECOND_NS;
     }
-    // A change here means that replicas of two releases differ. It needs a new apply version.
+    // If this digest changes, replicas that run different releases would diverge. Such a change
+    // requires a new apply version.
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 

@@ -1,4 +1,4 @@
-//! Tests of copies between partitions.
+//! Tests of copying state between partitions.
 
 use proptest::prelude::*;
 
@@ -12,7 +12,8 @@ use crate::survival::{any_rng, header_of};
 const PAGE_BYTES: usize = 500;
 const LOAD: TransferV1 = TransferV1::LoadRules { owns_slots: true };
 
-/// Applies a step, and restarts from a snapshot. True if the step had an effect.
+/// Applies a transfer step, then restores the ledger from a snapshot to simulate a restart. Returns
+/// `true` if the step had an effect.
 pub fn step(bench: &mut Bench, step: TransferV1) -> bool {
     let outcome = bench.apply(HeaderV1::Transfer(step)).outcome;
     let restored = Ledger::from_bytes(&bench.ledger.to_bytes().expect("a small ledger")).expect("our own snapshot");
@@ -32,7 +33,7 @@ pub fn rules_of(bench: &Bench) -> Vec<u8> {
 }
 
 #[test]
-fn rules_are_loaded_whole_and_once() {
+fn control_state_is_loaded_only_when_complete_and_only_once() {
     let copy = rules_of(&Bench::ready());
     let mut new = Bench::empty(Ledger::new(3));
     stage(&mut new, &copy[..copy.len() - 1]);
@@ -52,7 +53,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
     #[test]
-    fn copied_rules_decide_like_rules_that_were_applied_one_by_one(
+    fn copied_control_state_gives_the_same_decisions_as_applied_updates(
         facts in prop::collection::vec(any_rng(), 0..40),
         later in prop::collection::vec(any_rng(), 1..100),
     ) {
@@ -67,7 +68,8 @@ proptest! {
         for (what, who, how, much) in later {
             old.now_ns += u64::from(much) * 50_000;
             new.now_ns = old.now_ns;
-            // Odd numbers below 200 draw decisions that name no leaf.
+            // If the first random number is odd and below 200, the command is a decision that does
+            // not refer to a leaf.
             let header = header_of(&old, ((what % 200) | 1, who, how, much));
             let [expected, found] = [&mut old, &mut new].map(|bench| match bench.apply(header.clone()).outcome {
                 OutcomeV1::Decided(decided) => Some(decided),
