@@ -1,8 +1,8 @@
-//! Delivers notifications by HTTP and SMTP. Implements [`NotificationSender`].
+//! The production [`NotificationSender`], which delivers notifications over HTTP and SMTP.
 //!
-//! Against server-side request forgery, a name is checked after it is resolved, and the connection
-//! goes to the address that was checked. Redirects are not followed, and nothing that a receiver
-//! writes is passed on.
+//! To prevent server-side request forgery (SSRF), a hostname is resolved first, its IP addresses
+//! are checked, and the connection is made to a checked address. Redirects are not followed, and
+//! the receiver's response text is never passed to the caller.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -26,17 +26,18 @@ use crate::http::{native_root_certificates, tls};
 
 /// Time limit for one delivery.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for resolving a name in a check.
+/// Time limit for resolving a hostname when a destination is validated.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest body of an answer that is read, so that its connection can be used again.
+/// Maximum size of a response body that is drained so that its connection can be reused, in bytes.
 const DRAINED_BYTES_MAX: u64 = 4_096;
-/// Time limit for that.
+/// Time limit for draining a response body.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-/// Networks that are not part of the public internet (RFC 6890), and those that lead into such ones.
+/// Networks that are not part of the public internet (RFC 6890), and IPv6 transition ranges that
+/// can route to them.
 const INNER: &str = "0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.0.0.0/24, \
     192.168.0.0/16, 198.18.0.0/15, 224.0.0.0/3, ::/96, 64:ff9b::/32, 2001::/32, 2002::/16, fc00::/7, fe80::/9, ff00::/8";
 
-/// Which addresses may be reached.
+/// Determines which IP addresses notifications may be sent to.
 struct AddressPolicy {
     inner: Vec<Network>,
     permitted: Vec<Network>,
@@ -57,14 +58,15 @@ impl AddressPolicy {
         }
     }
 
-    /// The addresses of a host. The outer error is a refusal, the inner one a failure to resolve.
+    /// Resolves a host and checks its addresses. The outer error means that an address is not
+    /// allowed, and the inner error means that resolution failed.
     async fn resolve(&self, host: Host<&str>) -> Result<Result<Vec<IpAddr>, String>, String> {
         let addresses: Vec<IpAddr> = match host {
             Host::Ipv4(address) => vec![address.into()],
             Host::Ipv6(address) => vec![address.into()],
             Host::Domain(name) => match tokio::net::lookup_host((name, 0)).await {
                 Ok(found) => found.map(|address| address.ip()).collect(),
-                Err(_) => return Ok(Err(format!("the name {name} does not resolve"))),
+                Err(_) => return Ok(Err(format!("cannot resolve hostname {name}"))),
             },
         };
         addresses.iter().try_for_each(|address| self.check(*address))?;
@@ -84,17 +86,19 @@ impl Resolve for Resolver {
     }
 }
 
-/// Delivers over the machine's network. Cheap to clone.
+/// Delivers notifications over the host's network. Cheap to clone.
 #[derive(Clone)]
 pub struct RealNotificationSender {
     clock: Arc<dyn Clock>,
     policy: Arc<AddressPolicy>,
-    /// Made when it is first needed, because reading the machine's certificates takes a while.
+    /// The HTTP client. It is created on first use, because loading the host's root certificates is
+    /// slow.
     client: Arc<OnceLock<Result<reqwest::Client, String>>>,
 }
 
 impl RealNotificationSender {
-    /// Creates a courier that may reach public addresses, and those in the `permitted` networks.
+    /// Creates a sender that may connect to public addresses and to addresses in the `permitted`
+    /// networks.
     pub fn new(clock: Arc<dyn Clock>, permitted: Vec<Network>) -> Self {
         let inner = Network::parse_list(INNER).expect("the list is a constant");
         Self { clock, policy: Arc::new(AddressPolicy { inner, permitted }), client: Arc::default() }
@@ -110,7 +114,7 @@ impl RealNotificationSender {
     }
 
     async fn post(&self, url: Url, headers: Vec<(&'static str, String)>, body: String) -> Result<(), DeliveryError> {
-        // The client does not ask its resolver about addresses that are written as numbers.
+        // reqwest bypasses its resolver for IP address literals, so they must be checked here.
         if let Some(host @ (Host::Ipv4(_) | Host::Ipv6(_))) = url.host() {
             self.policy.resolve(host).await.flatten().map_err(DeliveryError::transient)?;
         }
@@ -135,15 +139,16 @@ impl RealNotificationSender {
             _ => RetryHint::Transient,
         };
         let redirect = if (300..400).contains(&status) { ", and redirects are not followed" } else { "" };
-        Err(DeliveryError { why: format!("the receiver answered {status}{redirect}"), outlook })
+        Err(DeliveryError { why: format!("the receiver responded with status {status}{redirect}"), outlook })
     }
 
-    /// Sends a mail. Outside of private networks, TLS is required.
+    /// Sends an email. TLS is required unless the server has a loopback address, or has a private
+    /// address and the URL contains no password.
     async fn mail(&self, url: Url, message: Message) -> Result<(), DeliveryError> {
         let host = url.host().ok_or_else(|| DeliveryError::transient("the URL has no host"))?;
         let addresses = self.policy.resolve(host.clone()).await.flatten().map_err(DeliveryError::transient)?;
         let address = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
-        let address = *address.ok_or_else(|| DeliveryError::transient("the name has no address"))?;
+        let address = *address.ok_or_else(|| DeliveryError::transient("the hostname has no IP address"))?;
         let parameters =
             || TlsParameters::new(host.to_string()).map_err(|error| DeliveryError::transient(error.to_string()));
         let (tls, port) = match url.scheme() {
@@ -160,8 +165,8 @@ impl RealNotificationSender {
         let sent = server.port(url.port().unwrap_or(port)).tls(tls).build::<Tokio1Executor>().send(message).await;
         sent.map(drop).map_err(|error| DeliveryError {
             why: match error.status() {
-                Some(code) => format!("the mail server answered {code}"),
-                None if error.is_response() => "the receiver does not speak SMTP".to_owned(),
+                Some(code) => format!("the mail server responded with code {code}"),
+                None if error.is_response() => "the mail server sent an invalid SMTP response".to_owned(),
                 None => first_cause(&error),
             },
             outlook: if error.status().is_some_and(|code| u16::from(code) >= 550) {
@@ -177,15 +182,15 @@ fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
     std::iter::successors(Some(error), |error| error.source()).last().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Parses the URL for a parcel, and builds its mail if it is one.
+/// Parses and validates the destination URL. If the message is an email, also builds the email.
 fn prepare(url: &str, parcel: &OutboundMessage) -> Result<(Url, Option<Message>), String> {
-    let url = Url::parse(url).map_err(|error| format!("the URL does not parse: {error}"))?;
+    let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
     let schemes = if matches!(parcel, OutboundMessage::Mail { .. }) { ["smtp", "smtps"] } else { ["https", "http"] };
     if !schemes.contains(&url.scheme()) || url.host().is_none() {
         return Err(format!("the URL must begin with {}:// or {}://, and have a host", schemes[0], schemes[1]));
     }
     let OutboundMessage::Mail { id, from, to, subject, text } = parcel else { return Ok((url, None)) };
-    let mailbox = |text: &String| text.parse().map_err(|_| format!("{text:?} is not a mail address"));
+    let mailbox = |text: &String| text.parse().map_err(|_| format!("{text:?} is not a valid email address"));
     let mut message =
         Message::builder().from(mailbox(from)?).subject(subject).message_id(Some(format!("<{id}@nethical>")));
     for recipient in to {
@@ -216,7 +221,7 @@ impl NotificationSender for RealNotificationSender {
                 ((url, None), OutboundMessage::Post { headers, body }) => courier.post(url, headers, body).boxed(),
                 ((url, message), _) => courier.mail(url, message.expect("a mail is prepared as one")).boxed(),
             };
-            let late = || Err(DeliveryError::transient(format!("no answer within {} s", TIMEOUT.as_secs())));
+            let late = || Err(DeliveryError::transient(format!("no response within {} s", TIMEOUT.as_secs())));
             timeout(&*courier.clock, TIMEOUT, delivery).await.unwrap_or_else(late)
         }
         .boxed()
@@ -258,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_status_of_an_answer_counts() {
+    async fn the_response_status_determines_the_result() {
         for (head, outlook) in [
             ("200 OK\r\ncontent-length: 999999999999", None),
             ("302 Found\r\nlocation: http://127.0.0.1:9/", Some(RetryHint::Transient)),
@@ -271,7 +276,7 @@ mod tests {
                 let (mut stream, _) = listener.accept().await.expect("a connection");
                 assert!(stream.read(&mut [0; 1_024]).await.expect("a request") > 0);
                 stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.expect("it is written");
-                // The answer never ends.
+                // Keep the connection open, so that the response never completes.
                 stream
             };
             let (sent, _open) = tokio::join!(courier("127.0.0.1").send(&url, post()), serve);

@@ -1,9 +1,10 @@
-//! The disk of a real machine, and a thread pool for long work.
+//! The production [`Disk`], and a thread pool for long-running work.
 //!
-//! Each file operation runs on one of tokio's blocking threads. This costs about ten microseconds;
-//! the sync behind it costs a hundred to some thousands. Nothing here retries a sync: after a
-//! failure the kernel may have dropped the pages, so a second sync could succeed without storing
-//! them.
+//! Each file operation runs on one of Tokio's blocking threads. This adds about 10 µs, which is
+//! small compared with the 100 µs to several milliseconds that an fsync takes.
+//!
+//! A failed fsync is never retried. The kernel may have dropped the dirty pages, so a second fsync
+//! could succeed without storing them.
 
 #![allow(clippy::disallowed_methods, reason = "this file is the seam to the real clock and the real disk")]
 
@@ -17,26 +18,29 @@ use futures::future::BoxFuture;
 
 use nethical_env::{Disk, File};
 
-/// Permissions of files: the log has names of tenants and rules in clear.
+/// File permissions. Only the owner has access, because the log contains tenant and rule names in
+/// plaintext.
 const FILE_MODE: u32 = 0o600;
 /// Permissions of directories.
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// Makes directories that only their owner can open.
+/// Returns a builder for directories that only their owner can access.
 fn private() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
     builder.mode(DIRECTORY_MODE);
     builder
 }
 
-/// A file that takes up space until the disk is full.
+/// The path of the reserve (ballast) file, which sets aside disk space that is released when the
+/// disk is full.
 type Reserve = Option<Arc<Path>>;
 
-/// Size of the parts in which the reserve is given up. Whoever else fills the disk takes what this
-/// node leaves of a part.
+/// Number of bytes released from the reserve file at a time. The step is small because another
+/// process that is filling the disk will consume any released space that this node does not use.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Makes the reserve smaller by a part. Returns false if nothing is left of it.
+/// Shrinks the reserve file by 4 MiB to free disk space. Returns `false` if the file was already
+/// empty.
 pub fn shrink_reserve(reserve: &Path) -> io::Result<bool> {
     let file = fs::OpenOptions::new().write(true).open(reserve)?;
     let length = file.metadata()?.len();
@@ -44,22 +48,23 @@ pub fn shrink_reserve(reserve: &Path) -> io::Result<bool> {
     Ok(length > 0)
 }
 
-/// Does work that needs space. If the disk is full, gives up the reserve, part by part.
+/// Runs an operation that needs disk space. While it fails because the disk is full, shrinks the
+/// reserve file step by step and retries.
 ///
-/// Never use this for a sync: after a failed one, written bytes may be gone.
+/// Never use this for an fsync, because written data may already be lost after a failed fsync.
 fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut done = work();
     while let (Err(error), Some(reserve)) = (&done, reserve)
         && error.kind() == io::ErrorKind::StorageFull
         && shrink_reserve(reserve).unwrap_or(false)
     {
-        tracing::error!(%error, "the disk is full: the node gives up a part of its reserve");
+        tracing::error!(%error, "the disk is full; releasing part of the reserved space");
         done = work();
     }
     done
 }
 
-/// A directory of the real file system.
+/// A [`Disk`] backed by a directory in the local file system.
 pub struct RealDisk {
     root: Arc<Path>,
     reserve: Reserve,
@@ -70,27 +75,28 @@ impl RealDisk {
     pub fn new(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root: PathBuf = root.into();
         private().recursive(true).create(&root)?;
-        // Directories of earlier releases were open to others.
+        // Earlier releases created directories that other users could access.
         if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(DIRECTORY_MODE)) {
-            tracing::warn!(%error, directory = %root.display(), "others on this machine may look into the data directory");
+            tracing::warn!(%error, directory = %root.display(), "cannot make the data directory private to this user");
         }
         Ok(Self { root: root.into(), reserve: None })
     }
 
-    /// Makes this file of the data directory smaller whenever anything finds the disk full.
+    /// Uses the named file in the data directory as a space reserve. The file is shrunk whenever an
+    /// operation fails because the disk is full.
     pub fn with_reserve(self, name: &str) -> Self {
         Self { reserve: Some(self.root.join(name).into()), ..self }
     }
 
-    /// Locks the directory for this process until the lock is dropped. Fails if another process has
-    /// it. Two nodes writing to one log would destroy it.
+    /// Locks the data directory until the returned lock is dropped, because two nodes writing to
+    /// the same log would corrupt it. Fails with `ResourceBusy` if another process holds the lock.
     pub fn lock(&self) -> io::Result<DirectoryLock> {
         let path = self.root.join("lock");
         let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(&path)?;
         match file.try_lock() {
             Ok(()) => Ok(DirectoryLock { _file: file }),
             Err(fs::TryLockError::WouldBlock) => {
-                let message = format!("another process uses {}", self.root.display());
+                let message = format!("another process is using {}", self.root.display());
                 Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
             }
             Err(fs::TryLockError::Error(error)) => Err(error),
@@ -107,7 +113,7 @@ impl RealDisk {
         Box::pin(unblock(move || work(path?)))
     }
 
-    /// Resolves a path below the root. Refuses any path that could leave it.
+    /// Resolves a path relative to the data directory, and rejects any path that could escape it.
     fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let relative = Path::new(path);
         let inside = relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
@@ -119,7 +125,7 @@ impl RealDisk {
     }
 }
 
-/// Holds a data directory for one process.
+/// An exclusive lock on a data directory, which is released on drop.
 pub struct DirectoryLock {
     _file: fs::File,
 }
@@ -130,7 +136,8 @@ pub struct RealBlockingPool {
 }
 
 impl RealBlockingPool {
-    /// A pool that runs at most this many jobs at a time. Others wait in order of arrival.
+    /// Creates a pool that runs at most `jobs_max` jobs at a time. Further jobs wait in arrival
+    /// order.
     pub fn new(jobs_max: usize) -> Self {
         Self { permits: Arc::new(tokio::sync::Semaphore::new(jobs_max)) }
     }
@@ -147,7 +154,7 @@ impl nethical_env::BlockingPool for RealBlockingPool {
         let permits = self.permits.clone();
         Box::pin(async move {
             let _held = permits.acquire_owned().await;
-            // A panic needs no handling here: the caller notices that no result came.
+            // A panic can be ignored here, because the caller detects that no result was sent.
             let _ = tokio::task::spawn_blocking(work).await;
         })
     }
@@ -155,22 +162,23 @@ impl nethical_env::BlockingPool for RealBlockingPool {
 
 /// Runs `work` on a blocking thread.
 ///
-/// A runtime that is shutting down accepts no more work. This is not a disk failure, so no error is
-/// returned. The call never ends; its caller is dropped with the runtime.
+/// If the runtime is shutting down and no longer accepts work, the future never completes, and the
+/// calling task is dropped with the runtime. Returning an error instead would make the shutdown
+/// look like a disk failure.
 pub(super) async fn unblock<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_cancelled() => std::future::pending().await,
-        Err(error) => Err(io::Error::other(format!("a disk operation did not end: {error}"))),
+        Err(error) => Err(io::Error::other(format!("a disk operation did not complete: {error}"))),
     }
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes file creations, renames and removals in it durable.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
 
-/// Creates a directory and its missing parents. Each is durable in its parent.
+/// Creates a directory and any missing parents, and syncs the parent of each new directory.
 fn create_directories(root: &Path, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut current = path;
@@ -199,7 +207,7 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in entries {
         let entry = entry?;
-        // Nethical only writes UTF-8 names; it ignores all others.
+        // Nethical creates only UTF-8 file names, so other names are ignored.
         if let (true, Ok(name)) = (entry.file_type()?.is_file(), entry.file_name().into_string()) {
             names.push(name);
         }
@@ -242,13 +250,15 @@ impl Disk for RealDisk {
     }
 }
 
-/// Size of one write of zeros. Linux caches a file in pieces (folios) as large as the write that
-/// made them, and each later write and sync walks through all blocks of its piece.
+/// Size of each write when a file is filled with zeros, in bytes. It is kept small because Linux
+/// caches a file in folios as large as the write that created them, and every later write and sync
+/// iterates over all blocks in its folio.
 const ZEROS_BYTES: u64 = 64 * 1024;
-/// Bytes of zeros between two syncs. The syncs of other files wait behind at most this many.
+/// Number of zero bytes written between syncs. It limits how much data the syncs of other files
+/// have to wait for.
 const ZEROS_SYNCED_BYTES: u64 = 16 * ZEROS_BYTES;
 
-/// An open file of the real file system.
+/// An open file in the local file system.
 struct RealFile {
     file: Arc<fs::File>,
     reserve: Reserve,
@@ -264,7 +274,7 @@ impl RealFile {
     }
 }
 
-/// Reads `length` bytes, or fewer if the file ends before.
+/// Reads `length` bytes at offset `at`, or fewer if the end of the file is reached.
 fn read_fully(file: &fs::File, at: u64, length: usize) -> io::Result<Bytes> {
     let end = file.metadata()?.len();
     let length = length.min(usize::try_from(end.saturating_sub(at)).unwrap_or(usize::MAX));
@@ -303,7 +313,8 @@ impl File for RealFile {
     fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
         self.unblock(|file| {
             file.sync_data()?;
-            // A file system may ignore this advice. Those commonly used for databases follow it.
+            // A file system may ignore `DontNeed`, but the file systems commonly used for databases
+            // honour it.
             rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
         })
     }
@@ -344,7 +355,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_written_is_read_back_after_reopening() {
+    async fn written_data_is_read_back_after_reopening() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
         disk.create_dir("a/b").await.unwrap();
@@ -369,7 +380,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_is_filled_with_zeros_to_the_byte() {
+    async fn a_file_is_filled_with_zeros_to_the_exact_length() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
         let file = disk.open("file", true).await.unwrap();
@@ -389,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn work_that_finds_the_disk_full_gets_the_reserve() {
+    fn the_reserve_is_released_when_the_disk_is_full() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("ballast");
         fs::File::create(&path).unwrap().set_len(5 * PART_BYTES).unwrap();
@@ -404,10 +415,10 @@ mod tests {
         assert_eq!((error.kind(), left()), (io::ErrorKind::StorageFull, 0));
     }
 
-    /// A task may finish its current step while its node stops. Regression test: a segment writer
-    /// that signed at that moment got a disk error and ended the process.
+    /// Regression test. A task may still be running while its node shuts down. An audit segment
+    /// writer that was signing at that moment used to get a disk error and terminate the process.
     #[test]
-    fn a_runtime_that_shuts_down_is_no_failure_of_the_disk() {
+    fn runtime_shutdown_is_not_reported_as_a_disk_failure() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

@@ -1,7 +1,7 @@
-//! Talks to services outside the cluster over HTTP. Implements [`HttpClient`].
+//! The production [`HttpClient`], used for services outside the cluster.
 //!
-//! Follows no redirects, uses no proxy and keeps no cookies. The size of an answer is bounded; its
-//! content is not checked here.
+//! It does not follow redirects, use a proxy or store cookies. It limits the size of a response but
+//! does not validate its content.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,29 +12,30 @@ use futures::future::BoxFuture;
 
 use nethical_env::{HTTP_RESPONSE_BYTES_MAX, HttpClient, HttpResponse};
 
-/// Maximum time for making a connection.
+/// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Talks over HTTP.
+/// An [`HttpClient`] based on reqwest.
 pub struct RealHttpClient {
     client: reqwest::Client,
-    /// Client for services that this machine trusts. Made when it is first needed, because reading
-    /// the machine's certificates takes a while.
+    /// A client that trusts the host's root certificates. It is created on first use, because
+    /// loading the certificates is slow.
     trusting: OnceLock<Result<reqwest::Client, String>>,
 }
 
 impl RealHttpClient {
-    /// Creates a client. Sends nothing yet.
+    /// Creates a client without opening any connections.
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be created.
     pub fn new() -> Result<Self, reqwest::Error> {
-        // Witnesses are reached in clear text, because what they get is public and signed.
+        // This client needs no root certificates. Witnesses are contacted over plain HTTP, because
+        // the data sent to them is public and signed.
         Ok(Self { client: client(rustls::RootCertStore::empty())?, trusting: OnceLock::new() })
     }
 }
 
-/// Returns the TLS configuration of a client that trusts these authorities.
+/// Returns a TLS client configuration that trusts the given certificate authorities.
 pub(crate) fn tls(authorities: rustls::RootCertStore) -> rustls::ClientConfig {
     rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -43,15 +44,15 @@ pub(crate) fn tls(authorities: rustls::RootCertStore) -> rustls::ClientConfig {
         .with_no_client_auth()
 }
 
-/// Loads the authorities that this machine trusts. Skips broken certificates, which some machines
-/// store among the good ones.
+/// Loads the host's trusted root certificates. Invalid certificates, which some system stores
+/// contain, are skipped.
 pub(crate) fn native_root_certificates() -> rustls::RootCertStore {
     let mut authorities = rustls::RootCertStore::empty();
     authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     authorities
 }
 
-/// Creates a client that trusts these authorities.
+/// Creates an HTTP client that trusts the given certificate authorities.
 fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
         .tls_backend_preconfigured(tls(authorities))
@@ -61,21 +62,22 @@ fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest
         .build()
 }
 
-/// Sends a request and reads a bounded answer.
+/// Sends a request and reads the response. Fails if the body exceeds [`HTTP_RESPONSE_BYTES_MAX`].
 async fn answer(request: reqwest::RequestBuilder) -> Result<HttpResponse, String> {
     let mut answer = request.send().await.map_err(|error| cause(&error))?;
     let status = answer.status().as_u16();
     let mut body = BytesMut::new();
     while let Some(chunk) = answer.chunk().await.map_err(|error| cause(&error))? {
         if body.len() + chunk.len() > HTTP_RESPONSE_BYTES_MAX {
-            return Err(format!("the answer has more than {HTTP_RESPONSE_BYTES_MAX} bytes"));
+            return Err(format!("the response is larger than {HTTP_RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
     Ok(HttpResponse { status, body: body.freeze() })
 }
 
-/// Returns a failure with its first cause, which says more than the outermost one.
+/// Formats an error together with its root cause, which is more informative than the top-level
+/// message.
 fn cause(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     causes.last().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))

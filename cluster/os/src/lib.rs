@@ -1,5 +1,5 @@
-//! The cluster's interfaces on a real machine: QUIC between nodes, files, a local index and object
-//! stores.
+//! Production implementations of the `nethical_env` traits, including the QUIC transport between
+//! nodes, file access, a local key-value store and object storage.
 
 pub mod courier;
 pub mod disk;

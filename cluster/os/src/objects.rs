@@ -1,10 +1,15 @@
-//! The cluster's object store: a directory, S3 or a compatible service, Google Cloud Storage or
-//! Azure Blob Storage. It holds old audit segments.
+//! The cluster's object store, which holds old audit segments. It can be a directory, S3 or an
+//! S3-compatible service, Google Cloud Storage or Azure Blob Storage.
 //!
-//! The crate object_store talks to all of them; only this module uses it. This module adds the
-//! guarantees of [`ObjectStorage`]. Every call ends. Few calls run at a time. No call reads more than was
-//! asked for. Objects in a directory are synced before they are acknowledged. Returned bytes are
-//! neither trusted nor inspected here. Retries are few, because the callers try again later.
+//! This is the only module that uses the `object_store` crate, which supports all of these
+//! backends. The module adds the guarantees of [`ObjectStorage`]:
+//!
+//! - Every call has a timeout, and only a few calls run concurrently.
+//! - No call reads more bytes than were requested.
+//! - Objects in a directory are synced to disk before the write is acknowledged.
+//!
+//! This module does not inspect or verify the returned bytes. It retries only a few times, because
+//! callers retry later.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -28,25 +33,27 @@ mod transport;
 
 pub use place::StoreLocation;
 
-/// Maximum number of calls at a time. Others wait within their own time limit. Each call holds at
-/// most one object in memory.
+/// Maximum number of concurrent calls. Further calls wait, and the wait counts against their
+/// timeout. Each call holds at most one object in memory.
 const CALLS_MAX: usize = 8;
-/// Maximum number of names in one listing. A name takes some hundred bytes of memory.
+/// Maximum number of objects in one listing. Each listed object uses a few hundred bytes of memory.
 const LISTED_MAX: usize = 1_000_000;
 /// Time limit for storing an object.
 const PUT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for reading an object.
 const GET_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a listing. Stores return a thousand names per request.
+/// Time limit for a listing. A listing can take many requests, because stores return 1,000 names
+/// per request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for a removal.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Error codes of stores for a missing bucket.
+/// The error codes that stores return for a missing bucket.
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
-/// Maximum characters kept of a store's error message. Some stores return whole pages.
+/// Maximum number of characters kept from a store's error message. Some stores return entire web
+/// pages.
 const WORDS_MAX: usize = 400;
 
-/// An object store. Clones share it.
+/// A handle to an object store. Clones refer to the same store.
 #[derive(Clone)]
 pub struct RealObjectStorage {
     inner: Arc<Inner>,
@@ -55,20 +62,22 @@ pub struct RealObjectStorage {
 struct Inner {
     clock: Arc<dyn Clock>,
     store: Box<dyn ObjectStore>,
-    /// Directory of the objects, if the store is one.
+    /// The root directory, if the store is a directory.
     directory: Option<PathBuf>,
-    /// Prefix of every name. May be empty.
+    /// The prefix added to every object name. It may be empty.
     prefix: Path,
     calls: Semaphore,
 }
 
 impl RealObjectStorage {
-    /// Opens the store at a place. Reads credentials, endpoints and other settings from
-    /// `environment`, under the names used by the stores' own tools (`AWS_…`, `GOOGLE_…`,
-    /// `AZURE_…`). Sends nothing yet, so a node starts even if its store is unreachable.
+    /// Opens the store at a location. It sends no requests, so a node can start even if its store
+    /// is unreachable.
+    ///
+    /// Credentials, endpoints and other settings are read from `environment`, using the same
+    /// variable names as the providers' own tools (`AWS_…`, `GOOGLE_…` and `AZURE_…`).
     ///
     /// # Errors
-    /// Returns a sentence that says what to do if the place cannot be used.
+    /// If the location cannot be used, returns a message that explains how to fix it.
     pub fn open(
         place: &StoreLocation,
         environment: &[(String, String)],
@@ -83,7 +92,7 @@ impl RealObjectStorage {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Waits for a free slot and runs `work`, both within `max_wait`.
+    /// Waits for a concurrency permit and runs `work`. The timeout `max_wait` covers both steps.
     fn call<T: Send + 'static>(
         &self,
         max_wait: Duration,
@@ -97,7 +106,7 @@ impl RealObjectStorage {
                 work.await
             };
             let in_time = timeout(inner.clock.as_ref(), max_wait, in_turn).await;
-            in_time.unwrap_or_else(|| Err(unavailable(format!("no answer within {} s", max_wait.as_secs()))))
+            in_time.unwrap_or_else(|| Err(unavailable(format!("no response within {} s", max_wait.as_secs()))))
         })
     }
 }
@@ -132,16 +141,16 @@ impl ObjectStorage for RealObjectStorage {
 }
 
 impl Inner {
-    /// Checks that the directory still exists. Otherwise all objects would seem missing, and the
-    /// next put would create the directory again.
+    /// Checks that the store's directory still exists. Without this check, all objects would appear
+    /// to be missing and the next `put` would recreate the directory.
     async fn check_exists(&self) -> Result<(), ObjectError> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
-        let message = format!("{} is not a directory any more", directory.display());
+        let message = format!("{} is no longer a directory", directory.display());
         let exists = disk::unblock(move || Ok(directory.is_dir())).await;
         if exists.is_ok_and(|exists| exists) { Ok(()) } else { Err(unavailable(message)) }
     }
 
-    /// Path of a named object within the store.
+    /// Validates an object name and returns its full path in the store.
     fn path(&self, name: &str) -> Result<Path, ObjectError> {
         match Path::parse(name) {
             Ok(path) if path.as_ref() == name && !name.is_empty() => Ok(self.below(&path)),
@@ -169,7 +178,7 @@ impl Inner {
         let length = got.range.end - got.range.start;
         let asked = range.end - range.start;
         if got.range.start != range.start || length > asked {
-            return Err(unavailable(format!("asked for bytes {range:?}, it gives {:?}", got.range)));
+            return Err(unavailable(format!("requested bytes {range:?}, but received {:?}", got.range)));
         }
         if let GetResultPayload::File(..) = &got.payload {
             return got.bytes().await.map_err(fault);
@@ -178,18 +187,19 @@ impl Inner {
         let mut bytes = BytesMut::with_capacity(length as usize);
         while let Some(chunk) = chunks.try_next().await.map_err(fault)? {
             if (bytes.len() + chunk.len()) as u64 > length {
-                return Err(unavailable("it gives more bytes than it says".to_owned()));
+                return Err(unavailable("the response is longer than its declared length".to_owned()));
             }
             bytes.extend_from_slice(&chunk);
         }
         match bytes.len() as u64 == length {
             true => Ok(bytes.freeze()),
-            false => Err(unavailable("it gives fewer bytes than it says".to_owned())),
+            false => Err(unavailable("the response is shorter than its declared length".to_owned())),
         }
     }
 
-    /// Returns no bytes if the range begins at or after the object's end. Stores refuse such a
-    /// range, each with a different message.
+    /// Returns an empty result if a read failed because its range starts at or after the end of the
+    /// object. It checks the object's size, because each store rejects such a range with a
+    /// different message.
     async fn empty_if_past_end(&self, path: &Path, start: u64, error: Error) -> Result<Bytes, ObjectError> {
         if let Error::Generic { .. } = &error
             && let Ok(found) = self.store.head(path).await
@@ -209,7 +219,7 @@ impl Inner {
                 return Err(unavailable(format!("more than {count_max} objects in {directory:?}")));
             }
             let Some(inside) = object.location.prefix_match(&self.prefix) else {
-                return Err(unavailable(format!("{} was not asked for", object.location)));
+                return Err(unavailable(format!("listed object {} is outside the requested prefix", object.location)));
             };
             objects.push(ObjectInfo { name: Path::from_iter(inside).into(), bytes: object.size });
         }
@@ -221,17 +231,17 @@ impl Inner {
         let path = self.path(name)?;
         match self.store.delete(&path).await.map_err(fault) {
             Ok(()) => {}
-            // On removal, Azure reports a missing container like a missing object. A read tells
-            // them apart.
+            // For a deletion, Azure reports a missing container in the same way as a missing
+            // object. A read distinguishes the two cases.
             Err(ObjectError::Missing) => match self.read(&path, 0..1).await {
                 Err(ObjectError::Missing) => {}
                 Err(error) => return Err(error),
-                Ok(_) => return Err(unavailable(format!("it has {name:?} and does not find it to remove"))),
+                Ok(_) => return Err(unavailable(format!("{name:?} exists, but deleting it returned \"not found\""))),
             },
             Err(error) => return Err(error),
         }
-        // The crate syncs a directory after a put, but not after a removal. An erased object must
-        // not come back after a power failure.
+        // `object_store` syncs the directory after a put but not after a deletion. Sync it here, so
+        // that an erased object cannot reappear after a power loss.
         let Some(file) = self.directory.as_ref().map(|directory| directory.join(self.prefix.as_ref()).join(name))
         else {
             return Ok(());
@@ -247,8 +257,8 @@ fn unavailable(why: String) -> ObjectError {
     ObjectError::Unavailable(why)
 }
 
-/// Turns a store's error into one about an object. A missing bucket gives the same error as a
-/// missing object, but says nothing about the object.
+/// Converts a store's error to an [`ObjectError`]. `object_store` reports both a missing bucket and
+/// a missing object as `NotFound`, but only a missing object becomes [`ObjectError::Missing`].
 fn fault(error: Error) -> ObjectError {
     let words = error.to_string();
     match error {
@@ -257,7 +267,8 @@ fn fault(error: Error) -> ObjectError {
     }
 }
 
-/// Turns a store's error into a message short enough for a log.
+/// Converts a store's error to [`ObjectError::Unavailable`], with a message that is short enough to
+/// log.
 fn refusal(error: Error) -> ObjectError {
     let mut words = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some((end, _)) = words.char_indices().nth(WORDS_MAX) {

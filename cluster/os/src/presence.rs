@@ -1,7 +1,9 @@
-//! Table of nodes heard from recently. Implements [`Directory`] without any other process.
+//! An in-memory [`Directory`] that tracks which nodes have recently been in contact. It needs no
+//! external service.
 //!
-//! Advisory only, for status and administration. A missing node may be alive, and a present one may
-//! be gone, so nothing that must be safe may depend on this table.
+//! The table is advisory and is used only for status reports and administration. A node that is
+//! reported as absent may be running, and a node that is reported as present may have failed. No
+//! safety property may depend on this table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +14,11 @@ use parking_lot::Mutex;
 use nethical_env::{Clock, Directory};
 use nethical_protocol::ids::NodeId;
 
-/// A node that stays silent for longer is absent.
+/// How long a node is considered present after its last contact.
 pub const PRESENT_FOR: Duration = Duration::from_secs(3);
 
-/// Nodes heard from, with the time. Only members are heard, so the table never outgrows their
-/// number.
+/// The time of the last contact with each node. Only cluster members can make contact, so the
+/// number of members limits the table's size.
 pub struct PresenceTable {
     own: NodeId,
     clock: Arc<dyn Clock>,
@@ -24,7 +26,7 @@ pub struct PresenceTable {
 }
 
 impl PresenceTable {
-    /// Creates the table of node `own`, which always counts itself as present.
+    /// Creates the table for node `own`, which is always considered present.
     pub fn new(own: NodeId, clock: Arc<dyn Clock>) -> Self {
         Self { own, clock, heard: Mutex::new(BTreeMap::new()) }
     }
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_is_present_for_three_seconds_after_it_was_heard() {
+    async fn a_node_is_present_for_three_seconds_after_its_last_contact() {
         let clock = Arc::new(RealClock::new());
         let table = PresenceTable::new(NodeId(2), clock.clone());
         table.record_contact(NodeId(3), clock.now());

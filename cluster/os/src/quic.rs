@@ -1,30 +1,33 @@
-//! The production [`Transport`]: calls between nodes over QUIC, with certificates on both sides
-//! (ARCHITECTURE 16).
+//! The production [`Transport`], which carries calls between nodes over QUIC with mutual TLS.
 //!
-//! Carries all calls between two nodes, such as forwarded decisions and log replication, as plain
-//! bytes. Never retries a call. Never reorders calls within a lane. Never answers `NotSent` for a
-//! call that may have left this machine.
+//! All calls between two nodes, such as forwarded decisions and log replication, are sent as opaque
+//! bytes. The transport never retries a call and never reorders calls within a lane. It returns
+//! `NotSent` only if the call certainly did not leave this host.
 //!
 //! ```text
-//! calling node:    call ─▶ bounded lane queue ─▶ lane task ─▶ stream, one write per batch
-//! answering node:  stream ─▶ gate ─▶ Service::handle, in order ─▶ future
-//!                  ─▶ stream, answers in order of completion
-//! calling node:    stream ─▶ caller with the answer's number
+//! client:  call ─▶ bounded lane queue ─▶ lane task ─▶ stream, one write per batch
+//! server:  stream ─▶ gate ─▶ Service::handle, in order ─▶ future
+//!          ─▶ stream, responses in order of completion
+//! client:  stream ─▶ caller with the matching call number
 //! ```
 //!
-//! A peer is known by a name, which is looked up before each dial. Only members of the cluster may
-//! call a node; [`Transport::set_members`] says who they are.
+//! A peer's address is a `host:port` name that is resolved before each connection attempt. Only the
+//! cluster members passed to [`Transport::set_members`] may call a node.
 //!
-//! Each node opens two connections to each peer: one only for [`Lane::Pulse`], one for all other
-//! lanes. It sends its own calls over them; the peer sends its calls over its own two. Each lane is
-//! one long-lived stream, which begins with a hello frame naming the lane and the cluster. If a
-//! connection fails, its unanswered calls fail with `Lost`. Calls not yet written wait for the next
-//! connection; if a dial fails, they fail with `NotSent`.
+//! Each node opens two connections to each peer: one for [`Lane::Pulse`] and one for all other
+//! lanes. A node sends calls only on the connections that it opened. Each lane is one long-lived
+//! stream, which starts with a hello frame that identifies the lane and the cluster. If a
+//! connection fails, its in-flight calls fail with `Lost`. Calls that have not been written yet
+//! wait for the next connection, and fail with `NotSent` if that connection attempt fails.
 //!
-//! Limits: A dead machine is noticed after three seconds of silence; callers set their own
-//! deadlines. A body above 4 KiB is a slice of the 64 KiB block in which it arrived, so copy the
-//! parts to keep. There is no revocation list: the certificate of a node that left the cluster is
-//! valid until it expires, but members refuse the node. A stolen key of a member passes.
+//! # Limitations
+//! - A failed host is detected only after three seconds without traffic, so callers set their own
+//!   deadlines.
+//! - A body larger than 4 KiB is a slice of the 64 KiB buffer in which it arrived. Copy any part
+//!   that you need to keep.
+//! - There is no certificate revocation list. The certificate of a removed node stays valid until
+//!   it expires, but members reject that node. The stolen private key of a current member is
+//!   accepted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -75,45 +78,48 @@ pub use tls::node_of_certificate;
 
 /// Options of a transport.
 pub struct QuicOptions {
-    /// This node.
+    /// Id of this node.
     pub node: NodeId,
-    /// Id of the cluster's keys. Nodes with other keys are refused, even with the same authority.
+    /// Id of the cluster's keyring. Nodes with a different keyring are rejected, even if they use
+    /// the same certificate authority.
     pub keyring_id: [u8; 32],
-    /// Socket at which peers reach this node, their resolver, and cryptography for handshakes.
+    /// The socket on which this node listens, the resolver for peer addresses and the TLS crypto
+    /// provider.
     pub stack: NetworkStack,
-    /// First table of members and their names, as in [`Transport::set_members`].
+    /// The initial cluster members and their addresses, as in [`Transport::set_members`].
     pub peers: BTreeMap<NodeId, String>,
-    /// This node's certificate, followed by the certificates up to the authority. Must name
-    /// `node-<id>.nethical`.
+    /// This node's certificate, followed by any intermediate certificates. It must be issued for
+    /// the DNS name `node-<id>.nethical`.
     pub certificate_chain: Vec<CertificateDer<'static>>,
     /// The certificate's private key.
     pub key: PrivateKeyDer<'static>,
-    /// Certificate authorities accepted for peers.
+    /// The certificate authorities that are trusted to issue peer certificates.
     pub ca: Vec<CertificateDer<'static>>,
-    /// Bounds of each lane's queue per peer.
+    /// Size limits of the send queue for each lane and peer.
     pub queue: QueueBounds,
 }
 
-/// Reasons why a transport cannot be created.
+/// An error that prevents the transport from being created.
 #[derive(Debug, thiserror::Error)]
 pub enum QuicError {
-    /// Certificate, key or authority cannot be used.
-    #[error("certificates between nodes: {0}")]
+    /// The certificate, private key or CA certificates are invalid.
+    #[error("invalid peer TLS configuration: {0}")]
     Certificates(String),
-    /// The socket cannot listen at the address.
-    #[error("listening for peers on {address}: {error}")]
+    /// The socket cannot be bound to the address.
+    #[error("cannot listen for peers on {address}: {error}")]
     Listen {
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
-        /// Cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The socket has no address.
-    #[error("the socket for peers: {0}")]
+    /// The socket's local address cannot be determined.
+    #[error("cannot use the peer socket: {0}")]
     Socket(io::Error),
 }
 
-/// The transport of one node. All its tasks end with the scope in which it was bound.
+/// The QUIC transport of one node. Its tasks are cancelled when the scope passed to
+/// [`QuicPeerTransport::bind`] is killed.
 pub struct QuicPeerTransport {
     local: Arc<LocalEndpoint>,
     provider: Arc<CryptoProvider>,
@@ -123,8 +129,8 @@ pub struct QuicPeerTransport {
 }
 
 impl QuicPeerTransport {
-    /// Takes over the socket and starts dialling the peers. Incoming connections wait until
-    /// [`Transport::serve`].
+    /// Takes ownership of the socket and starts connecting to the peers. Incoming connections wait
+    /// until [`Transport::serve`] is called.
     pub fn bind(scope: Scope, clock: Arc<dyn Clock>, options: QuicOptions) -> Result<Arc<Self>, QuicError> {
         let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
@@ -156,10 +162,12 @@ impl QuicPeerTransport {
         Ok(transport)
     }
 
-    /// Uses another certificate and other authorities for new connections. Open ones stay.
+    /// Replaces the certificate, private key and trusted CAs for new connections. Existing
+    /// connections stay open.
     ///
     /// # Errors
-    /// Changes nothing if the certificate does not name this node, or is not the key's.
+    /// Fails without changing anything if the certificate is not issued for this node or does not
+    /// match the key.
     pub fn renew(
         &self,
         chain: Vec<CertificateDer<'static>>,
@@ -174,32 +182,33 @@ impl QuicPeerTransport {
         Ok(())
     }
 
-    /// Address at which this node listens.
+    /// Returns the address on which this node listens.
     #[cfg(test)]
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.local.endpoint.local_addr()
     }
 
-    /// Counts so far, for metrics and tests.
+    /// Returns the current values of the transport's counters, for metrics and tests.
     pub fn counts(&self) -> TransportCounts {
         self.local.counters.read()
     }
 
-    /// Tells the peers that this node stops. Waits until they have confirmed, at most three
-    /// seconds.
+    /// Notifies the peers that this node is shutting down, and waits up to three seconds for the
+    /// connections to close.
     pub async fn close(&self) {
-        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
+        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node is shutting down");
         nethical_env::timeout(&*self.local.clock, transport::IDLE_TIMEOUT, self.local.endpoint.wait_idle()).await;
     }
 
-    /// Waits until a peer says that another process runs as this node. Returns its words.
+    /// Waits until a peer reports that another process is running with this node's id, and returns
+    /// the peer's message.
     pub async fn refused_as_duplicate(&self) -> String {
         let mut duplicate = self.local.duplicate.subscribe();
         duplicate.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
 
-    /// Waits until more than half of the peers refuse this node because they belong to another
-    /// cluster. Returns them.
+    /// Waits until more than half of the peers have rejected this node because they belong to
+    /// another cluster, and returns those peers.
     pub async fn refused_as_foreign(&self) -> Vec<NodeId> {
         let mut changes = self.local.foreign.subscribe();
         loop {
@@ -209,7 +218,7 @@ impl QuicPeerTransport {
             if refusing.len() * 2 > peers.len() {
                 return refusing;
             }
-            // The sender lives as long as `self`.
+            // This cannot fail, because the sender lives as long as `self`.
             let _ = changes.changed().await;
         }
     }
@@ -219,11 +228,11 @@ impl QuicPeerTransport {
         Arc::new(Peer::start(dialer, name, self.bounds))
     }
 
-    /// Handles a call to this node itself: without network, in the same order.
+    /// Handles a call from this node to itself. It bypasses the network and preserves call order.
     fn call_self(&self, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         let to = self.local.node;
         let Some(service) = self.service.get() else {
-            return refuse(to, "this node does not serve yet");
+            return refuse(to, "this node is not serving calls yet");
         };
         let work = service.handle(to, lane, kind, body);
         let sleep = self.local.clock.sleep(deadline);
@@ -231,7 +240,7 @@ impl QuicPeerTransport {
             tokio::select! {
                 biased;
                 answer = work => Ok(answer),
-                () = sleep => Err(TransportError::Lost { to, why: "the deadline ran out".into() }),
+                () = sleep => Err(TransportError::Lost { to, why: "deadline exceeded".into() }),
             }
         }
         .boxed()
@@ -243,7 +252,7 @@ fn check_name(node: NodeId, chain: &[CertificateDer<'static>]) -> Result<(), Qui
         return Ok(());
     }
     let name = tls::name_of_node(node);
-    Err(QuicError::Certificates(format!("the node's own certificate does not name {name}")))
+    Err(QuicError::Certificates(format!("this node's certificate is not issued for {name}")))
 }
 
 type ResponseFuture = BoxFuture<'static, Result<Bytes, TransportError>>;
@@ -255,7 +264,7 @@ fn refuse(to: NodeId, why: impl Into<String>) -> ResponseFuture {
 impl Transport for QuicPeerTransport {
     fn call(&self, to: NodeId, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         if body.len() > FRAME_BYTES_MAX {
-            return refuse(to, format!("{} bytes; at most {FRAME_BYTES_MAX} fit a frame", body.len()));
+            return refuse(to, format!("message of {} bytes exceeds the limit of {FRAME_BYTES_MAX}", body.len()));
         }
         if to == self.local.node {
             return self.call_self(lane, kind, body, deadline);
@@ -264,8 +273,9 @@ impl Transport for QuicPeerTransport {
             return refuse(to, "no such peer");
         };
         if let Some(why) = peer.refuses(lane) {
-            // The peer has failed repeatedly. Answer soon, so that the caller tries another node.
-            // But do not answer at once, or a caller that retries here would spin.
+            // The circuit breaker is open because connections to the peer keep failing. Fail
+            // quickly, so that the caller can try another node. The short delay prevents a caller
+            // that retries this peer from spinning.
             let pause = self.local.clock.sleep(deadline.min(dial::BREAKER_PAUSE));
             return pause.map(move |()| Err(TransportError::NotSent { to, why })).boxed();
         }
@@ -280,13 +290,13 @@ impl Transport for QuicPeerTransport {
         self.local.scope.spawn(accept::PeerAcceptor::new(self.local.clone(), service).run());
     }
 
-    /// Redials a member whose name changed. The calls of a removed one that are still unanswered
-    /// fail.
+    /// Reconnects to members whose address has changed. Pending calls to a removed member fail.
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         let others = || members.iter().filter(|(node, _)| **node != self.local.node);
         let mut peers = self.peers.write();
         peers.retain(|node, _| members.contains_key(node));
-        // A member without a name has not said yet where it is. It may call this node.
+        // A member with an empty address has not announced its address yet. It cannot be called,
+        // but it may call this node.
         for (node, name) in others().filter(|(_, name)| !name.is_empty()) {
             match peers.get(node) {
                 Some(peer) => peer.move_to(name),
@@ -303,7 +313,7 @@ impl Transport for QuicPeerTransport {
 
 impl Drop for QuicPeerTransport {
     fn drop(&mut self) {
-        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
+        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node is shutting down");
     }
 }
 

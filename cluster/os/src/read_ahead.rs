@@ -1,10 +1,9 @@
-//! Reads whole files, one ahead of the consumer: while one file is verified, the next one is read
-//! from disk. For tools on the files of a stopped node. A running node reads only through
-//! [`Disk`](nethical_env::Disk).
+//! Reads a sequence of files with read-ahead, so that the next file is loaded while the current one
+//! is verified. It is meant for offline tools that process the files of a stopped node. A running
+//! node reads only through [`Disk`](nethical_env::Disk).
 //!
-//! Files arrive in the given order, and each is read once. An unreadable file arrives as empty
-//! bytes in its place; the caller decides what that means. The result therefore never depends on
-//! timing.
+//! Each file is read once and delivered in the given order, so the result never depends on timing.
+//! An unreadable file is delivered as an empty buffer, and the caller decides how to handle it.
 
 #![allow(
     clippy::disallowed_methods,
@@ -19,13 +18,15 @@ use std::thread;
 
 use rustix::fs::{Advice, fadvise};
 
-/// Passes the contents of files to `consume`, in order. At most two files are in memory: the
-/// current one and the next. A segment file has about 64 MiB. If `consume` stops early, the rest is
-/// not read.
+/// Passes the contents of the files to `consume`, in order. If `consume` returns early, the
+/// remaining files are not read.
+///
+/// At most two files are in memory at a time: the current file and the next. A segment file is
+/// about 64 MiB.
 pub fn read_ahead<T>(paths: &[PathBuf], consume: impl FnOnce(&mut dyn Iterator<Item = Vec<u8>>) -> T) -> T {
     thread::scope(|scope| {
-        // The channel has no buffer: the reader holds one file until it is taken, then reads the
-        // next.
+        // The channel is unbuffered, so the reader thread waits for each file to be taken before it
+        // reads the next one.
         let (sender, receiver) = sync_channel(0);
         scope.spawn(move || {
             let mut contents = paths.iter().map(|path| read(path).unwrap_or_default());
@@ -36,11 +37,12 @@ pub fn read_ahead<T>(paths: &[PathBuf], consume: impl FnOnce(&mut dyn Iterator<I
     })
 }
 
-/// Reads a whole file. Tells the kernel to load all of it, so that many disk reads run in parallel.
+/// Reads a whole file. It asks the kernel to prefetch the entire file, so that many disk reads run
+/// in parallel.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     for advice in [Advice::Sequential, Advice::WillNeed] {
-        // Without support for this advice, reading is only slower.
+        // Ignore errors. If `fadvise` is unsupported, the read still works but is slower.
         let _ = fadvise(&file, 0, None, advice);
     }
     let mut bytes = Vec::new();
@@ -60,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn files_come_in_order_and_one_that_does_not_read_is_empty_in_its_place() {
+    fn files_arrive_in_order_and_unreadable_files_are_empty() {
         let (directory, mut paths) = files(5);
         std::fs::remove_file(&paths[2]).unwrap();
         paths[3] = directory.path().to_owned();
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stops_early_is_not_held_up() {
+    fn a_consumer_that_stops_early_does_not_block() {
         let (_directory, paths) = files(5);
         assert_eq!(read_ahead(&paths, |files| files.next()), Some(vec![0; 3]));
         assert_eq!(read_ahead(&paths, |_| 7), 7);

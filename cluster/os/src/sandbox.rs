@@ -1,11 +1,12 @@
-//! Implements [`Sandbox`] with a child process for each run.
+//! Implements [`Sandbox`] by starting a child process for each computation.
 //!
-//! The parent starts its own executable with an internal argument, on which `main` calls [`serve`].
+//! The parent runs its own executable with an internal argument that makes `main` call [`serve`].
 //! The child sets its resource limits, reads its input from stdin and writes its output to stdout.
-//! The parent tells from the fatal signal which limit was exceeded. This contains resource use; it
-//! does not restrict system calls.
+//! If the child is killed, the parent infers from the signal which limit was exceeded. The sandbox
+//! limits resource use only, and does not restrict system calls.
 //!
-//! Only Linux counts mapped memory against `RLIMIT_DATA`. Elsewhere, the other limits apply.
+//! The memory limit applies only on Linux, because only Linux counts mapped memory against
+//! `RLIMIT_DATA`. The other limits apply on all platforms.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -24,27 +25,27 @@ use tokio::sync::Semaphore;
 use nethical_env::sandbox::{Sandbox, SandboxError};
 use nethical_env::{Clock, timeout};
 
-/// Most children at a time.
+/// Maximum number of concurrent child processes.
 const CHILDREN_MAX: usize = 2;
-/// Most bytes that are read of a child's output. A child that writes more fails.
+/// Maximum number of bytes read from a child's stdout. A child that writes more fails.
 const OUTPUT_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Most bytes that are read of a child's error messages.
+/// Maximum number of bytes read from a child's stderr.
 const STDERR_BYTES_MAX: u64 = 4 * 1024;
 
-/// Limits of one run.
+/// Resource limits for one sandboxed computation.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// CPU time.
+    /// Maximum CPU time, in seconds.
     pub cpu_s: u64,
-    /// Writable memory apart from the stack.
+    /// Maximum writable memory in bytes, excluding the stack.
     pub memory_bytes: u64,
-    /// Size of the stack that the function allocates for itself.
+    /// Size in bytes of the stack that the sandboxed function allocates for itself.
     pub stack_bytes: u64,
-    /// Wall-clock time, including the wait for other runs.
+    /// Maximum wall-clock time, including the time spent queued behind other computations.
     pub timeout: Duration,
 }
 
-/// Starts a child process for each run.
+/// A [`Sandbox`] that starts a child process for each computation.
 pub struct ProcessSandbox {
     clock: Arc<dyn Clock>,
     argument: &'static str,
@@ -53,7 +54,8 @@ pub struct ProcessSandbox {
 }
 
 impl ProcessSandbox {
-    /// If this executable is started with `argument`, it must call [`serve`] with the same limits.
+    /// Creates a sandbox. When the current executable is started with `argument`, it must call
+    /// [`serve`] with the same limits.
     pub fn new(clock: Arc<dyn Clock>, argument: &'static str, limits: Limits) -> Self {
         Self { clock, argument, limits, permits: Arc::new(Semaphore::new(CHILDREN_MAX)) }
     }
@@ -85,8 +87,9 @@ async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::proc
         .arg0("nethical")
         .arg(argument)
         .env_clear()
-        // By default mimalloc maps 1 GiB as writable at its first allocation. That would exceed
-        // `RLIMIT_DATA` at once, and allocations inside of it would not be counted.
+        // By default, mimalloc maps 1 GiB of writable memory on its first allocation. That would
+        // immediately exceed `RLIMIT_DATA`, and allocations inside that mapping would not be
+        // counted.
         .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -98,19 +101,21 @@ async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::proc
         return Err(io::Error::other("the child has no pipes"));
     };
 
-    // A write fails if the child has died. Its status then has the reason.
+    // The write fails if the child has died. The error is ignored, because the exit status gives
+    // the reason.
     let write = async move { stdin.write_all(&input).await };
     let (_, stdout, stderr) =
         futures::future::join3(write, read_up_to(stdout, OUTPUT_BYTES_MAX), read_up_to(stderr, STDERR_BYTES_MAX)).await;
     Ok(std::process::Output { status: child.wait().await?, stdout: stdout?, stderr: stderr? })
 }
 
-/// Path of the running executable. On Linux it stays valid after an upgrade has replaced the file.
+/// Returns the path of the running executable. On Linux, the path stays valid even after an upgrade
+/// has replaced the file.
 fn own_executable() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok(PathBuf::from("/proc/self/exe")) } else { std::env::current_exe() }
 }
 
-/// Reads a pipe to its end or to the limit, and closes it.
+/// Reads a pipe until EOF or `bytes_max`, and then closes it.
 async fn read_up_to(pipe: impl AsyncRead + Unpin, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut limited = AsyncReadExt::take(pipe, bytes_max);
@@ -118,7 +123,7 @@ async fn read_up_to(pipe: impl AsyncRead + Unpin, bytes_max: u64) -> io::Result<
     Ok(bytes)
 }
 
-/// The reason for which a child ended without success.
+/// Determines why a child failed, from its exit status and stderr.
 fn failure(status: ExitStatus, stderr: &str, limits: Limits) -> SandboxError {
     let died_of = |signal: Signal| status.signal() == Some(signal.as_raw());
     if died_of(Signal::XCPU) {
@@ -132,7 +137,8 @@ fn failure(status: ExitStatus, stderr: &str, limits: Limits) -> SandboxError {
     }
 }
 
-/// The child's side: limits this process, and applies `function` to its standard input.
+/// Runs the child side of the sandbox. It sets the resource limits of this process, applies
+/// `function` to stdin and writes the result to stdout.
 ///
 /// # Errors
 /// Fails if a limit cannot be set, or if the parent has closed a pipe.
@@ -141,7 +147,7 @@ pub fn serve(limits: Limits, function: fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
     // `RLIMIT_CORE` does not apply if core dumps are piped to a program.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
-    // The soft limit sends SIGXCPU, and the hard one SIGKILL.
+    // Exceeding the soft limit raises SIGXCPU, and exceeding the hard limit raises SIGKILL.
     lower_limit(Resource::Cpu, limits.cpu_s, limits.cpu_s + 1)?;
     if cfg!(target_os = "linux") {
         let data_bytes = limits.memory_bytes + limits.stack_bytes;

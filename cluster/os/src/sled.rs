@@ -1,8 +1,8 @@
-//! A local map in a sled tree. It can be rebuilt at any time.
+//! A local key-value store backed by a sled tree. Its contents can be rebuilt at any time.
 //!
-//! sled 0.34 can lose data in a power failure, so durable state must not be stored here
-//! (ARCHITECTURE 12). A directory that cannot be opened is removed and created again. If the map
-//! fails later, it logs this once and answers as if it were empty.
+//! sled 0.34 can lose data in a power failure, so durable state must not be stored here. A database
+//! that cannot be opened is deleted and recreated. If an operation fails later, the store logs the
+//! error once and behaves as if it were empty.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nethical_env::Kv;
 
-/// Bytes of pages that sled keeps in memory.
+/// Size of sled's page cache, in bytes.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 /// Interval in ms at which sled writes its dirty pages.
 const FLUSH_EVERY_MS: u64 = 1_000;
@@ -25,8 +25,8 @@ pub struct SledKv {
 }
 
 impl SledKv {
-    /// Opens the database in `directory`. Replaces a damaged one with an empty one. Fails without
-    /// changing the directory if another process has it open or if it may not be read.
+    /// Opens the database in `directory`, replacing a corrupt database with an empty one. Fails
+    /// without modifying the directory if another process has it open or permission is denied.
     #[allow(clippy::disallowed_methods, reason = "this file is the seam to sled's directory")]
     pub fn open(directory: &Path, tree: &str) -> io::Result<Self> {
         if directory.is_file() {
@@ -36,7 +36,7 @@ impl SledKv {
             Ok(kv) => Ok(kv),
             Err(sled::Error::Io(error)) if is_not_damage(&error) => Err(error),
             Err(why) => {
-                tracing::warn!(directory = %directory.display(), %why, "the local map does not open; it is rebuilt");
+                tracing::warn!(directory = %directory.display(), %why, "cannot open key-value store; rebuilding it");
                 match std::fs::remove_dir_all(directory) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     other => other?,
@@ -46,7 +46,7 @@ impl SledKv {
         }
     }
 
-    /// sled panics on some damaged files. A panic therefore counts as a failure to open.
+    /// Opens the database. sled panics on some corrupt files, so a panic is converted to an error.
     fn try_open(directory: &Path, tree: &str) -> sled::Result<Self> {
         let open = || -> sled::Result<Self> {
             let config = sled::Config::new()
@@ -60,12 +60,12 @@ impl SledKv {
         };
         match catch_unwind(AssertUnwindSafe(open)) {
             Ok(result) => result,
-            Err(_) => Err(sled::Error::ReportableBug("it panicked while it was opened".to_owned())),
+            Err(_) => Err(sled::Error::ReportableBug("sled panicked while opening the database".to_owned())),
         }
     }
 
-    /// True after any failed operation. The map may then lack changes and must be rebuilt at the
-    /// next start.
+    /// Returns `true` if any operation has failed. The store may then be missing changes and must
+    /// be rebuilt at the next startup.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
@@ -75,7 +75,7 @@ impl SledKv {
             Ok(value) => Some(value),
             Err(error) => {
                 if !self.failed.swap(true, Ordering::Relaxed) {
-                    tracing::error!(%error, "the local map failed; it answers as if it were empty until it is rebuilt");
+                    tracing::error!(%error, "local key-value store failed; treating it as empty until it is rebuilt");
                 }
                 None
             }
@@ -116,7 +116,8 @@ impl Kv for SledKv {
     }
 }
 
-/// Tells errors of access from damage. sled has no error kind for a lock held by another process.
+/// Returns `true` if an error indicates an access problem or a full disk instead of corruption. A
+/// lock held by another process is detected by its message, because sled has no error kind for it.
 fn is_not_damage(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::StorageFull)
         || error.to_string().contains("could not acquire lock")
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn sled_and_the_map_in_memory_answer_alike() {
+    fn sled_and_the_in_memory_store_return_the_same_results() {
         let directory = tempfile::tempdir().unwrap();
         let sled = SledKv::open(directory.path(), "kv").unwrap();
         let memory = MemoryKv::default();

@@ -2,7 +2,7 @@
 //! listing of several pages and removal.
 //!
 //! `NETHICAL_TEST_S3` names the store. The bucket must exist and may hold other objects. After a
-//! failure, leftovers have the prefix `nethical-test-`. To run it against a server such as MinIO:
+//! failure, leftover objects have the prefix `nethical-test-`. To run the test against MinIO:
 //!
 //! ```console
 //! $ minio server --address 127.0.0.1:5123 s3 &
@@ -13,7 +13,7 @@
 //! $ cargo test -p nethical-os --test objects_s3 -- --ignored
 //! ```
 //!
-//! The same test runs on `gs://` and `az://` places with their own variables.
+//! The test also supports `gs://` and `az://` locations, using their environment variables.
 
 #![allow(clippy::disallowed_methods, reason = "the environment tells the test where a store is")]
 
@@ -26,14 +26,14 @@ use nethical_env::clock::RealClock;
 use nethical_env::{ObjectError, ObjectStorage};
 use nethical_os::objects::{RealObjectStorage, StoreLocation};
 
-/// More objects than stores list per request.
+/// An object count that exceeds one page of a listing.
 const MANY: usize = 1_003;
-/// More bytes than are read of an answer that is not a range.
+/// An object size that exceeds the size limit for non-range responses.
 const LARGE_BYTES: usize = 9 * 1024 * 1024 + 17;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
-async fn a_real_store_keeps_its_promises() {
+async fn a_real_store_meets_the_object_storage_guarantees() {
     let place = std::env::var("NETHICAL_TEST_S3").expect("NETHICAL_TEST_S3 names a store");
     let place = StoreLocation::parse(&place).expect("NETHICAL_TEST_S3 is a place");
     let environment: Vec<_> = std::env::vars().collect();
@@ -44,7 +44,7 @@ async fn a_real_store_keeps_its_promises() {
     no_bucket(&place, &environment).await;
     let left = store.list(&directory).await.expect("listed");
     assert!(left.is_empty(), "{left:?}");
-    eprintln!("{place} keeps its promises");
+    eprintln!("{place} passed all checks");
 }
 
 /// A missing bucket must not look like an empty one.

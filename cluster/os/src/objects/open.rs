@@ -1,5 +1,6 @@
-//! Opens the store at a place: chooses the crate's builder and sets the environment's settings, our
-//! HTTP transport and few retries. Does not check that the store answers.
+//! Opens the object store at a location. This module selects the `object_store` builder and
+//! configures it with the environment variables, Nethical's HTTP transport and a small number of
+//! retries. It does not check that the store is reachable.
 
 use std::path::Path as Directory;
 use std::str::FromStr;
@@ -16,14 +17,14 @@ use super::place::{Kind, StoreLocation};
 use super::transport::Transport;
 use crate::http;
 
-/// Maximum number of retries after a failed request. Callers try again later anyway.
+/// Maximum number of retries of a failed request. It is small because callers retry later.
 const RETRIES_MAX: usize = 2;
-/// No retry begins after a call has taken this long.
+/// A call is no longer retried once it has taken this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause before the first retry, and maximum pause before later ones.
+/// The delay before the first retry, and the maximum delay before later retries.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 
-/// Opens the store. Also returns the prefix of all its names.
+/// Opens the store, and returns it with the prefix for its object names.
 pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
     let (kind, name, prefix) = match place {
         StoreLocation::Directory(path) => return Ok((directory(path)?, Path::default())),
@@ -31,22 +32,22 @@ pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(
     };
     let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
     let advice = match kind {
-        Kind::S3 => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, unless it is Amazon's, AWS_ENDPOINT",
+        Kind::S3 => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, outside AWS, AWS_ENDPOINT",
         Kind::Google => "GOOGLE_SERVICE_ACCOUNT, the path of a service account's JSON file",
         Kind::Azure => "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
     };
     match bucket(kind, name, environment) {
         Ok(store) => Ok((store, prefix)),
-        Err(error) => Err(format!("{place} cannot be used: {error}. Check the environment: {advice}.")),
+        Err(error) => Err(format!("{place} cannot be used: {error}. Check these environment variables: {advice}.")),
     }
 }
 
-/// Opens a directory. Does not create a missing one: its disk may not be mounted, and the mount
-/// would hide any object stored there before.
+/// Opens a directory as a store. A missing directory is not created, because its volume may not be
+/// mounted yet, and mounting it later would hide the objects stored in the meantime.
 fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     if !path.is_dir() {
         return Err(format!(
-            "{} is not a directory: make it, or mount what it belongs to, and start again",
+            "{} is not a directory: create it or mount its volume, then restart",
             path.display()
         ));
     }
@@ -55,7 +56,7 @@ fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     Ok(Box::new(store.with_fsync(true)))
 }
 
-/// Opens a bucket with the builder of its service.
+/// Opens a bucket using the builder for its provider.
 fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_store::Result<Box<dyn ObjectStore>> {
     let transport = Transport { tls: http::tls(http::native_root_certificates()) };
     match kind {
@@ -63,7 +64,8 @@ fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_st
             let settings = settings::<AmazonS3ConfigKey>(environment, "AWS_");
             let builder =
                 settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
-            // Removes objects one by one, because some stores with this interface lack bulk removal.
+            // Delete objects individually, because some S3-compatible stores do not support bulk
+            // deletion.
             let builder = builder.with_bucket_name(name).with_disable_bulk_delete(true);
             Ok(Box::new(builder.with_http_connector(transport).with_retry(retries()).build()?))
         }
@@ -84,8 +86,8 @@ fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_st
     }
 }
 
-/// Environment settings with the given prefix that the crate knows. All others belong to other
-/// tools.
+/// Returns the environment variables with the given prefix that `object_store` recognizes. Other
+/// variables are assumed to belong to other tools and are ignored.
 fn settings<'e, K: FromStr>(
     environment: &'e [(String, String)],
     prefix: &'e str,

@@ -1,20 +1,20 @@
-//! Location of an object store as people write it: a directory, or a bucket with its scheme. Only
-//! parses the text; opens nothing.
+//! Parses the location of an object store, which is either a directory or a bucket URL. This module
+//! does not open the store.
 
 use std::fmt;
 use std::path::{Component, PathBuf};
 
 use object_store::path::Path;
 
-/// Valid forms, shown with an error.
-const FORMS: &str = "write file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
-/// Maximum length of a bucket name. No store allows more.
+/// The valid location formats, which are included in error messages.
+const FORMS: &str = "use file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+/// Maximum length of a bucket name, in bytes. No provider allows longer names.
 const BUCKET_BYTES_MAX: usize = 255;
 
-/// Interface of a bucket's service.
+/// The API through which a bucket is accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// S3. Many stores offer this interface.
+    /// Amazon S3, or one of the many S3-compatible services.
     S3,
     /// Google Cloud Storage.
     Google,
@@ -25,30 +25,30 @@ pub enum Kind {
 /// Location of an object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreLocation {
-    /// A directory. It must exist.
+    /// A directory, which must already exist.
     Directory(PathBuf),
-    /// A bucket of a service.
+    /// A bucket in an object storage service.
     Bucket {
-        /// Interface of the service.
+        /// The service's API.
         kind: Kind,
         /// Name of the bucket.
         bucket: String,
-        /// Prefix of every object's name. May be empty.
+        /// The prefix added to every object name. It may be empty.
         prefix: String,
     },
 }
 
 impl StoreLocation {
-    /// Reads a URL, or a plain absolute path.
+    /// Parses a URL or an absolute path.
     ///
     /// # Errors
-    /// Returns a sentence that says what to write instead.
+    /// If `text` is invalid, returns a message that lists the valid formats.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with('/') {
             return directory(text, text);
         }
         let Some((scheme, rest)) = text.split_once("://") else {
-            return Err(format!("{text:?} is not an object store; {FORMS}"));
+            return Err(format!("{text:?} is not an object store location; {FORMS}"));
         };
         let kind = match scheme {
             "file" => return directory(text, rest),
@@ -56,21 +56,21 @@ impl StoreLocation {
             "gs" => Kind::Google,
             "az" => Kind::Azure,
             "http" | "https" => {
-                let advice = "an endpoint is told by environment, as AWS_ENDPOINT, and the bucket here";
-                return Err(format!("{text:?} is not an object store: {advice}; {FORMS}"));
+                let advice = "set the endpoint in an environment variable such as AWS_ENDPOINT";
+                return Err(format!("{text:?} is not an object store location: {advice}; {FORMS}"));
             }
-            _ => return Err(format!("{text:?}: stores of the scheme {scheme:?} are not known; {FORMS}")),
+            _ => return Err(format!("{text:?}: unsupported object store scheme {scheme:?}; {FORMS}")),
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
         if !is_bucket(bucket) {
             let advice =
-                "a bucket is letters, digits, dots, dashes and underscores; credentials are told by environment";
-            return Err(format!("{text:?} names no bucket: {advice}; {FORMS}"));
+                "only letters, digits, `.`, `-` and `_` are allowed, and credentials belong in environment variables";
+            return Err(format!("{text:?} has an invalid bucket name: {advice}; {FORMS}"));
         }
         match Path::parse(prefix) {
             Ok(path) if path.as_ref() == prefix && !prefix.contains(['?', '#', '%']) => {}
-            _ => return Err(format!("{text:?}: {prefix:?} is not a directory of a bucket; {FORMS}")),
+            _ => return Err(format!("{text:?}: {prefix:?} is not a valid prefix; {FORMS}")),
         }
         Ok(Self::Bucket { kind, bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -93,12 +93,12 @@ impl fmt::Display for StoreLocation {
     }
 }
 
-/// Parses an absolute path literally; it has no escape sequences.
+/// Parses an absolute path. The path is taken literally, without decoding escape sequences.
 fn directory(text: &str, path: &str) -> Result<StoreLocation, String> {
     let directory = PathBuf::from(path);
     let is_plain = directory.components().all(|part| matches!(part, Component::Normal(_) | Component::RootDir));
     if !directory.is_absolute() || !is_plain || directory.parent().is_none() {
-        return Err(format!("{text:?} is not an absolute path of a directory; {FORMS}"));
+        return Err(format!("{text:?} is not an absolute directory path; {FORMS}"));
     }
     Ok(StoreLocation::Directory(directory))
 }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn good_places_are_read_and_written_alike() {
+    fn valid_locations_round_trip() {
         for (text, written) in [
             ("/var/lib/cold", "file:///var/lib/cold"),
             ("file:///var/lib/cold", "file:///var/lib/cold"),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_places_are_told_with_what_to_write() {
+    fn errors_for_invalid_locations_list_the_valid_formats() {
         for text in [
             "",
             "cold",

@@ -1,4 +1,4 @@
-//! Tests of a directory as an object store, and of stores that cannot be opened.
+//! Tests of the directory-backed object store, and of stores that cannot be opened.
 #![allow(clippy::disallowed_methods, reason = "the tests look into the directory behind the store's back")]
 
 use std::fs;
@@ -21,7 +21,7 @@ fn bytes(text: &'static str) -> Bytes {
 }
 
 #[tokio::test]
-async fn what_is_put_is_read_in_ranges_listed_in_order_and_removed() {
+async fn objects_can_be_stored_read_in_ranges_listed_in_order_and_removed() {
     let (directory, store) = directory();
     for (name, text) in [("b/2", "two"), ("b/10", "ten"), ("a/x/1", "one"), ("c", "")] {
         store.put(name, bytes(text)).await.unwrap();
@@ -47,7 +47,7 @@ async fn what_is_put_is_read_in_ranges_listed_in_order_and_removed() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_missing_and_names_that_leave_the_store_are_refused() {
+async fn absent_objects_are_missing_and_invalid_names_are_rejected() {
     let (_directory, store) = directory();
     for range in [0..9, 3..3] {
         assert_eq!(store.get("a/b", range).await, Err(ObjectError::Missing));
@@ -59,10 +59,10 @@ async fn what_is_not_there_is_missing_and_names_that_leave_the_store_are_refused
     }
 }
 
-/// After a crash during a put, a partial file lies beside the object's file. It does not count as
-/// an object, and the next put succeeds.
+/// A crash during a put leaves a partial file next to the object's file. The partial file must not
+/// be treated as an object or make the next put fail.
 #[tokio::test]
-async fn half_a_put_is_no_object_and_hinders_none() {
+async fn an_interrupted_put_is_invisible_and_does_not_block_later_puts() {
     let (directory, store) = directory();
     store.put("a/one", bytes("old")).await.unwrap();
     fs::write(directory.path().join("a/one#1"), "ne").unwrap();
@@ -74,7 +74,7 @@ async fn half_a_put_is_no_object_and_hinders_none() {
 }
 
 #[tokio::test]
-async fn a_listing_has_an_end() {
+async fn a_listing_fails_when_it_exceeds_the_limit() {
     let (_directory, store) = directory();
     for name in ["a", "b", "c"] {
         store.put(name, bytes("x")).await.unwrap();
@@ -84,18 +84,18 @@ async fn a_listing_has_an_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_gets_no_turn_ends() {
+async fn a_call_times_out_while_waiting_for_a_permit() {
     let (_directory, store) = directory();
     let turns = store.inner.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
     let message = store.remove("a").await.unwrap_err();
-    assert_eq!(message, ObjectError::Unavailable("no answer within 30 s".to_owned()));
+    assert_eq!(message, ObjectError::Unavailable("no response within 30 s".to_owned()));
     drop(turns);
     store.remove("a").await.unwrap();
 }
 
-/// Nothing listens on the port, so the few retries fail quickly.
+/// No server listens on the port, so all retries fail quickly.
 #[tokio::test]
-async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
+async fn an_unreachable_store_fails_quickly_with_a_reason() {
     let environment = [
         ("AWS_ENDPOINT", "http://127.0.0.1:9"),
         ("AWS_ALLOW_HTTP", "true"),
@@ -111,11 +111,11 @@ async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
     let https = environment.map(|(name, value)| (name, value.replace("true", "false")));
     let store = RealObjectStorage::open(&place, &https, Arc::new(RealClock::new())).unwrap();
     let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
-    assert!(why.contains("http"), "plain HTTP is spoken to whom it was allowed only: {why}");
+    assert!(why.contains("http"), "plain HTTP must be enabled explicitly: {why}");
 }
 
 #[tokio::test]
-async fn a_directory_that_is_gone_is_no_store_without_objects() {
+async fn a_deleted_directory_is_not_treated_as_an_empty_store() {
     let (directory, store) = directory();
     fs::remove_dir(directory.path()).unwrap();
     for message in [
@@ -124,13 +124,13 @@ async fn a_directory_that_is_gone_is_no_store_without_objects() {
         store.list("").await.unwrap_err(),
         store.remove("a").await.unwrap_err(),
     ] {
-        assert!(message.to_string().contains("not a directory any more"), "{message}");
+        assert!(message.to_string().contains("no longer a directory"), "{message}");
     }
     assert!(!directory.path().exists());
 }
 
 #[test]
-fn a_bucket_that_is_not_there_says_nothing_of_its_objects() {
+fn a_missing_bucket_is_not_reported_as_a_missing_object() {
     let not_found = |why: &str| Error::NotFound { path: "a".to_owned(), source: why.into() };
     assert_eq!(fault(not_found("404 Not Found: <Code>NoSuchKey</Code>")), ObjectError::Missing);
     assert!(matches!(fault(not_found("404: <Code>NoSuchBucket</Code>")), ObjectError::Unavailable(_)));
@@ -142,14 +142,14 @@ fn a_bucket_that_is_not_there_says_nothing_of_its_objects() {
 }
 
 #[test]
-fn what_cannot_be_opened_says_what_to_do() {
+fn errors_from_opening_a_store_explain_the_fix() {
     let open = |text: &str, environment: &[(&str, &str)]| {
         let environment: Vec<_> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let place = StoreLocation::parse(text).unwrap();
         RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).err()
     };
-    assert!(open("/no/such/directory", &[]).unwrap().contains("make it, or mount"));
+    assert!(open("/no/such/directory", &[]).unwrap().contains("create it or mount"));
     let half = [("AWS_ACCESS_KEY_ID", "a")];
     assert!(open("s3://bucket", &half).unwrap().contains("AWS_SECRET_ACCESS_KEY"));
     assert!(open("az://container", &[]).unwrap().contains("AZURE_STORAGE_ACCOUNT_NAME"));

@@ -1,10 +1,10 @@
-//! HTTP for object stores: hyper's client with rustls, ring and the certificates that this machine
-//! trusts.
+//! The HTTP transport for object stores. It uses hyper with rustls, the `ring` crypto provider and
+//! the host's trusted root certificates.
 //!
-//! object_store's own transport takes its TLS from reqwest. That either adds a second crypto
-//! provider or makes every client of the process depend on the machine's certificates. This
-//! transport follows no redirects and uses no proxy. It bounds the answers that object_store reads
-//! into memory as a whole.
+//! The default transport of `object_store` uses reqwest's TLS setup, which would either add a
+//! second crypto provider or make every HTTP client in the process depend on the host's
+//! certificates. This transport does not follow redirects or use a proxy. It limits the size of the
+//! responses that `object_store` reads fully into memory.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -21,14 +21,15 @@ use object_store::client::{
 };
 use rustls::ClientConfig;
 
-/// Maximum time for making a connection, without TLS.
+/// Timeout for establishing a TCP connection, excluding the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Idle connections are closed after this time. A store might otherwise close one during a request.
+/// Idle connections are closed after this time. Otherwise the store might close an idle connection
+/// just as a request reuses it.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of idle connections per store.
 const IDLE_CONNECTIONS_MAX: usize = 8;
-/// Maximum size of an answer other than a range of an object: a page of a listing, a token or an
-/// error. A page of a thousand long names is about a megabyte.
+/// Maximum size in bytes of a response other than object data, such as a listing page, a token or
+/// an error. A page of 1,000 long names is about 1 MB.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Creates clients that all trust the same certificates.
@@ -65,13 +66,14 @@ impl HttpService for Hyper {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let asks_for_range = request.headers().contains_key("range");
         let answer = self.client.request(request).await.map_err(|error| {
-            // Any request may be repeated: an object is stored as a whole and named by its content.
+            // Every request is safe to retry, because objects are written atomically and named by
+            // their content.
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
             HttpError::new_boxed(kind, chain(&error).into())
         })?;
         let (head, body) = answer.into_parts();
-        // Callers that ask for a range limit its size themselves. Other answers are read into
-        // memory as a whole.
+        // The caller limits the size of a range response. Other responses are read fully into
+        // memory, so they are limited here.
         let bytes_max = if asks_for_range && head.status.is_success() { usize::MAX } else { ANSWER_BYTES_MAX };
         let body = Limited::new(body, bytes_max)
             .map_err(|error| HttpError::new_boxed(HttpErrorKind::Interrupted, chain(error.as_ref()).into()));
@@ -79,7 +81,7 @@ impl HttpService for Hyper {
     }
 }
 
-/// Joins an error with its causes. hyper's outermost message only says that something failed.
+/// Formats an error with all of its causes, because hyper's top-level message contains no details.
 fn chain(error: &(dyn StdError + 'static)) -> String {
     let causes = std::iter::successors(error.source(), |cause: &&(dyn StdError + 'static)| (*cause).source());
     causes.fold(error.to_string(), |words, cause| format!("{words}: {cause}"))

@@ -1,6 +1,7 @@
-//! Accepts connections from members of the cluster, checks their identity and serves their streams.
+//! Accepts connections from cluster members, verifies their identity and serves their streams.
 //!
-//! A peer sends its calls over connections that it opened itself.
+//! A peer sends calls only on connections that it opened, so all incoming calls arrive through this
+//! module.
 
 use std::sync::Arc;
 
@@ -16,16 +17,16 @@ use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
 use super::warnings::Warnings;
 use super::{duplicate, tls};
 
-/// Maximum number of simultaneous handshakes (about 1 ms of CPU and 50 KB each). Further ones are
-/// refused.
+/// Maximum number of concurrent TLS handshakes, each of which uses about 1 ms of CPU time and 50 KB
+/// of memory. Further connection attempts are refused.
 const HANDSHAKES_MAX: usize = 64;
-/// Number of simultaneous handshakes above which a caller must first prove that it receives at its
-/// address.
+/// Number of concurrent handshakes above which a client must first validate its address with a QUIC
+/// Retry packet.
 const HANDSHAKES_UNPROVEN_MAX: usize = 16;
-/// Maximum number of connections. Further ones are refused.
+/// Maximum number of incoming connections. Further connection attempts are refused.
 const CONNECTIONS_MAX: usize = 512;
 
-/// Everything needed to serve peers.
+/// Accepts and serves incoming connections from peers.
 #[derive(Clone)]
 pub(super) struct PeerAcceptor {
     local: Arc<LocalEndpoint>,
@@ -81,27 +82,27 @@ impl PeerAcceptor {
             nethical_env::timeout(&*self.local.clock, IDLE_TIMEOUT, incoming.into_future()).await
         else {
             self.local.counters.refused();
-            return tracing::debug!(%address, "a handshake of a peer failed");
+            return tracing::debug!(%address, "TLS handshake with a peer failed");
         };
         drop(handshake);
         let Some(from) = tls::node_of_connection(&connection).filter(|from| *from != self.local.node) else {
             self.local.counters.refused();
-            tracing::warn!(%address, "refusing a certificate that names no other node");
-            return transport::close(&connection, CLOSE_IDENTITY, "the certificate names no other node");
+            tracing::warn!(%address, "rejecting a certificate that is not issued for a peer node");
+            return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a peer node");
         };
         if let Some(first) =
             duplicate::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await
         {
             self.local.counters.refused();
             if self.strangers.is_due(from, self.local.clock.now()) {
-                tracing::warn!(node = %from, %address, %first, "refusing a second process of one node");
+                tracing::warn!(node = %from, %address, %first, "rejecting a duplicate process with the same node id");
             }
-            return transport::close(&connection, CLOSE_DUPLICATE, &format!("node {from} runs already at {first}"));
+            return transport::close(&connection, CLOSE_DUPLICATE, &format!("node {from} already runs at {first}"));
         }
         if !self.local.members.enter(from, &connection) {
             self.local.counters.refused();
             if self.strangers.is_due(from, self.local.clock.now()) {
-                tracing::warn!(node = %from, %address, "refusing a node that is not a member of this cluster");
+                tracing::warn!(node = %from, %address, "rejecting a node that is not a member of this cluster");
             }
             return;
         }

@@ -1,7 +1,7 @@
-//! Finds the address of a peer again before each dial.
+//! Resolves a peer's address before each connection attempt.
 //!
-//! A peer is known by a name, because its machine may change. If a name has several addresses, they
-//! take turns. This module opens no connection.
+//! Peers are configured by hostname, because their IP addresses may change. If a hostname has
+//! several addresses, they are tried in round-robin order. This module does not open connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,33 +14,37 @@ use tokio::task::JoinHandle;
 
 use nethical_env::{Clock, Scope};
 
-/// Time that a dial waits for the resolver.
+/// How long a connection attempt waits for the resolver.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which a dial that has no answer yet checks that the name still leads there.
+/// Interval at which a pending connection attempt checks that the hostname still resolves to its
+/// address.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of addresses of one name. Further ones are ignored.
+/// Maximum number of addresses used per hostname. Further addresses are ignored.
 const ADDRESSES_MAX: usize = 16;
 
-/// Looks up the present addresses of `host:port`, the best ones first. It never gets an IP address.
-/// It may take its time: the dialer bounds its own wait, and asks one question at a time.
+/// Resolves `host:port` to its current addresses, in order of preference. It is never called with
+/// an IP address.
+///
+/// The resolver needs no timeout of its own. Each dialer limits how long it waits and runs only one
+/// lookup at a time.
 pub type Resolve = dyn Fn(&str) -> BoxFuture<'static, Resolution> + Send + Sync;
 
-/// Addresses behind a name, or the resolver's error.
+/// The addresses that a hostname resolves to, or the resolver's error.
 pub type Resolution = io::Result<Vec<SocketAddr>>;
 
-/// Asks the operating system.
+/// Resolves `host:port` with the operating system's resolver.
 pub(super) fn system_resolve(name: &str) -> BoxFuture<'static, Resolution> {
     let name = name.to_owned();
     async move { Ok(tokio::net::lookup_host(name).await?.collect()) }.boxed()
 }
 
-/// Addresses of one peer, as one dialer sees them.
+/// One dialer's state for resolving and selecting a peer's addresses.
 pub(super) struct Addresses {
     scope: Scope,
     clock: Arc<dyn Clock>,
     resolve: Arc<Resolve>,
-    /// A name, and the resolver's answer to come. The question outlives the dial that asked it, so
-    /// a slow resolver never has more than one of a dialer.
+    /// The hostname being resolved and the pending lookup. The lookup outlives the connection
+    /// attempt that started it, so that lookups do not pile up on a slow resolver.
     asked: Option<(String, JoinHandle<Resolution>)>,
     turns: AddressOrder,
 }
@@ -50,17 +54,18 @@ impl Addresses {
         Self { scope, clock, resolve, asked: None, turns: AddressOrder::default() }
     }
 
-    /// Address for the next dial to `host:port`. The error names it, and says why there is none.
+    /// Returns the address for the next connection attempt to `name` (`host:port`). An error
+    /// includes the name and the reason why it could not be resolved.
     pub(super) async fn next(&mut self, name: &str) -> Result<SocketAddr, String> {
         if let Ok(address) = name.parse() {
             return Ok(address);
         }
         let found = self.look_up(name).await.map_err(|why| format!("cannot resolve {name}: {why}"))?;
-        self.turns.next(found).ok_or_else(|| format!("cannot resolve {name}: it has no address"))
+        self.turns.next(found).ok_or_else(|| format!("cannot resolve {name}: no addresses found"))
     }
 
-    /// Completes when the name no longer leads to the address. An IP address leads to itself for
-    /// ever.
+    /// Waits until `name` no longer resolves to `address`. It never completes if `name` is an IP
+    /// address.
     pub(super) async fn moved_from(&mut self, address: SocketAddr, name: &str) {
         if name.parse::<SocketAddr>().is_ok() {
             return std::future::pending().await;
@@ -73,8 +78,9 @@ impl Addresses {
         }
     }
 
-    /// Notes that a connection to this address lasted. The next dial begins with it if the name
-    /// still leads there. An answer from before the connection is too old to say so.
+    /// Records that a connection to this address was stable, so that the next attempt tries it
+    /// first if the hostname still resolves to it. Any lookup from before the connection is
+    /// discarded as outdated.
     pub(super) fn worked(&mut self, address: SocketAddr) {
         self.asked = None;
         self.turns = AddressOrder { worked: Some(address), tried: Vec::new() };
@@ -85,23 +91,24 @@ impl Addresses {
         let ask = || (name.to_owned(), self.scope.spawn((self.resolve)(name)));
         let (_, answer) = self.asked.get_or_insert_with(ask);
         let found = nethical_env::timeout(&*self.clock, RESOLVE_TIMEOUT, answer).await;
-        let found = found.ok_or_else(|| format!("no answer within {} s", RESOLVE_TIMEOUT.as_secs()))?;
+        let found = found.ok_or_else(|| format!("no response within {} s", RESOLVE_TIMEOUT.as_secs()))?;
         self.asked = None;
-        found.map_err(|_| "the lookup was broken off".to_owned())?.map_err(|error| error.to_string())
+        found.map_err(|_| "the lookup was cancelled".to_owned())?.map_err(|error| error.to_string())
     }
 }
 
-/// Order in which the addresses of a name are tried.
+/// Selects the order in which a hostname's addresses are tried.
 #[derive(Default)]
 struct AddressOrder {
-    /// Address of the last connection that lasted.
+    /// The address of the last stable connection.
     worked: Option<SocketAddr>,
-    /// Addresses dialled since then.
+    /// The addresses that have been tried since the last stable connection.
     tried: Vec<SocketAddr>,
 }
 
 impl AddressOrder {
-    /// Chooses the address that worked last, then the others. After all of them, starts over.
+    /// Returns the next address to try: first the address that last worked, then each of the
+    /// others. The cycle restarts once all addresses have been tried.
     fn next(&mut self, mut found: Vec<SocketAddr>) -> Option<SocketAddr> {
         if let Some(at) = found.iter().position(|address| Some(*address) == self.worked) {
             found[..=at].rotate_right(1);
@@ -133,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn addresses_take_turns_and_the_one_that_worked_comes_first() {
+    fn addresses_are_tried_round_robin_starting_with_the_last_that_worked() {
         let mut turns = AddressOrder::default();
         let next = |turns: &mut AddressOrder, found: &[u16]| turns.next(addresses(found)).map(|address| address.port());
         assert_eq!(next(&mut turns, &[]), None);
-        // The resolver may change the order from one answer to the next.
+        // The resolver may return the addresses in a different order each time.
         for (found, port) in [([1, 2, 3], 1), ([2, 1, 3], 2), ([1, 2, 3], 3), ([1, 2, 3], 1)] {
             assert_eq!(next(&mut turns, &found), Some(port), "of {found:?}");
         }
@@ -147,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_resolver_has_one_question_and_its_late_answer_counts() {
+    async fn a_slow_lookup_is_not_repeated_and_its_late_result_is_used() {
         let asked = Arc::new(AtomicUsize::new(0));
         let count = asked.clone();
         let resolve = move |_: &str| {
@@ -161,7 +168,7 @@ mod tests {
         };
         let mut slow = Addresses::new(Scope::new([1; 32]), Arc::new(RealClock::new()), Arc::new(resolve));
         assert_eq!(slow.next("127.0.0.1:5").await, Ok(addresses(&[5])[0]), "no question");
-        assert_eq!(slow.next("a.test:1").await, Err("cannot resolve a.test:1: no answer within 2 s".to_owned()));
+        assert_eq!(slow.next("a.test:1").await, Err("cannot resolve a.test:1: no response within 2 s".to_owned()));
         assert_eq!(slow.next("a.test:1").await, Ok(addresses(&[7])[0]));
         assert_eq!(asked.load(Ordering::Relaxed), 1);
     }

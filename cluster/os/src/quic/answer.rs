@@ -1,8 +1,9 @@
-//! Serves one lane of one peer: passes calls to the service in order, and sends answers as they
-//! become ready.
+//! The server side of one lane from one peer. It passes calls to the service in order and sends
+//! responses as they become ready.
 //!
-//! Each call occupies units of a budget until its answer has been written. With no budget left,
-//! reading stops, and QUIC's flow control slows the peer down.
+//! Each call holds permits from the stream's budget until its response has been written. When the
+//! budget is exhausted, the stream is no longer read, and QUIC flow control applies backpressure to
+//! the peer.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -23,15 +24,16 @@ use super::hello::{Hello, KIND_HELLO, KIND_NO_ANSWER};
 use super::local::LocalEndpoint;
 use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE_SUPERSEDED};
 
-/// Maximum number of answers per write.
+/// Maximum number of responses per write.
 const TAKEN_ANSWERS_MAX: usize = 256;
-/// A write ends with the frame that reaches this size.
+/// Responses are batched into one write until it reaches this size, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// Request bytes per unit of the budget. Every call takes at least one unit.
+/// Number of request bytes that one permit covers. Every call takes at least one permit.
 const UNIT_BYTES: usize = 8 * 1024;
 
-/// Budget of a stream. It bounds the number of unanswered calls and, with [`UNIT_BYTES`], the bytes
-/// of their requests: 32 MiB, or 16 MiB and 16 snapshot chunks for Bulk, whose answers are large.
+/// Returns the number of permits in a stream's budget. It limits the number of in-flight calls and,
+/// through [`UNIT_BYTES`], the total size of their requests to 32 MiB. [`Lane::Bulk`] has large
+/// responses, so it is limited to 16 MiB and 16 snapshot chunks.
 fn units(lane: Lane) -> usize {
     match lane {
         Lane::Pulse | Lane::Log | Lane::Control | Lane::Decide => 4_096,
@@ -39,7 +41,7 @@ fn units(lane: Lane) -> usize {
     }
 }
 
-/// Units of the budget that a call takes.
+/// Returns the number of permits that a call takes.
 fn price(lane: Lane, body_bytes: usize) -> u32 {
     let least = if lane == Lane::Bulk { 128 } else { 1 };
     (body_bytes / UNIT_BYTES + 1).max(least) as u32
@@ -58,14 +60,14 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Serves the stream to its end, then closes the connection.
+    /// Serves the stream until it ends, and then closes the connection.
     pub(super) async fn run(self, send: SendStream, receive: RecvStream) {
         let connection = &self.connection;
         let counters = &self.local.counters;
         let from = self.from;
         let mut frames = FrameReader::new(receive);
-        // A refused stream lives until the connection is closed. Otherwise the peer might see the
-        // stream's end first, and not the reason.
+        // Keep a rejected stream open until the connection is closed. Otherwise the peer might see
+        // the end of the stream first and miss the close reason.
         let end = match first_frame(&mut frames).await.and_then(|frame| self.greet(&frame)) {
             Ok(hello) => self.serve(hello, send, frames).await,
             Err(end) => end,
@@ -77,22 +79,24 @@ impl Stream {
                 transport::close(connection, CLOSE_SUPERSEDED, "a newer connection took over");
             }
             End::OtherCluster => {
-                // Each lane says hello; the connection is refused once.
+                // Every lane sends a hello frame, but the rejection is counted only once per
+                // connection.
                 if connection.close_reason().is_none() {
                     counters.refused();
-                    tracing::debug!(peer = %from, "refusing a node of another cluster");
+                    tracing::debug!(peer = %from, "rejecting a node that belongs to another cluster");
                 }
                 transport::close(connection, CLOSE_CLUSTER, "this node belongs to another cluster");
             }
             End::Malformed => {
                 counters.malformed();
-                tracing::warn!(peer = %from, "closing a connection that sent no frame");
-                transport::close(connection, CLOSE_MALFORMED, "not a frame");
+                tracing::warn!(peer = %from, "closing a connection that sent an invalid frame");
+                transport::close(connection, CLOSE_MALFORMED, "invalid frame");
             }
         }
     }
 
-    /// Reads a hello. Fails if the peer belongs to another cluster.
+    /// Decodes a hello frame. Fails if the frame is malformed or the peer belongs to another
+    /// cluster.
     fn greet(&self, frame: &Frame) -> Result<Hello, End> {
         let hello = Hello::decode(frame).ok_or(End::Malformed)?;
         if self.local.is_foreign(&hello) { Err(End::OtherCluster) } else { Ok(hello) }
@@ -115,7 +119,8 @@ impl Stream {
                 Ok(Some(frame)) => {
                     let price = price(lane, frame.body.len());
                     let Ok(paid) = budget.clone().acquire_many_owned(price).await else { return End::Peer };
-                    // This node may have learned its cluster's id since the hello.
+                    // Check again, because this node may have learned its cluster id since the
+                    // hello frame arrived.
                     if self.local.is_foreign(&hello) {
                         return End::OtherCluster;
                     }
@@ -132,11 +137,12 @@ impl Stream {
         }
     }
 
-    /// Hands one call to the service, in order. Returns false if a newer connection has taken the
-    /// lane.
+    /// Passes one call to the service, in order. Returns `false` if a newer connection has taken
+    /// over the lane.
     ///
-    /// Polls the future once here, because many answers are ready at once. A task for each would
-    /// add half as much again to the total cost of a call. Only unfinished calls get a task.
+    /// The future is polled once inline, because many responses are ready immediately. Spawning a
+    /// task for every call would add about 50% to the cost of a call, so only calls that are still
+    /// pending get a task.
     fn handle(
         &self,
         gate: &Gate,
@@ -153,14 +159,15 @@ impl Stream {
         let call = || catch_unwind(AssertUnwindSafe(handle));
         let Some(work) = gate.pass(call) else { return false };
         let answer = move |body| Answer { kind, number, body, _paid: paid };
-        // A panic in the service fails this call, not the node.
+        // A panic in the service fails only this call and does not stop the node.
         let Ok(work) = work else {
             let _gone = answers.try_send(answer(None));
             return true;
         };
         let mut work = AssertUnwindSafe(work).catch_unwind();
         match (&mut work).now_or_never() {
-            // The channel always has capacity: it holds as many answers as the budget has units.
+            // The channel cannot be full, because its capacity equals the number of permits in the
+            // budget.
             Some(body) => drop(answers.try_send(answer(body.ok()))),
             None => {
                 let answers = answers.clone();
@@ -171,7 +178,7 @@ impl Stream {
     }
 }
 
-/// Reasons for no longer serving a stream.
+/// The reason why a stream is no longer served.
 enum End {
     /// The peer ended the stream, or the connection broke.
     Peer,
@@ -179,7 +186,7 @@ enum End {
     Superseded,
     /// The peer belongs to another cluster.
     OtherCluster,
-    /// The bytes are not a valid frame.
+    /// The peer sent an invalid frame.
     Malformed,
 }
 
@@ -194,7 +201,7 @@ async fn first_frame(frames: &mut FrameReader<RecvStream>) -> Result<Frame, End>
     }
 }
 
-/// An answer to be sent.
+/// A response that is ready to be sent.
 struct Answer {
     kind: u16,
     number: u32,
@@ -202,7 +209,7 @@ struct Answer {
     _paid: OwnedSemaphorePermit,
 }
 
-/// Writes answers in the order in which they became ready, many per write.
+/// Writes responses in completion order, batching many into each write.
 struct AnswerWriter {
     lane: Lane,
     connection: Connection,
@@ -238,11 +245,11 @@ impl AnswerWriter {
             Some(body) if body.len() <= FRAME_BYTES_MAX => {
                 return frame::encode_into(out, answer.kind, answer.number, body);
             }
-            Some(_) => "the answer does not fit a frame",
+            Some(_) => "the response exceeds the maximum frame size",
             None => "the service panicked",
         };
         self.local.counters.unanswered();
-        tracing::error!(kind = answer.kind, why, "a call gets no answer");
+        tracing::error!(kind = answer.kind, why, "failed to respond to a call from a peer");
         frame::encode_into(out, KIND_NO_ANSWER, answer.number, why.as_bytes());
     }
 }

@@ -1,6 +1,6 @@
-//! Counts what happens on the wire: all that is dropped, refused or broken off.
+//! Counters for the transport's connections, rejections and protocol errors.
 //!
-//! Each count is also a metric `nethical_transport_<name>_total`.
+//! Each counter is also exported as the metric `nethical_transport_<name>_total`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,12 +10,12 @@ macro_rules! counters {
         #[derive(Default)]
         pub struct TransportCounters { $($name: AtomicU64,)* }
 
-        /// The counters at one moment.
+        /// A snapshot of the counter values.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct TransportCounts { $(#[doc = $meaning] pub $name: u64,)* }
 
         impl TransportCounts {
-            /// Name and meaning of each metric.
+            /// The name and description of each metric.
             pub const METRICS: &[(&str, &str)] =
                 &[$((concat!("nethical_transport_", stringify!($name), "_total"), $meaning),)*];
         }
@@ -28,7 +28,7 @@ macro_rules! counters {
                 }
             )*
 
-            /// Reads all of them.
+            /// Returns the current values of all counters.
             pub fn read(&self) -> TransportCounts {
                 TransportCounts { $($name: self.$name.load(Ordering::Relaxed),)* }
             }
@@ -37,18 +37,18 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections that this node made to a peer.
+    /// Outgoing connections established to peers.
     dialled;
-    /// Dials that brought no connection.
+    /// Outgoing connection attempts that failed.
     dials_failed;
-    /// Incoming connections in use after their certificate was checked.
+    /// Incoming connections accepted after certificate verification.
     accepted;
-    /// Incoming connections refused: no good certificate, no member, another cluster, or too many.
+    /// Incoming connections rejected for a bad certificate, non-member, other cluster or overload.
     refused;
-    /// Connections closed, at either end, because of bytes that are not frames of this protocol.
+    /// Connections closed because the peer sent an invalid frame.
     malformed;
-    /// Streams stopped because a newer connection of the same peer took their lane over.
+    /// Streams closed because a newer connection from the same peer replaced them.
     superseded;
-    /// Answers that could not be sent: too large for a frame, or the service panicked.
+    /// Responses not sent because they were too large or the handler panicked.
     unanswered;
 }

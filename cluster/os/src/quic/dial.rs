@@ -1,7 +1,7 @@
-//! Keeps one connection to one peer: dials, checks the peer's identity, waits until the connection
-//! breaks and dials again after a pause.
+//! Maintains one connection to one peer. The dialer connects, verifies the peer's identity, waits
+//! until the connection fails and reconnects with exponential backoff.
 //!
-//! Sends no calls. The lanes use the connection published in [`Link`].
+//! The dialer does not send calls. The lane tasks use the connection that it publishes in [`Link`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,46 +19,45 @@ use super::local::LocalEndpoint;
 use super::warnings::Warnings;
 use super::{duplicate, tls, transport};
 
-/// Time limit of a dial. Leaves time for three first packets.
+/// Timeout for a connection attempt. It allows the initial packet to be sent three times.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after the first failed dial. Doubles with each further failure.
+/// Backoff after the first failed connection attempt. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Maximum pause.
+/// Maximum backoff between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A connection that lasts this long counts as a success. A peer that refuses our certificate says
-/// so only after the handshake.
+/// How long a connection must last to be considered successful. Completing the handshake is not
+/// enough, because a peer that rejects this node's certificate reports that only afterwards.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
-/// Delay before refusing a call to a peer that keeps failing.
+/// Delay before a call is rejected while the peer's circuit breaker is open.
 pub(super) const BREAKER_PAUSE: Duration = Duration::from_millis(10);
 
-/// State of one connection to a peer, published by its dialer to its lanes.
+/// The state of one connection to a peer, which the dialer publishes to the lane tasks.
 #[derive(Clone)]
 pub(super) enum Link {
     /// Connected.
     Up(Connection),
     /// Not connected.
     Down {
-        /// Total number of dials that failed or were refused. Each time it grows, the lanes fail
-        /// their queued calls.
+        /// Total number of connection attempts that failed or were rejected. Each time it
+        /// increases, the lane tasks fail their queued calls.
         failed: u64,
-        /// Number of dials that failed, or connections that broke at once, since the last lasting
-        /// connection.
+        /// Number of failed attempts and short-lived connections since the last stable connection.
         failed_in_a_row: u32,
         /// Reason for the last failure.
         why: Arc<str>,
     },
 }
 
-/// Everything needed to dial one peer.
+/// Establishes connections to one peer.
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) local: Arc<LocalEndpoint>,
     pub(super) to: NodeId,
-    /// Warnings already given. Both dialers of a peer share them.
+    /// Rate limiter for warnings, shared by the two dialers of a peer.
     pub(super) warnings: Arc<Warnings>,
 }
 
-/// Reason for having no connection.
+/// The reason why there is no connection to the peer.
 struct DialError {
     kind: DialErrorKind,
     why: String,
@@ -66,17 +65,18 @@ struct DialError {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DialErrorKind {
-    /// A connection broke. Queued calls wait for the next one.
+    /// An established connection was lost. Queued calls wait for the next connection.
     Broken,
-    /// A dial failed, and with it the queued calls.
+    /// A connection attempt failed. Queued calls fail too.
     Failed,
-    /// Like `Failed`, and it may stay so until somebody acts: the name leads nowhere, or the peer
-    /// refuses this node.
+    /// Like `Failed`, but an operator may need to intervene: the peer's hostname does not resolve,
+    /// or the peer rejects this node.
     Hopeless,
 }
 
 impl Dialer {
-    /// Keeps a connection open until the sender of the name is dropped.
+    /// Spawns a task that keeps a connection open until the sender of the `name` channel is
+    /// dropped.
     pub(super) fn start(&self, name: watch::Receiver<Arc<str>>) -> watch::Receiver<Link> {
         let first = Link::Down { failed: 0, failed_in_a_row: 0, why: "not connected yet".into() };
         let (sender, receiver) = watch::channel(first);
@@ -137,7 +137,7 @@ impl Dialer {
         let connected = tokio::select! {
             biased;
             connected = self.connect(address) => connected,
-            () = addresses.moved_from(address, name) => Err(failed("the peer's name has a new address")),
+            () = addresses.moved_from(address, name) => Err(failed("the peer's hostname has a new address")),
         };
         connected.map(|connection| (address, connection))
     }
@@ -148,22 +148,23 @@ impl Dialer {
         let connecting = self.local.endpoint.connect_with(client, address, &name).map_err(failed)?;
         let connected = nethical_env::timeout(&*self.local.clock, DIAL_TIMEOUT, connecting).await;
         let connection = connected
-            .ok_or_else(|| failed("nobody answers"))?
+            .ok_or_else(|| failed("connection timed out"))?
             .map_err(|error| dial_error(&error, DialErrorKind::Failed))?;
         match tls::node_of_connection(&connection) {
             Some(node) if node == self.to => Ok(connection),
             _ => {
-                transport::close(&connection, transport::CLOSE_IDENTITY, "the certificate names another node");
-                Err(failed("the certificate names another node"))
+                transport::close(&connection, transport::CLOSE_IDENTITY, "the certificate is for a different node");
+                Err(failed("the certificate is for a different node"))
             }
         }
     }
 
-    /// Warns about what may need a person, and not about peers that are merely away.
+    /// Logs a connection failure. Failures that may need an operator are logged as warnings, while
+    /// a peer that is only unreachable is logged at debug level.
     fn log(&self, name: &str, DialError { kind, why }: &DialError, failed_in_a_row: u32) {
         tracing::debug!(peer = %self.to, name, why, failed_in_a_row, "no connection to the peer");
         if *kind == DialErrorKind::Hopeless && self.warnings.is_due(self.to, self.local.clock.now()) {
-            tracing::warn!(peer = %self.to, name, why, "a peer cannot be found, or refuses this node");
+            tracing::warn!(peer = %self.to, name, why, "peer cannot be resolved or rejected this node");
         }
     }
 }
@@ -172,25 +173,28 @@ fn failed(why: impl ToString) -> DialError {
     DialError { kind: DialErrorKind::Failed, why: why.to_string() }
 }
 
-/// Returns the setback of a connection's error. `otherwise` is for errors that are no refusal.
+/// Converts a connection error to a [`DialError`]. Errors other than a rejection get the kind
+/// `otherwise`.
 fn dial_error(error: &ConnectionError, otherwise: DialErrorKind) -> DialError {
     let kind = if transport::is_refusal(error) { DialErrorKind::Hopeless } else { otherwise };
     DialError { kind, why: error.to_string() }
 }
 
-/// Returns the reason for the break. Closes the connection if the peer's name has changed.
+/// Waits until the connection is lost and returns the reason. Closes the connection if the peer's
+/// configured address changes.
 async fn wait_until_broken(connection: &Connection, name: &mut watch::Receiver<Arc<str>>) -> DialError {
     tokio::select! {
         error = connection.closed() => dial_error(&error, DialErrorKind::Broken),
         _ = name.changed() => {
-            transport::close(connection, transport::CLOSE_MOVED, "the peer moved or left");
-            DialError { kind: DialErrorKind::Broken, why: "the peer moved or left".into() }
+            transport::close(connection, transport::CLOSE_MOVED, "the peer moved or was removed");
+            DialError { kind: DialErrorKind::Broken, why: "the peer moved or was removed".into() }
         }
     }
 }
 
-/// A random pause between half and all of the doubling value. Nodes that lost the same peer
-/// therefore do not redial in step.
+/// Returns the exponential backoff with jitter, a random duration between 50% and 100% of the
+/// nominal value. The jitter prevents nodes that lost the same peer from reconnecting at the same
+/// time.
 fn pause(failed_in_a_row: u32, rng: &mut ChaCha12Rng) -> Duration {
     let doublings = failed_in_a_row.saturating_sub(1).min(8);
     let whole = (PAUSE_MIN * (1 << doublings)).min(PAUSE_MAX);

@@ -1,8 +1,10 @@
-//! Looks for another process that runs as this node: a cloned machine, or a second use of one
-//! invitation. Two of them would vote and acknowledge under one name.
+//! Detects another process that is running with this node's id, for example after a host was cloned
+//! or an invitation was used twice. This is unsafe because both processes would vote and
+//! acknowledge entries as the same node.
 //!
-//! A node looks before it opens its own socket. Whoever then shows its certificate is another one.
-//! It cannot look at an address that it does not know, so its peers look as well.
+//! A node probes its known addresses before it binds its own socket, so any process that presents
+//! its certificate there must be a duplicate. A node cannot probe addresses that it does not know,
+//! so its peers also check for duplicates.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -18,13 +20,14 @@ use nethical_protocol::ids::NodeId;
 use super::transport::{CLOSE_DUPLICATE, KEEP_ALIVE};
 use super::{QuicError, addresses, tls};
 
-/// Time limit for the resolver, and for a handshake.
+/// Timeout for name resolution, and for a handshake.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between two looks at a connection that may be dead.
+/// Interval between checks of a connection that may be dead.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the address of one of these connections at whose end a process still runs. Waits for
-/// longer than a live connection stays silent.
+/// Returns the remote address of one of these connections whose peer is still alive, if there is
+/// one. It waits for up to 1.5 keep-alive intervals, which is longer than a live connection can go
+/// without traffic.
 pub(super) async fn find_alive(clock: &dyn Clock, connections: &[Connection]) -> Option<SocketAddr> {
     let heard = |connection: &Connection| connection.stats().frame_rx.acks;
     let before = connections.iter().map(heard).collect::<Vec<_>>();
@@ -39,16 +42,17 @@ pub(super) async fn find_alive(clock: &dyn Clock, connections: &[Connection]) ->
     None
 }
 
-/// Returns the words with which a peer has refused this process as a twin.
+/// Returns the peer's message if it closed the connection because this process is a duplicate.
 pub(super) fn refusal(error: &ConnectionError) -> Option<String> {
     let ConnectionError::ApplicationClosed(close) = error else { return None };
     (close.error_code == CLOSE_DUPLICATE).then(|| String::from_utf8_lossy(&close.reason).into_owned())
 }
 
-/// Returns an address behind one of the `names` (`host:port`) at which `node` runs already.
+/// Resolves `names` (`host:port`) and returns an address at which `node` is already running, if
+/// there is one.
 ///
 /// # Errors
-/// Fails if the node's certificates, key or authorities cannot be used.
+/// Fails if the node's certificate chain, private key or CA certificates are invalid.
 pub async fn find_duplicate(
     clock: &Arc<dyn Clock>,
     node: NodeId,
@@ -57,7 +61,8 @@ pub async fn find_duplicate(
 ) -> Result<Option<SocketAddr>, QuicError> {
     let (_, client) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
     let found = join_all(names.iter().map(|name| timeout(&**clock, TIMEOUT, addresses::system_resolve(name)))).await;
-    // Nobody runs at a free address of this machine, so a usual start does not wait.
+    // Skip local addresses that can be bound, because no process is listening on them. A normal
+    // startup therefore does not wait for a handshake timeout.
     let others = found.into_iter().flatten().flatten().flatten().filter(|address| UdpSocket::bind(address).is_err());
     let met =
         join_all(others.map(|address| timeout(&**clock, TIMEOUT, probe_address(client.clone(), node, address)))).await;

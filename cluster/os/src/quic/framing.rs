@@ -1,6 +1,6 @@
-//! Splits a stream into frames. Each read takes everything that has arrived, up to 64 KiB.
+//! Splits a stream into frames. Each read takes all available bytes, up to 64 KiB.
 //!
-//! `protocol::frame` checks each frame. The first invalid one ends the stream.
+//! `protocol::frame` validates each frame, and the first invalid frame ends the stream.
 
 use std::io;
 
@@ -9,12 +9,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use nethical_protocol::frame::{self, FrameError, HEADER_BYTES};
 
-/// Size of a new buffer.
+/// Size of a new read buffer, in bytes.
 const READ_BYTES: usize = 64 * 1024;
-/// Free bytes below which a buffer is replaced. Frames that are still in use prevent its reuse, so
-/// asking for a whole one each time would allocate a block for each read.
+/// A new buffer is allocated when fewer than this many bytes are free. Frames that are still in use
+/// prevent a buffer from being reused, so requiring a completely free buffer would cause an
+/// allocation for every read.
 const FREE_BYTES_MIN: usize = 8 * 1024;
-/// Bodies up to this size are copied, so that a small body does not keep a whole block in memory.
+/// Bodies up to this size are copied, so that a small body does not keep a whole read buffer in
+/// memory.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
 /// A complete frame.
@@ -36,7 +38,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self { stream, buffer: BytesMut::new() }
     }
 
-    /// Waits for more bytes. Returns false at the end of the stream.
+    /// Waits for more bytes. Returns `false` at the end of the stream.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
         if self.buffer.capacity() - self.buffer.len() < FREE_BYTES_MIN {
             self.buffer.reserve(self.capacity());
@@ -59,8 +61,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(Some(Frame { kind: header.kind, number: header.number, body }))
     }
 
-    /// Buffer space for the rest of the current frame. At most doubles the bytes received, so a
-    /// header alone cannot make this node allocate much memory.
+    /// Returns how much buffer space to reserve for the rest of the current frame. The buffer at
+    /// most doubles each time, so that a peer cannot force a large allocation by sending only a
+    /// header.
     fn capacity(&self) -> usize {
         let length = self.buffer.first_chunk::<HEADER_BYTES>().and_then(|head| frame::decode_header(head).ok());
         let missing = length.map_or(0, |header| (HEADER_BYTES + header.length).saturating_sub(self.buffer.len()));

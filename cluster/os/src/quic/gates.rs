@@ -1,5 +1,5 @@
-//! Keeps the order of a peer's calls across reconnects. Once a newer connection has opened a lane,
-//! calls that still arrive on the older one are ignored.
+//! Preserves the order of a peer's calls across reconnects. Once a newer connection has opened a
+//! lane, calls that still arrive on the older connection are ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +9,16 @@ use parking_lot::Mutex;
 use nethical_env::Lane;
 use nethical_protocol::ids::NodeId;
 
-/// Order number of the connection that currently serves a lane.
+/// The sequence number, in accept order, of the connection that currently serves a lane.
 type Holder = Arc<Mutex<u64>>;
 
-/// The connection that serves each lane of each peer.
+/// Tracks which connection serves each lane of each peer.
 #[derive(Clone, Default)]
 pub(super) struct Gates(Arc<Mutex<BTreeMap<(NodeId, Lane), Holder>>>);
 
 impl Gates {
-    /// Gate of a lane for a connection, if no newer connection has the lane.
+    /// Assigns a lane to the connection with sequence number `order`. Returns `None` if that
+    /// connection or a newer one has already taken the lane.
     pub(super) fn enter(&self, from: NodeId, lane: Lane, order: u64) -> Option<Gate> {
         let holder = self.0.lock().entry((from, lane)).or_default().clone();
         let newer = {
@@ -30,14 +31,16 @@ impl Gates {
     }
 }
 
-/// Permission of one connection to serve one lane. It ends when a newer connection takes the lane.
+/// A connection's right to serve one lane. It is revoked when a newer connection takes over the
+/// lane.
 pub(super) struct Gate {
     holder: Holder,
     order: u64,
 }
 
 impl Gate {
-    /// Runs `work` while no newer connection can take the lane. Returns `None` if one already has.
+    /// Runs `work` while holding a lock that prevents a newer connection from taking over the lane.
+    /// Returns `None` if the lane has already been taken over.
     pub(super) fn pass<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let holder = self.holder.lock();
         (*holder == self.order).then(work)

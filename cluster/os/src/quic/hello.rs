@@ -1,5 +1,5 @@
-//! Frames other than calls and answers: the hello that opens a stream, and the notice that an
-//! answer cannot be sent.
+//! The transport's control frames: the hello frame that opens a stream, and the frame that reports
+//! that a response cannot be sent.
 
 use bytes::Bytes;
 
@@ -8,12 +8,14 @@ use nethical_protocol::frame;
 
 use super::framing::Frame;
 
-/// Kind of the first frame on every stream, sent by the side that opened it. Its body is the number
-/// of the lane (one byte), the id of the keyring (32 bytes), and that of the cluster (32 bytes) if
-/// the node knows it. A node that learns it later says hello again, before its next call.
+/// Frame kind of the hello frame, which the client sends first on every stream.
+///
+/// The body contains the lane number (1 byte), the keyring id (32 bytes) and, if the node knows it,
+/// the cluster id (32 bytes). A node that learns its cluster id later sends another hello frame
+/// before its next call.
 pub(super) const KIND_HELLO: u16 = 0xFFFF;
-/// Sent instead of an answer: the call arrived, but its answer cannot be sent. The body gives the
-/// reason as text.
+/// Frame kind that replaces a response when the call arrived but its response cannot be sent. The
+/// body contains the reason as text.
 pub(super) const KIND_NO_ANSWER: u16 = 0xFFFE;
 
 /// Content of a hello frame.
@@ -31,7 +33,7 @@ impl Hello {
         frame::encode(KIND_HELLO, 0, &[&[self.lane as u8], &self.keyring_id[..], cluster_id].concat()).into()
     }
 
-    /// Decodes a frame. `None` if it is no hello.
+    /// Decodes a frame. Returns `None` if it is not a valid hello frame.
     pub(super) fn decode(frame: &Frame) -> Option<Self> {
         let (number, ids) = frame.body.split_first().filter(|_| frame.kind == KIND_HELLO)?;
         let (keyring_id, rest) = ids.split_first_chunk()?;

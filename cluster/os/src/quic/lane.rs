@@ -1,8 +1,9 @@
-//! Sends one lane's calls to one peer: writes queued calls in order, many per write, and returns
-//! the answers.
+//! The client side of one lane to one peer. It writes queued calls in order, batching many into
+//! each write, and delivers the responses to the callers.
 //!
-//! The task outlives connections. If a connection breaks, calls written on it fail with `Lost`.
-//! Calls not yet written wait for the next connection, or fail with `NotSent` if a dial fails.
+//! The task outlives individual connections. If a connection is lost, the calls written to it fail
+//! with `Lost`. Calls that have not been written yet wait for the next connection, and fail with
+//! `NotSent` if the connection attempt fails.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,17 +25,18 @@ use super::local::LocalEndpoint;
 use super::queue::Queued;
 use super::transport::{self, CLOSE_MALFORMED, CLOSE_STREAM};
 
-/// Maximum number of calls taken from the queue at once.
+/// Maximum number of calls taken from the queue at a time.
 const TAKEN_CALLS_MAX: usize = 256;
-/// A write ends with the frame that reaches this size.
+/// Calls are batched into one write until it reaches this size, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// Maximum number of unanswered calls per lane (about 60 B each). At this number the lane waits,
-/// and its queue fills.
+/// Maximum number of in-flight calls per lane, each of which uses about 60 bytes. At this limit the
+/// lane stops sending, and its queue fills up.
 const UNANSWERED_MAX: usize = 8_192;
-/// Interval at which a full table is searched for callers that have stopped waiting.
+/// Interval at which a full table of in-flight calls is scanned for callers that have stopped
+/// waiting.
 const SWEEP_EVERY: Duration = Duration::from_millis(10);
 
-/// A lane's task.
+/// The task that sends one lane's calls to one peer.
 pub(super) struct LaneTask {
     local: Arc<LocalEndpoint>,
     to: NodeId,
@@ -65,7 +67,7 @@ impl LaneTask {
                 Link::Down { .. } => {}
             }
             if self.link.changed().await.is_err() {
-                return self.refuse_queued("the peer is gone");
+                return self.refuse_queued("the peer was removed");
             }
         }
     }
@@ -78,8 +80,8 @@ impl LaneTask {
         }
     }
 
-    /// Uses one connection until it breaks. Any stream error closes the connection, so that all its
-    /// lanes see the same state.
+    /// Sends calls on one connection until it fails. Any stream error closes the whole connection,
+    /// so that all lanes on it see the same state.
     async fn session(&mut self, connection: Connection) {
         let Ok((mut send, receive)) = connection.open_bi().await else { return };
         let _closed = send.set_priority(transport::priority(self.lane));
@@ -100,7 +102,7 @@ impl LaneTask {
         transport::close(&connection, CLOSE_STREAM, "a stream ended");
         let _ended = reader.await;
         let why =
-            connection.close_reason().map_or_else(|| "the connection broke".to_owned(), |error| error.to_string());
+            connection.close_reason().map_or_else(|| "connection lost".to_owned(), |error| error.to_string());
         unanswered.lose_all(self.to, &why);
     }
 
@@ -151,7 +153,7 @@ impl LaneTask {
     }
 }
 
-/// Calls written on one connection and not yet answered.
+/// The calls that were written to one connection and are waiting for a response.
 #[derive(Default)]
 struct InFlightCalls {
     table: Mutex<Table>,
@@ -165,8 +167,11 @@ struct Table {
 }
 
 impl InFlightCalls {
-    /// Encodes calls from the front of `held` and enters them in the table. Encodes nothing if the
-    /// table is full. Returns two chunks: a long body ends the write, and is not copied.
+    /// Encodes calls from the front of `held` and registers them as in flight. Encodes nothing if
+    /// the table is full.
+    ///
+    /// Returns two chunks to write. A large body ends the batch and is returned as the second
+    /// chunk, so that it is not copied.
     fn encode(&self, held: &mut VecDeque<Queued>) -> [Bytes; 2] {
         let mut out = Vec::new();
         let mut table = self.table.lock();
@@ -206,8 +211,8 @@ impl Table {
         self.callers.len() < UNANSWERED_MAX
     }
 
-    /// Adds a caller under the next number. Numbers wrap around after 2^32 calls; those still in
-    /// use are skipped.
+    /// Registers a caller and returns its call number. Numbers wrap around after 2^32 calls, and
+    /// numbers that are still in use are skipped.
     fn enter(&mut self, caller: oneshot::Sender<Result<Bytes, TransportError>>) -> u32 {
         loop {
             self.last = self.last.wrapping_add(1);
@@ -219,7 +224,7 @@ impl Table {
     }
 }
 
-/// Reads the answers on one connection's stream. Dropping the reader tells the writer that the
+/// Reads the responses from a lane's stream. Dropping the reader signals to the writer that the
 /// stream has ended.
 struct AnswerReader {
     to: NodeId,
@@ -241,8 +246,8 @@ impl AnswerReader {
                     Err(error) => {
                         drop(table);
                         self.local.counters.malformed();
-                        tracing::warn!(peer = %self.to, %error, "closing a connection that sent no frame");
-                        return transport::close(&self.connection, CLOSE_MALFORMED, "not a frame");
+                        tracing::warn!(peer = %self.to, %error, "closing a connection that sent an invalid frame");
+                        return transport::close(&self.connection, CLOSE_MALFORMED, "invalid frame");
                     }
                 }
             }
@@ -252,7 +257,7 @@ impl AnswerReader {
         transport::close(&self.connection, CLOSE_STREAM, "a stream ended");
     }
 
-    /// Hands an answer to its caller. Drops it if the caller has stopped waiting.
+    /// Delivers a response to its caller, or drops it if the caller has stopped waiting.
     fn resolve(&self, table: &mut Table, frame: Frame) {
         let Some(caller) = table.callers.remove(&frame.number) else { return };
         let answer = match frame.kind {

@@ -1,7 +1,7 @@
-//! Members of the cluster, with the connections that they opened to this node.
+//! Tracks the cluster's members and their incoming connections.
 //!
-//! A certificate of the cluster's authority proves a node's id, but does not make it a member. A
-//! node that leaves therefore needs no revoked certificate.
+//! A certificate from the cluster's CA proves a node's identity but does not make the node a
+//! member. Removing a node therefore does not require revoking its certificate.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,17 +13,17 @@ use nethical_protocol::ids::NodeId;
 
 use super::transport::{self, CLOSE_IDENTITY, CLOSE_SUPERSEDED};
 
-/// Maximum number of connections per member: its two current ones, and two dead ones that have not
-/// been noticed yet. A further one replaces the oldest.
+/// Maximum number of incoming connections per member. It allows for two live connections and two
+/// dead connections that have not timed out yet. A further connection replaces the oldest.
 const CONNECTIONS_PER_MEMBER_MAX: usize = 4;
 
-/// The members except this node. One lock covers both who they are and their connections, so none
-/// slips in while its node is removed.
+/// The other members of the cluster and their connections. A single lock protects both, so that a
+/// connection cannot be added while its node is being removed.
 #[derive(Default)]
 pub(super) struct Members(Mutex<BTreeMap<NodeId, Vec<Connection>>>);
 
 impl Members {
-    /// Replaces the members. Closes the connections of those that left.
+    /// Replaces the set of members, and closes the connections of removed members.
     pub(super) fn set(&self, nodes: impl Iterator<Item = NodeId>) {
         let mut members = self.0.lock();
         let mut before = std::mem::take(&mut *members);
@@ -33,7 +33,8 @@ impl Members {
         }
     }
 
-    /// Adds a connection. If the node is not a member, closes the connection and returns false.
+    /// Registers a connection. If the node is not a member, closes the connection and returns
+    /// `false`.
     pub(super) fn enter(&self, node: NodeId, connection: &Connection) -> bool {
         let mut members = self.0.lock();
         let Some(connections) = members.get_mut(&node) else {
@@ -42,18 +43,18 @@ impl Members {
         };
         connections.push(connection.clone());
         if connections.len() > CONNECTIONS_PER_MEMBER_MAX {
-            transport::close(&connections.remove(0), CLOSE_SUPERSEDED, "too many connections of one peer");
+            transport::close(&connections.remove(0), CLOSE_SUPERSEDED, "too many connections from one peer");
         }
         true
     }
 
-    /// Returns a node's connections from other addresses than this one.
+    /// Returns a node's connections that come from an address other than `address`.
     pub(super) fn elsewhere(&self, node: NodeId, address: SocketAddr) -> Vec<Connection> {
         let members = self.0.lock();
         members.get(&node).into_iter().flatten().filter(|other| other.remote_address() != address).cloned().collect()
     }
 
-    /// Forgets a closed connection.
+    /// Unregisters a closed connection.
     pub(super) fn leave(&self, node: NodeId, connection: &Connection) {
         if let Some(connections) = self.0.lock().get_mut(&node) {
             connections.retain(|other| other.stable_id() != connection.stable_id());

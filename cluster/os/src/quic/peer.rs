@@ -1,7 +1,8 @@
-//! One peer of this node: a name, two permanent connections and a queue for each lane.
+//! The client-side state for one peer: its address, two persistent connections and a send queue for
+//! each lane.
 //!
-//! Dropping a peer ends its tasks: the dialers stop when the name is gone, and the lanes stop when
-//! the dialers are gone.
+//! Dropping a [`Peer`] stops its tasks. The dialers exit when the address channel closes, and the
+//! lane tasks exit when the dialers have exited.
 
 use std::sync::Arc;
 
@@ -13,21 +14,22 @@ use super::dial::{Dialer, Link};
 use super::lane::LaneTask;
 use super::queue::{LaneQueue, QueueBounds};
 
-/// Number of consecutive failed dials after which calls are refused without queueing.
+/// Number of consecutive failed connection attempts that opens the circuit breaker. Calls are then
+/// rejected without being queued.
 const BREAKER_FAILURES: u32 = 2;
 
-/// A peer.
+/// Another node that this node can call.
 pub(super) struct Peer {
-    /// `host:port`, looked up again before each dial.
+    /// The peer's address as `host:port`. It is resolved again before each connection attempt.
     name: watch::Sender<Arc<str>>,
-    /// Connection for pulses, then the one for all other lanes.
+    /// The connection for [`Lane::Pulse`], followed by the connection for all other lanes.
     links: [watch::Receiver<Link>; 2],
-    /// Queues by position of the lane.
+    /// The send queues, indexed by lane number.
     lanes: [LaneQueue; Lane::ALL.len()],
 }
 
 impl Peer {
-    /// Starts both dialers and all lanes.
+    /// Starts the dialer task for each connection and the task for each lane.
     pub(super) fn start(dialer: Dialer, name: &str, bounds: QueueBounds) -> Self {
         let (sender, receiver) = watch::channel(name.into());
         let links = [dialer.start(receiver.clone()), dialer.start(receiver)];
@@ -40,12 +42,13 @@ impl Peer {
         Self { name: sender, links, lanes }
     }
 
-    /// The queue of a lane.
+    /// Returns the send queue of a lane.
     pub(super) fn lane(&self, lane: Lane) -> &LaneQueue {
         &self.lanes[lane as usize]
     }
 
-    /// Reason for refusing calls without queueing. `None` unless the peer has failed repeatedly.
+    /// Returns the last connection error if the circuit breaker is open, in which case calls should
+    /// be rejected without being queued.
     pub(super) fn refuses(&self, lane: Lane) -> Option<String> {
         match &*self.links[link_of(lane)].borrow() {
             Link::Down { failed_in_a_row, why, .. } if *failed_in_a_row >= BREAKER_FAILURES => Some(why.to_string()),
@@ -53,14 +56,14 @@ impl Peer {
         }
     }
 
-    /// Changes the peer's name.
+    /// Changes the peer's address.
     pub(super) fn move_to(&self, name: &str) {
         self.name.send_if_modified(|now| *std::mem::replace(now, name.into()) != *name);
     }
 }
 
-/// Pulses have their own connection, so they never share a congestion window or a packet with other
-/// lanes.
+/// Returns the index of the connection that carries a lane. [`Lane::Pulse`] has its own connection,
+/// so that heartbeats never share a congestion window or a packet with other traffic.
 fn link_of(lane: Lane) -> usize {
     usize::from(lane != Lane::Pulse)
 }

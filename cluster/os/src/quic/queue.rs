@@ -1,5 +1,5 @@
-//! Queues of calls to be written: one bounded queue per lane and peer. A ticket per call settles
-//! whether an unanswered call was sent.
+//! Send queues for outgoing calls, with one bounded queue per lane and peer. Each call has a
+//! [`Ticket`], which determines whether a call that timed out had been sent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,17 +11,19 @@ use tokio::sync::{mpsc, oneshot};
 use nethical_env::TransportError;
 use nethical_protocol::ids::NodeId;
 
-/// Bounds of one lane's queue to one peer. A call that exceeds them is answered `NotSent` at once.
+/// Size limits of the send queue for one lane and peer. A call that would exceed them fails
+/// immediately with `NotSent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueBounds {
-    /// Maximum number of queued calls (about 150 B each, without bodies).
+    /// Maximum number of queued calls. Each call uses about 150 bytes in addition to its body.
     pub calls_max: usize,
-    /// Maximum total bytes of queued bodies.
+    /// Maximum total size of the queued bodies, in bytes.
     pub bytes_max: usize,
 }
 
 impl Default for QueueBounds {
-    /// 4,096 calls and 32 MiB. With five lanes and nine peers, this is 1.4 GiB if every peer hangs.
+    /// Allows 4,096 calls and 32 MiB per queue. With five lanes and nine peers, the queues use up
+    /// to 1.4 GiB if every peer hangs.
     fn default() -> Self {
         Self { calls_max: 4_096, bytes_max: 32 * 1024 * 1024 }
     }
@@ -37,22 +39,22 @@ pub(super) struct LaneQueue {
 }
 
 impl LaneQueue {
-    /// Creates a queue with both ends.
+    /// Creates a queue and returns its sending and receiving ends.
     pub(super) fn new(bounds: QueueBounds) -> (Self, mpsc::Receiver<Queued>) {
         let (sender, receiver) = mpsc::channel(bounds.calls_max);
         (Self { sender, bytes: Arc::default(), bytes_max: bounds.bytes_max }, receiver)
     }
 
-    /// Queues a call. Returns the reason if the queue has no capacity.
+    /// Queues a call. Returns an error message if the queue is full or closed.
     pub(super) fn push(&self, kind: u16, body: Bytes) -> Result<Waiting, &'static str> {
         let permit =
-            BytePermit::take(&self.bytes, body.len(), self.bytes_max).ok_or("the lane's queue is full of bytes")?;
+            BytePermit::take(&self.bytes, body.len(), self.bytes_max).ok_or("the send queue is over its byte limit")?;
         let (sender, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let queued = Queued { kind, body, ticket: ticket.clone(), answer: sender, _permit: permit };
         self.sender.try_send(queued).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => "the lane's queue is full",
-            mpsc::error::TrySendError::Closed(_) => "the peer is gone",
+            mpsc::error::TrySendError::Full(_) => "the send queue is full",
+            mpsc::error::TrySendError::Closed(_) => "the peer was removed",
         })?;
         Ok(Waiting { ticket, answer })
     }
@@ -67,7 +69,7 @@ pub(super) struct Queued {
     _permit: BytePermit,
 }
 
-/// Share of a queue's byte limit. Released when dropped.
+/// The part of a queue's byte limit that one call occupies. It is released on drop.
 struct BytePermit {
     bytes: Arc<AtomicUsize>,
     taken: usize,
@@ -87,34 +89,34 @@ impl Drop for BytePermit {
     }
 }
 
-/// Settles the race between a call's deadline and the writer. The call is sent only if the writer
-/// claims its ticket first.
+/// Resolves the race between a call's deadline and the task that writes it. The call is sent only
+/// if the writer claims the ticket first.
 #[derive(Default)]
 pub(super) struct Ticket(AtomicBool);
 
 impl Ticket {
-    /// True for the first caller only.
+    /// Claims the ticket. Returns `true` only for the first claim.
     pub(super) fn claim(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
-/// A caller's end of a queued call.
+/// The handle with which a caller waits for the response to a queued call.
 pub(super) struct Waiting {
     ticket: Arc<Ticket>,
     answer: oneshot::Receiver<Answer>,
 }
 
 impl Waiting {
-    /// Waits for the answer until `deadline` completes.
+    /// Waits for the response, or until the `deadline` future completes.
     pub(super) async fn answer(self, to: NodeId, deadline: BoxFuture<'static, ()>) -> Answer {
         let why = tokio::select! {
             biased;
             answer = self.answer => match answer {
                 Ok(answer) => return answer,
-                Err(_) => "the node stops",
+                Err(_) => "the node is shutting down",
             },
-            () = deadline => "the deadline ran out",
+            () = deadline => "deadline exceeded",
         };
         match self.ticket.claim() {
             true => Err(TransportError::NotSent { to, why: why.into() }),
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_bounds_refuse_and_capacity_comes_back() {
+    async fn both_limits_are_enforced_and_capacity_is_released() {
         let (queue, mut receiver) = LaneQueue::new(QueueBounds { calls_max: 3, bytes_max: 100 });
         let body = |length: usize| Bytes::from(vec![0; length]);
         assert!(queue.push(1, body(60)).is_ok());

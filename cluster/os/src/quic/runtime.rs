@@ -1,7 +1,7 @@
-//! Runs quinn's tasks inside the node's scope. Killing the scope therefore also closes the sockets.
+//! Runs quinn's tasks inside the node's scope, so that killing the scope also closes the sockets.
 //!
-//! Timers and sockets are tokio's. Without this module, a killed node in a test would still answer
-//! packets.
+//! Without this, a node that a test has killed would still respond to packets. Timers and sockets
+//! are provided by Tokio.
 
 use std::fmt;
 use std::future::Future;
@@ -14,7 +14,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
 use nethical_env::Scope;
 
-/// tokio's runtime, with tasks that belong to a scope.
+/// A quinn runtime that uses Tokio but spawns its tasks in a [`Scope`].
 pub(super) struct ScopeRuntime {
     pub(super) scope: Scope,
 }

@@ -1,8 +1,8 @@
-//! Socket, names and handshake cryptography of a transport.
+//! The socket, DNS resolver and TLS crypto provider that the transport uses.
 //!
-//! A node takes them from the operating system. A simulator provides a socket on its own network
-//! and cryptography with seeded randomness; certificates are verified in the same way. The
-//! transport gets time from its clock and all other randomness from its scope.
+//! In production they are backed by the operating system. The simulator provides a socket on its
+//! simulated network and a crypto provider with seeded randomness, but verifies certificates in the
+//! same way. The transport gets the time from its clock and all other randomness from its scope.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,24 +14,24 @@ use rustls::crypto::CryptoProvider;
 use super::QuicError;
 use super::addresses::{self, Resolve};
 
-/// Socket buffer of the kernel in each direction, granted up to net.core.rmem_max and wmem_max. The
-/// usual 208 KiB lose packets from some hundred simultaneous calls on, and a lost packet costs more
-/// than the call.
+/// Requested size of the kernel's send and receive buffers, which Linux caps at `net.core.wmem_max`
+/// and `net.core.rmem_max`. The default of 208 KiB drops packets with a few hundred concurrent
+/// calls, and recovering a lost packet costs more than the call itself.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// A bound socket, a resolver and a cryptography provider.
 pub struct NetworkStack {
     /// Sends and receives datagrams.
     pub socket: Arc<dyn AsyncUdpSocket>,
-    /// Ciphers, key exchange and randomness of handshakes.
+    /// Provides the ciphers, key exchange and randomness for TLS handshakes.
     pub provider: Arc<CryptoProvider>,
-    /// Finds the addresses of peers.
+    /// Resolves the hostnames of peers.
     pub resolve: Arc<Resolve>,
 }
 
 impl NetworkStack {
-    /// Opens a socket of the operating system and uses ring. With port 0, the system chooses the
-    /// port.
+    /// Binds a UDP socket, and uses the system resolver and the `ring` crypto provider. If the port
+    /// is 0, the operating system chooses a port.
     pub fn listen(address: SocketAddr) -> Result<Self, QuicError> {
         let socket = bound(address)
             .and_then(|socket| TokioRuntime.wrap_udp_socket(socket))
@@ -46,7 +46,7 @@ fn bound(address: SocketAddr) -> io::Result<UdpSocket> {
     let handle = socket2::SockRef::from(&socket);
     let larger = handle.set_recv_buffer_size(SOCKET_BUFFER_BYTES).and(handle.set_send_buffer_size(SOCKET_BUFFER_BYTES));
     if let Err(error) = larger {
-        tracing::warn!(%error, "the peer socket keeps its small buffers");
+        tracing::warn!(%error, "failed to increase the buffer sizes of the peer socket");
     }
     Ok(socket)
 }

@@ -1,4 +1,5 @@
-//! Tests with several nodes on loopback in one process. Their certificates are made for each test.
+//! Transport tests that run several nodes in one process over loopback. Each test generates its own
+//! certificates.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -16,7 +17,7 @@ mod membership;
 const KEYRING_ID: [u8; 32] = [7; 32];
 const LONG: Duration = Duration::from_secs(20);
 
-/// A certificate authority of a test.
+/// A certificate authority for tests.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -39,14 +40,14 @@ impl Authority {
     }
 }
 
-/// Creates a scope with a new seed each time. A restarted node must not reuse the ids of its old
-/// connections.
+/// Creates a scope with a new seed each time, because a restarted node must not reuse its old
+/// connection ids.
 fn fresh_scope() -> Scope {
     static SEED: AtomicU8 = AtomicU8::new(0);
     Scope::new([SEED.fetch_add(1, Ordering::Relaxed); 32])
 }
 
-/// A node of a test; killed when dropped.
+/// A test node, which is killed when it is dropped.
 struct Node {
     scope: Scope,
     transport: Arc<QuicPeerTransport>,
@@ -96,19 +97,21 @@ impl Drop for Node {
     }
 }
 
-/// Makes these nodes members of one cluster, together with `absent` ones that nobody can reach.
+/// Makes the nodes members of one cluster. The ids in `absent` are added as unreachable members.
 fn introduce(nodes: &[&Node], absent: &[u64]) {
     let absent = absent.iter().map(|node| (NodeId(*node), "127.0.0.1:1".to_owned()));
     let members: BTreeMap<NodeId, String> =
         nodes.iter().map(|node| (node.transport.local.node, node.address.to_string())).chain(absent).collect();
-    // A node dials at once, on another thread. So all know each other before any learns an address.
+    // A node connects from another thread as soon as it has a peer's address. Register all members
+    // without addresses first, so that no early connection is rejected.
     let unplaced = members.keys().map(|node| (*node, String::new())).collect();
     for table in [&unplaced, &members] {
         nodes.iter().for_each(|node| node.transport.set_members(table));
     }
 }
 
-/// Answers with the request's body. Reports each call to the test, in the order of `handle`.
+/// A service that echoes the request body, and reports each call to the test in the order in which
+/// it was handled.
 struct Echo(mpsc::Sender<(NodeId, Lane, u16, Bytes)>);
 
 impl Echo {
@@ -162,7 +165,7 @@ async fn calls_of_one_lane_arrive_in_the_order_in_which_they_were_made() {
 }
 
 #[tokio::test]
-async fn a_call_to_nobody_is_not_sent() {
+async fn a_call_to_an_unknown_or_unreachable_node_is_not_sent() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port that never answers");
@@ -232,7 +235,7 @@ async fn a_peer_that_restarts_is_reached_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_bodies_pass_while_pulses_go_on() {
+async fn large_transfers_do_not_block_heartbeats() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
     let two = Node::start(&authority, 2);
@@ -265,7 +268,7 @@ async fn large_bodies_pass_while_pulses_go_on() {
 }
 
 #[tokio::test]
-async fn who_has_no_certificate_of_the_cluster_is_refused() {
+async fn a_node_without_a_valid_cluster_certificate_is_rejected() {
     let authority = Authority::new();
     let foreign = Authority::new();
     let two = Node::start(&authority, 2);
@@ -363,7 +366,7 @@ async fn a_certificate_without_a_node_or_with_our_own_is_refused() {
 }
 
 #[tokio::test]
-async fn a_newer_connection_silences_the_older_one() {
+async fn a_newer_connection_supersedes_the_older_one() {
     let authority = Authority::new();
     let two = Node::start(&authority, 2);
     introduce(&[&two], &[3]);

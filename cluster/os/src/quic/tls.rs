@@ -1,8 +1,8 @@
-//! Identity of peers: TLS 1.3 with certificates on both sides. Each certificate names a node id.
+//! Authenticates peers with mutual TLS 1.3. Each certificate contains a node id.
 //!
-//! The crypto provider is always given explicitly: rustls refuses to choose if another crate in the
-//! process brings a second one. Sessions are never resumed, so every connection shows a currently
-//! valid certificate.
+//! The crypto provider is always passed explicitly, because rustls cannot select a default if
+//! another crate in the process enables a second provider. Session resumption is disabled, so every
+//! connection must present a currently valid certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,15 +25,17 @@ use nethical_protocol::message::ALPN_PEER;
 
 use super::QuicError;
 
-/// Name in a node's certificate. Also the server name for dialling the node.
+/// Returns the DNS name in a node's certificate, which is also the TLS server name used to connect
+/// to the node.
 pub(super) fn name_of_node(node: NodeId) -> String {
     format!("node-{node}.nethical")
 }
 
-/// Node named by a certificate. `None` unless the certificate names exactly one.
+/// Returns the node id in a certificate, or `None` unless the certificate identifies exactly one
+/// node.
 ///
-/// Reads the certificate without verifying it. Certificates from a completed handshake are already
-/// verified.
+/// This function does not verify the certificate. A certificate from a completed handshake has
+/// already been verified.
 pub fn node_of_certificate(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let names = parsed.subject_alternative_name().ok()??;
@@ -51,13 +53,13 @@ fn node_of_name(name: &str) -> Option<NodeId> {
     (name_of_node(node) == name).then_some(node)
 }
 
-/// Node at the other end of a connection after the handshake.
+/// Returns the id of the remote node on a connection that has completed its handshake.
 pub(super) fn node_of_connection(connection: &Connection) -> Option<NodeId> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     node_of_certificate(chain.first()?)
 }
 
-/// TLS configurations of both sides.
+/// Builds the server and client TLS configurations.
 pub(super) fn configs(
     clock: &Arc<dyn Clock>,
     provider: Arc<CryptoProvider>,
@@ -104,7 +106,8 @@ fn refuse(error: impl fmt::Display) -> QuicError {
     QuicError::Certificates(error.to_string())
 }
 
-/// The node's wall clock. It decides when certificates and proofs of addresses expire.
+/// Provides the node's wall-clock time for checking the expiry of certificates and address
+/// validation tokens.
 struct WallTime(Arc<dyn Clock>);
 
 impl fmt::Debug for WallTime {

@@ -1,7 +1,7 @@
-//! Settings of the QUIC transport: windows with their memory cost, timeouts, resets and close
+//! QUIC settings: flow control windows and their memory cost, timeouts, stateless resets and close
 //! codes.
 //!
-//! They are independent of the data on the streams.
+//! These settings do not depend on the data that the streams carry.
 
 use std::io;
 use std::sync::Arc;
@@ -20,57 +20,62 @@ use nethical_env::{Lane, Scope};
 
 use super::runtime::ScopeRuntime;
 
-/// A connection without any packet for this long is dead.
+/// A connection is considered dead if it receives no packets for this long.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of keep-alive packets on an idle connection.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Assumed round-trip time before the first measurement. A lost first packet is then resent after
-/// 300 ms instead of one second.
+/// The round-trip time that is assumed before the first measurement. With this value, a lost
+/// initial packet is resent after 300 ms instead of one second.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// Maximum unread bytes per stream: one frame of maximum size. Allows 20 MB/s at 200 ms.
+/// Flow control window of a stream, in bytes. It fits one frame of the maximum size, and allows 20
+/// MB/s at a round-trip time of 200 ms.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Maximum unread bytes per connection. Four lanes share a connection, and none can starve another.
-/// At worst 1 GiB, if 64 peers fill their windows and the node reads nothing.
+/// Flow control window of a connection, in bytes. It covers the stream windows of all four lanes
+/// that share a connection, so that no lane can starve another. In the worst case, when 64 peers
+/// fill their windows and the node reads nothing, this uses 1 GiB.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// Maximum bytes per connection that wait for the network or for acknowledgement.
+/// Maximum number of unsent or unacknowledged bytes per connection.
 const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
-/// Length of the first connection id, chosen by the caller for the other side. QUIC allows no more.
+/// Length in bytes of the initial destination connection id, which the client chooses. This is the
+/// maximum that QUIC allows.
 const FIRST_ID_BYTES: usize = 20;
-/// Maximum number of handshakes that wait for the accept loop. quinn refuses further ones.
+/// Maximum number of connection attempts waiting for the accept loop. quinn refuses further
+/// attempts.
 const INCOMING_MAX: usize = 128;
 
-/// The node stops.
+/// Close code: the node is shutting down.
 pub(super) const CLOSE_STOPPING: VarInt = VarInt::from_u32(0);
-/// The certificate names no node, no member of the cluster, or a different one from the dialled
-/// node.
+/// Close code: the certificate does not identify a cluster member, or identifies a different node
+/// from the one that was dialled.
 pub(super) const CLOSE_IDENTITY: VarInt = VarInt::from_u32(1);
-/// The bytes are not frames of this protocol.
+/// Close code: an invalid frame was received.
 pub(super) const CLOSE_MALFORMED: VarInt = VarInt::from_u32(2);
-/// A newer connection of the same peer has taken over.
+/// Close code: a newer connection from the same peer has replaced this one.
 pub(super) const CLOSE_SUPERSEDED: VarInt = VarInt::from_u32(3);
-/// A stream failed, which ends the connection.
+/// Close code: a stream failed, which closes the whole connection.
 pub(super) const CLOSE_STREAM: VarInt = VarInt::from_u32(4);
-/// The peer changed its address or left.
+/// Close code: the peer changed its address or left the cluster.
 pub(super) const CLOSE_MOVED: VarInt = VarInt::from_u32(5);
-/// The caller belongs to another cluster.
+/// Close code: the client belongs to another cluster.
 pub(super) const CLOSE_CLUSTER: VarInt = VarInt::from_u32(6);
-/// Another process calls under the same node's name, and still answers.
+/// Close code: another process with the same node id is connected and still responding.
 pub(super) const CLOSE_DUPLICATE: VarInt = VarInt::from_u32(7);
 
-/// Closes a connection if it is still open. A closed one keeps its original reason.
+/// Closes a connection if it is still open. A connection that is already closed keeps its original
+/// close reason.
 pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
     if connection.close_reason().is_none() {
         connection.close(code, why.as_bytes());
     }
 }
 
-/// Returns true if the peer closed the connection because it belongs to another cluster.
+/// Returns `true` if the peer closed the connection because it belongs to another cluster.
 pub(super) fn is_of_other_cluster(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ApplicationClosed(close) if close.error_code == CLOSE_CLUSTER)
 }
 
-/// Returns true if one side refused the other itself, or its certificate. Another dial then meets
-/// the same answer until somebody changes the members or renews the certificate.
+/// Returns `true` if either side rejected the other's identity or certificate. Reconnecting will
+/// then fail in the same way until an operator changes the membership or renews the certificate.
 pub(super) fn is_refusal(error: &ConnectionError) -> bool {
     match error {
         ConnectionError::ApplicationClosed(close) => {
@@ -82,12 +87,12 @@ pub(super) fn is_refusal(error: &ConnectionError) -> bool {
     }
 }
 
-/// True for alerts of TLS (RFC 9001 §4.8).
+/// Returns `true` if the error code represents a TLS alert (RFC 9001 §4.8).
 fn is_of_tls(code: TransportErrorCode) -> bool {
     (0x100..0x200).contains(&u64::from(code))
 }
 
-/// Windows and timeouts, equal on both sides.
+/// Returns the flow control and timeout settings, which are the same for client and server.
 pub(super) fn transport() -> Arc<TransportConfig> {
     let mut transport = TransportConfig::default();
     let idle = IdleTimeout::try_from(IDLE_TIMEOUT).expect("three seconds fit a QUIC timeout");
@@ -104,7 +109,8 @@ pub(super) fn transport() -> Arc<TransportConfig> {
     Arc::new(transport)
 }
 
-/// Priority of a lane's stream on a slow network. Snapshots yield to everything else.
+/// Returns the send priority of a lane's stream, which matters when the network is congested.
+/// Snapshots have the lowest priority.
 pub(super) fn priority(lane: Lane) -> i32 {
     match lane {
         Lane::Pulse | Lane::Control => 1,
@@ -113,21 +119,23 @@ pub(super) fn priority(lane: Lane) -> i32 {
     }
 }
 
-/// True if a lane's writer lets other tasks run before it writes, so that their messages share the
-/// write. Appends are batches already, and every verdict waits for them.
+/// Returns `true` if a lane's writer yields to other tasks before writing, so that their messages
+/// can join the same write. The log lane does not yield, because appends are already batched and
+/// every decision waits for them.
 pub(super) fn gathers_writes(lane: Lane) -> bool {
     lane != Lane::Log
 }
 
-/// Key for stateless resets. It is derived from the node's private key. After a restart, the node
-/// can therefore tell its peers at once that their connections are gone, without waiting for the
-/// idle timeout.
+/// Derives the key for QUIC stateless resets from the node's private key. The key is therefore the
+/// same after a restart, so the node can reset its peers' old connections immediately instead of
+/// leaving them to time out.
 pub(super) fn reset_secret(key: &PrivateKeyDer<'_>) -> hmac::Key {
     let own = hmac::Key::new(hmac::HMAC_SHA256, key.secret_der());
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&own, b"nethical peer reset 1").as_ref())
 }
 
-/// Adds windows, timeouts and randomness to the configurations of both sides.
+/// Applies the flow control settings, timeouts and the scope's randomness to the server and client
+/// configurations.
 pub(super) fn configured(
     scope: &Scope,
     (mut server, mut client): (ServerConfig, ClientConfig),
@@ -138,8 +146,8 @@ pub(super) fn configured(
     (server, client)
 }
 
-/// Starts QUIC on the socket. All randomness comes from the scope: connection ids, token keys and
-/// padding. Also returns the configuration of the calling side.
+/// Creates a QUIC endpoint on the socket, and returns it with the client configuration. All
+/// randomness for connection ids, token keys and padding comes from the scope.
 pub(super) fn endpoint(
     scope: &Scope,
     socket: Arc<dyn AsyncUdpSocket>,
@@ -156,23 +164,24 @@ pub(super) fn endpoint(
     Ok((Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?, client))
 }
 
-/// Key of the tokens with which callers prove that they receive at their address. Valid until the
-/// node restarts.
+/// Generates the key for QUIC address validation tokens. Tokens become invalid when the node
+/// restarts.
 fn token_key(scope: &Scope) -> Arc<hkdf::Prk> {
     let mut secret = [0; 64];
     scope.fill(&mut secret);
     Arc::new(hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(&secret))
 }
 
-/// Connection id that a caller gives the other side until the other side chooses its own.
+/// Generates the initial destination connection id, which a client uses until the server chooses
+/// its own id.
 fn first_id(scope: &Scope) -> ConnectionId {
     let mut id = [0; FIRST_ID_BYTES];
     scope.fill(&mut id);
     ConnectionId::new(&id)
 }
 
-/// Generates random connection ids. Unlike quinn's, they contain no key of this process. Packets
-/// from before a restart are therefore answered with a reset.
+/// Generates random connection ids. Unlike quinn's default ids, they do not depend on a per-process
+/// key, so packets for connections from before a restart still trigger a stateless reset.
 struct Ids(ChaCha12Rng);
 
 impl ConnectionIdGenerator for Ids {

@@ -1,4 +1,4 @@
-//! Keeps the log short when the same thing goes wrong with a node every second.
+//! Rate-limits warnings, so that a recurring problem with a node does not flood the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,17 +7,19 @@ use parking_lot::Mutex;
 
 use nethical_protocol::ids::NodeId;
 
-/// Time between two warnings about one node.
+/// Minimum interval between warnings about the same node.
 const EVERY: Duration = Duration::from_secs(60);
-/// Maximum number of nodes warned about within that time. Counters still count the others.
+/// Maximum number of distinct nodes that are warned about per interval. Problems with further nodes
+/// appear only in the counters.
 const NODES_MAX: usize = 64;
 
-/// Times of the last warnings.
+/// The time of the last warning about each node.
 #[derive(Default)]
 pub(super) struct Warnings(Mutex<BTreeMap<NodeId, Duration>>);
 
 impl Warnings {
-    /// Returns true if it is time for a warning about a node, which then counts as given.
+    /// Returns `true` if a warning about the node should be logged now, and records that it was
+    /// logged.
     pub(super) fn is_due(&self, node: NodeId, now: Duration) -> bool {
         let mut given = self.0.lock();
         given.retain(|_, at| now.saturating_sub(*at) < EVERY);
@@ -34,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_once_a_minute_and_not_everybody_is() {
+    fn warnings_are_limited_per_node_and_in_total() {
         let warnings = Warnings::default();
         let second = Duration::from_secs(1);
         assert!(warnings.is_due(NodeId(1), second));

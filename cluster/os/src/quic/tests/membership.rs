@@ -1,5 +1,5 @@
-//! Tests of the cluster's limits on the wire: members, names of peers, and clusters that share an
-//! authority.
+//! Tests of how the transport handles membership, peer hostnames and clusters that share a
+//! certificate authority.
 
 use std::net::Ipv4Addr;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::*;
 
-/// Names that a test may change at any time.
+/// Fake DNS records that a test can change at any time.
 #[derive(Clone, Default)]
 struct Names(Arc<Mutex<BTreeMap<String, Vec<SocketAddr>>>>);
 
@@ -39,7 +39,7 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
     }
 }
 
-/// Starts node 1, which knows node 2 by a name.
+/// Starts node 1, with a hostname as the address of node 2.
 fn start_with_names(authority: &Authority, names: &Names) -> Node {
     let mut options = options(authority, 1);
     options.stack.resolve = names.resolver();
@@ -47,13 +47,13 @@ fn start_with_names(authority: &Authority, names: &Names) -> Node {
     Node::with(options).expect("good certificates")
 }
 
-/// Returns the reason for a call without an answer.
+/// Makes a call that is expected to fail, and returns the error message.
 async fn why_no_answer(from: &Node, to: u64) -> String {
     from.call(to, Lane::Decide, b"x", LONG).await.expect_err("no answer").to_string()
 }
 
 #[tokio::test]
-async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
+async fn a_non_member_with_a_valid_certificate_is_rejected() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
     let two = Node::start(&authority, 2);
@@ -79,8 +79,8 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     duplicate.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
-    assert!(why_no_answer(&duplicate, 2).await.contains("runs already"));
-    assert_eq!(duplicate.transport.refused_as_duplicate().await, format!("node 1 runs already at {}", one.address));
+    assert!(why_no_answer(&duplicate, 2).await.contains("already runs"));
+    assert_eq!(duplicate.transport.refused_as_duplicate().await, format!("node 1 already runs at {}", one.address));
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     drop(one);
     while duplicate.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
@@ -113,7 +113,7 @@ async fn a_removed_member_is_cut_off_and_may_come_back() {
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_knows_yet_is_asked_for_again() {
+async fn a_hostname_that_does_not_resolve_is_retried() {
     let authority = Authority::new();
     let names = Names::default();
     let one = start_with_names(&authority, &names);
@@ -127,7 +127,7 @@ async fn a_name_that_nobody_knows_yet_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_peer_that_moved_is_found_behind_its_name() {
+async fn a_peer_that_moved_is_found_through_its_hostname() {
     let authority = Authority::new();
     let names = Names::default();
     let one = start_with_names(&authority, &names);
@@ -141,7 +141,7 @@ async fn a_peer_that_moved_is_found_behind_its_name() {
     names.lead("two.test:9100", &[before.address]);
     while one.call(2, Lane::Decide, b"x", LONG).await.is_err() {}
     let (after, _heard_after) = start();
-    // An address that never answers does not hide the other one.
+    // An unresponsive address must not prevent the second address from being tried.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port that never answers");
     names.lead("two.test:9100", &[silent.local_addr().expect("bound"), after.address]);
     drop(before);
@@ -150,7 +150,7 @@ async fn a_peer_that_moved_is_found_behind_its_name() {
 }
 
 #[tokio::test]
-async fn clusters_with_one_authority_refuse_each_other_and_say_so() {
+async fn clusters_that_share_a_ca_reject_each_other_with_a_reason() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
     let two = Node::with(QuicOptions { keyring_id: [8; 32], ..options(&authority, 2) }).expect("good certificates");
@@ -192,7 +192,7 @@ async fn nodes_with_the_same_keys_are_told_apart_once_they_know_their_clusters()
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_shown_without_a_restart() {
+async fn a_renewed_certificate_is_used_without_a_restart() {
     let old = Authority::new();
     let new = Authority::new();
     let one = Node::start(&old, 1);
