@@ -1,8 +1,7 @@
-//! Encodes Raft messages as frames. Their rkyv types are frozen per version, and entry payloads are
-//! read without a copy.
+//! Wire encoding of Raft messages. The rkyv types are versioned, and a version's layout never
+//! changes. Entry payloads are decoded without copying and are not interpreted.
 //!
-//! The bytes come from other machines, so every decoder validates them and none panics. Entries are
-//! not interpreted here.
+//! Messages come from the network, so every decoder validates its input and never panics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,15 +16,20 @@ use super::types::{
     Entry, EntryPayload, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, Vote, log_id, term_of, vote,
 };
 
-/// Leader → follower: append entries. Answered by [`AppendResponseV1`].
+/// Message kind for Raft's AppendEntries, sent by the leader to a follower. The response is an
+/// [`AppendResponseV1`].
 pub const KIND_APPEND: u16 = 16;
-/// Candidate → all: request a vote. Answered by [`VoteResponseV1`].
+/// Message kind for Raft's RequestVote, sent by a candidate to all voters. The response is a
+/// [`VoteResponseV1`].
 pub const KIND_VOTE: u16 = 17;
-/// Candidate → all: ask if the voter would grant a vote.
+/// Message kind for Raft's pre-vote, in which a candidate asks whether each voter would grant it a
+/// vote.
 pub const KIND_PRE_VOTE: u16 = 18;
-/// Leader → successor: start an election now.
+/// Message kind for leadership transfer, in which the leader tells its successor to start an
+/// election immediately.
 pub const KIND_TRANSFER: u16 = 19;
-/// Leader → follower: one chunk of a snapshot. Answered by [`ChunkResponseV1`].
+/// Message kind for one snapshot chunk, sent by the leader to a follower. The response is a
+/// [`ChunkResponseV1`].
 pub const KIND_SNAPSHOT: u16 = 20;
 
 /// The bytes are not a valid message of their kind.
@@ -45,7 +49,8 @@ impl From<CodecError> for io::Error {
     }
 }
 
-/// A position in a group's log. Ordered as Raft compares logs: by term, and then by index.
+/// A position in a group's log. Positions are ordered by term and then by index, which is how Raft
+/// compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LogIdV1 {
     /// Term of the leader that created the entry.
@@ -54,117 +59,119 @@ pub struct LogIdV1 {
     pub index: u64,
 }
 
-/// A vote.
+/// A Raft vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct VoteV1 {
-    /// Term.
+    /// The term of the vote.
     pub term: u64,
-    /// Replica voted for.
+    /// Id of the replica that was voted for.
     pub voted_for: u64,
-    /// True if that replica is the leader of the term.
+    /// Whether the replica that was voted for won the election and is the term's leader.
     pub committed: bool,
 }
 
-/// An entry. Kind 0 is blank, 1 data, 2 membership.
+/// A Raft log entry.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EntryV1 {
     /// Position in the log.
     pub id: LogIdV1,
-    /// Kind of `data`.
+    /// The kind of entry: 0 for a blank entry, 1 for data and 2 for a membership change.
     pub kind: u8,
     /// Payload.
     pub data: Bytes,
 }
 
-/// Membership: joint configurations and the nodes of all replicas.
+/// A group's membership: its voters and the node that hosts each replica.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MembershipV1 {
-    /// Voters: one list per configuration. A joint membership has two.
+    /// The replica ids of the voters, with one list per configuration. There are two lists during
+    /// joint consensus.
     pub voters: Vec<Vec<u64>>,
-    /// (replica, node) of every replica, including learners.
+    /// The replica id and node id of every replica, including learners.
     pub sites: Vec<(u64, NodeId)>,
 }
 
 /// Body of [`KIND_APPEND`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AppendV1 {
-    /// The group.
+    /// Id of the Raft group.
     pub group: u32,
-    /// Intended replica. A node's replacement replica must not answer.
+    /// Id of the recipient replica. If the node has replaced that replica, the new one must not
+    /// accept the message.
     pub target: u64,
     /// The leader's vote.
     pub vote: VoteV1,
-    /// Position of the entry before the first one.
+    /// Position of the entry that immediately precedes `entries`.
     pub prev: Option<LogIdV1>,
     /// Entries in order.
     pub entries: Vec<EntryV1>,
-    /// Last position known to the leader as committed.
+    /// The last position that the leader knows to be committed.
     pub commit: Option<LogIdV1>,
 }
 
-/// Answer to an append.
+/// The response to an append.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum AppendResponseV1 {
-    /// Everything up to this position is durable.
+    /// The follower's log matches the leader's log and is durable up to this position.
     Matched(Option<LogIdV1>),
-    /// The entry at this position differs or is missing.
+    /// The follower's entry at this position is missing or differs from the leader's entry.
     Conflict(LogIdV1),
-    /// Another replica has a higher vote.
+    /// The follower has a higher vote than the sender.
     HigherVote(VoteV1),
-    /// The replica does not exist here or has stopped.
+    /// The recipient replica does not exist on this node or has stopped.
     Absent,
 }
 
 /// Body of [`KIND_VOTE`] and [`KIND_PRE_VOTE`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct VoteRequestV1 {
-    /// The group.
+    /// Id of the Raft group.
     pub group: u32,
-    /// Intended replica.
+    /// Id of the recipient replica.
     pub target: u64,
     /// The candidate's vote.
     pub vote: VoteV1,
     /// Position of the candidate's last entry.
     pub last: Option<LogIdV1>,
-    /// True if the leader handed over leadership.
+    /// Whether the election was started by a leadership transfer.
     pub transfer: bool,
 }
 
-/// Answer to a vote request.
+/// The response to a vote request.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum VoteResponseV1 {
     /// The voter's state after the request.
     Vote {
-        /// Its vote.
+        /// The voter's current vote.
         vote: VoteV1,
-        /// Its last entry.
+        /// Position of the voter's last entry.
         last: Option<LogIdV1>,
-        /// True if the vote was granted.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// The replica does not exist here.
+    /// The recipient replica does not exist on this node.
     Absent,
 }
 
-/// Body of [`KIND_TRANSFER`]. The answer carries no information.
+/// Body of [`KIND_TRANSFER`]. The response carries no information.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TransferV1 {
-    /// The group.
+    /// Id of the Raft group.
     pub group: u32,
-    /// The replica that should lead.
+    /// Id of the replica that should become the leader.
     pub target: u64,
     /// The leader's vote.
     pub from: VoteV1,
-    /// Last position that the successor must have.
+    /// The position that the successor's log must have reached.
     pub last: Option<LogIdV1>,
 }
 
-/// One chunk of a snapshot. The last chunk installs the snapshot.
+/// One chunk of a snapshot. The recipient installs the snapshot when it receives the last chunk.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ChunkV1 {
-    /// The group.
+    /// Id of the Raft group.
     pub group: u32,
-    /// Intended replica.
+    /// Id of the recipient replica.
     pub target: u64,
     /// The leader's vote.
     pub vote: VoteV1,
@@ -174,45 +181,47 @@ pub struct ChunkV1 {
     pub digest: [u8; 32],
     /// Length of the whole snapshot in bytes.
     pub total: u64,
-    /// Offset of this chunk.
+    /// Byte offset of this chunk in the snapshot.
     pub offset: u64,
-    /// The chunk.
+    /// The chunk's bytes.
     pub data: Vec<u8>,
 }
 
-/// Answer to a chunk.
+/// The response to a snapshot chunk.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ChunkResponseV1 {
-    /// Continue at this offset. The receiver may have chunks from an earlier attempt.
+    /// The sender should continue at this byte offset. The recipient may already have chunks from
+    /// an earlier attempt.
     Continue(u64),
-    /// Installed, or refused because of the given vote.
+    /// The transfer is complete. The snapshot was installed unless the returned vote is higher than
+    /// the sender's.
     Done(VoteV1),
-    /// The replica does not exist here.
+    /// The recipient replica does not exist on this node.
     Absent,
 }
 
 /// Snapshot metadata.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SnapshotMetaV1 {
-    /// Position of the last covered entry.
+    /// Position of the last entry that the snapshot covers.
     pub last: Option<LogIdV1>,
     /// Position of the entry that set the membership.
     pub membership_at: Option<LogIdV1>,
-    /// The membership.
+    /// The group's membership at the time of the snapshot.
     pub membership: MembershipV1,
 }
 
-/// Adds encoding and decoding to the types above.
+/// Implements `to_bytes` and `from_bytes` for the message types.
 macro_rules! codec {
     ($($name:ident),*) => {$(
         impl $name {
-            /// Encodes with rkyv.
+            /// Encodes the value with rkyv.
             pub fn to_bytes(&self) -> Bytes {
                 let bytes = rkyv::api::high::to_bytes_in::<_, Error>(self, Vec::with_capacity(256));
                 Bytes::from(bytes.expect("encoding into memory cannot fail"))
             }
 
-            /// Decodes and validates.
+            /// Validates and decodes a value from `bytes`.
             pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
                 Ok(rkyv::from_bytes::<Self, Error>(bytes)?)
             }
@@ -302,7 +311,8 @@ impl TryFrom<&SnapshotMetaV1> for SnapshotMeta {
     }
 }
 
-/// Kind and bytes of an entry's payload, as sent and as logged.
+/// Encodes an entry's payload as a kind and bytes. The network and the write-ahead log use the same
+/// encoding.
 pub fn encode_payload(payload: &EntryPayload) -> (u8, Bytes) {
     match payload {
         EntryPayload::Blank => (0, Bytes::new()),
@@ -317,7 +327,7 @@ pub fn decode_payload(kind: u8, data: Bytes) -> Result<EntryPayload, CodecError>
         0 => Ok(EntryPayload::Blank),
         1 => Ok(EntryPayload::Normal(Payload(data))),
         2 => Ok(EntryPayload::Membership(Membership::try_from(&MembershipV1::from_bytes(&data)?)?)),
-        other => Err(CodecError(format!("entry kind {other}"))),
+        other => Err(CodecError(format!("unknown entry kind {other}"))),
     }
 }
 
@@ -339,7 +349,8 @@ pub fn encode_append(group: u32, target: u64, request: &AppendEntriesRequest<Typ
     Bytes::from(rkyv::api::high::to_bytes_in::<_, Error>(&message, headroom).expect("encoding into memory cannot fail"))
 }
 
-/// Decodes an append request. Payloads are slices of `bytes`.
+/// Decodes an append request into the group id, the recipient replica id and the request. Entry
+/// payloads are slices of `bytes`.
 pub fn decode_append(bytes: &Bytes) -> Result<(u32, u64, AppendEntriesRequest<Types>), CodecError> {
     let read = rkyv::access::<ArchivedAppendV1, Error>(bytes)?;
     let id = |id: &ArchivedLogIdV1| log_id(id.term.to_native(), id.index.to_native());
@@ -358,7 +369,7 @@ pub fn decode_append(bytes: &Bytes) -> Result<(u32, u64, AppendEntriesRequest<Ty
     Ok((read.group.to_native(), read.target.to_native(), request))
 }
 
-/// Group named by a message of any kind. `None` if the bytes are invalid.
+/// Returns the id of the group that a message is addressed to, or `None` if the message is invalid.
 pub fn group_of(kind: u16, bytes: &[u8]) -> Option<u32> {
     let group = match kind {
         KIND_APPEND => rkyv::access::<ArchivedAppendV1, Error>(bytes).ok()?.group,
@@ -370,7 +381,7 @@ pub fn group_of(kind: u16, bytes: &[u8]) -> Option<u32> {
     Some(group.to_native())
 }
 
-/// Answer to a message for a replica that does not exist here.
+/// Returns the response to a message for a replica that does not exist on this node.
 pub fn absent(kind: u16) -> Bytes {
     match kind {
         KIND_APPEND => AppendResponseV1::Absent.to_bytes(),
@@ -379,7 +390,7 @@ pub fn absent(kind: u16) -> Bytes {
     }
 }
 
-/// Converts the result of openraft's append pipeline for sending.
+/// Converts a result from openraft's append pipeline to its wire format.
 pub fn encode_stream_result(result: StreamAppendResult<Types>) -> AppendResponseV1 {
     match result {
         Ok(matched) => AppendResponseV1::Matched(matched.map(Into::into)),
@@ -388,7 +399,7 @@ pub fn encode_stream_result(result: StreamAppendResult<Types>) -> AppendResponse
     }
 }
 
-/// Reverses [`encode_stream_result`]. `None` if the replica is absent.
+/// Reverses [`encode_stream_result`]. Returns `None` if the replica is absent.
 pub fn decode_stream_result(answer: AppendResponseV1) -> Option<StreamAppendResult<Types>> {
     match answer {
         AppendResponseV1::Matched(matched) => Some(Ok(matched.map(Into::into))),
@@ -398,7 +409,8 @@ pub fn decode_stream_result(answer: AppendResponseV1) -> Option<StreamAppendResu
     }
 }
 
-/// Converts the answer to a single append. `None` if the replica is absent.
+/// Converts the response to a single append to openraft's type. Returns `None` if the replica is
+/// absent.
 pub fn decode_append_result(
     answer: AppendResponseV1,
     request_last: Option<LogId>,

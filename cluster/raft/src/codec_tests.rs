@@ -1,5 +1,5 @@
-//! Tests that messages decode correctly, that payloads are slices and that invalid bytes give
-//! errors.
+//! Tests that messages round-trip, that payloads are decoded without copying and that invalid input
+//! returns an error.
 
 use super::*;
 

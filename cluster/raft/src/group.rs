@@ -1,5 +1,5 @@
-//! One replica of one Raft group: starts it, proposes entries, reports the leader, answers peers
-//! and detects when the replica stops.
+//! One replica of a Raft group. This module starts the replica, proposes entries, reports the
+//! leader, handles messages from peers and detects when the replica has stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,13 +41,14 @@ pub use super::leadership::Leadership;
 type RaftHandle = Raft<Types, Adapter>;
 type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendResponseV1>);
 
-/// Maximum number of queued appends from one peer: those of its stream, and of one that it gave up.
+/// Maximum number of queued appends from one peer. It leaves room for the peer's current
+/// replication stream and one abandoned stream.
 const APPEND_QUEUE_MAX: usize = 2 * APPENDS_IN_FLIGHT_MAX;
 
-/// Term and index of the state with which a restored group begins.
+/// The term and index assigned to the initial state of a group that is restored from a backup.
 pub const RESTORED_POSITION: (u64, u64) = (1, 1);
 
-/// Timers of one group, in milliseconds.
+/// Raft timing parameters of one group, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// Interval between heartbeats.
@@ -64,17 +65,18 @@ impl Default for Timing {
     }
 }
 
-/// Reasons for a proposal without a reply.
+/// The reason why a proposal produced no reply.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// The proposal was not appended on any replica.
-    #[error("this replica does not lead")]
+    /// This replica is not the leader. The proposal was not appended to any replica's log.
+    #[error("this replica is not the leader")]
     NotLeader,
     /// The proposal was refused before it reached the group.
     #[error("{0}")]
     Refused(nethical_protocol::error::Problem),
-    /// The proposal was appended, but its outcome is unknown here.
-    #[error("the entry's outcome is not known")]
+    /// The proposal was appended to the log, but this replica does not know whether it was
+    /// committed.
+    #[error("it is unknown whether the entry was committed")]
     Unknown,
     /// The replica has stopped.
     #[error("the replica has stopped")]
@@ -88,25 +90,29 @@ pub struct Progress {
     pub term: u64,
     /// Last applied index.
     pub applied: u64,
-    /// Last index that the newest snapshot covers. 0 if there is none.
+    /// Index of the last entry in the newest snapshot, or 0 if there is no snapshot.
     pub snapshot: u64,
     /// Term of the last applied entry.
     pub applied_term: u64,
-    /// Nodes of the voters.
+    /// The nodes that host the voters.
     pub voters: Vec<NodeId>,
-    /// Nodes of voters and learners, by replica id.
+    /// The node of each replica, including learners, keyed by replica id.
     pub replicas: BTreeMap<u64, NodeId>,
-    /// Nodes of the voters only, by replica id.
+    /// The node of each voter, keyed by replica id.
     pub voting: BTreeMap<u64, NodeId>,
-    /// Last index known to be on each replica. Only the leader has this.
+    /// The highest index known to be replicated to each replica (`matchIndex` in Raft). It is empty
+    /// except on the leader.
     pub matched: BTreeMap<u64, u64>,
-    /// True while two sets of voters must agree, because the membership is changing.
+    /// Whether the group is in joint consensus, in which both the old and the new voters must
+    /// agree.
     pub is_joint: bool,
-    /// True after a quorum has the last change of members. A leader's heartbeats do not prove this.
+    /// Whether the latest membership change has been committed by a quorum. Successful heartbeats
+    /// alone do not imply this.
     pub is_membership_committed: bool,
 }
 
-/// One replica of a group, for any [`Machine`]. Clones share it.
+/// A handle to one replica of a Raft group, which can run any [`Machine`]. Clones refer to the same
+/// replica.
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<Inner>,
@@ -121,11 +127,12 @@ struct Inner {
     snapshot_store: SnapshotStore,
     leadership: watch::Receiver<Leadership>,
     timers: Arc<Timers>,
-    /// Runs the timers. It holds a handle that would keep the Raft core alive.
+    /// The task that runs the timers. It is aborted on drop, because its Raft handle would keep the
+    /// Raft core alive.
     timers_task: AbortHandle,
     appends: Mutex<BTreeMap<NodeId, mpsc::Sender<AppendJob>>>,
     incoming: Mutex<Option<Incoming>>,
-    /// True after the Raft core has ended by an error or a panic.
+    /// Set when the Raft core has terminated because of an error or a panic.
     ended: Arc<AtomicBool>,
 }
 
@@ -143,11 +150,11 @@ struct Incoming {
 
 /// Everything needed to start a replica.
 pub struct GroupParts {
-    /// The group.
+    /// Id of the Raft group.
     pub id: GroupId,
-    /// Id of this node's replica. Changes if the replica is lost and replaced.
+    /// Id of this node's replica. A replica that replaces a lost one has a new id.
     pub replica: ReplicaId,
-    /// Timers.
+    /// Heartbeat interval and election timeouts.
     pub timing: Timing,
     /// Access to time, tasks, network and disk.
     pub env: Env,
@@ -155,7 +162,7 @@ pub struct GroupParts {
     pub log: LogStore,
     /// The group's snapshots.
     pub snapshot_store: SnapshotStore,
-    /// The group's state.
+    /// The group's state machine.
     pub machine: Arc<Mutex<dyn Machine>>,
 }
 
@@ -166,16 +173,17 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         install_snapshot_timeout: 5_000,
-        // Snapshots are triggered by the size of the log, and logs are purged up to them.
+        // Nethical triggers snapshots itself, based on the size of the log, and then purges the
+        // entries that they cover.
         snapshot_policy: openraft::SnapshotPolicy::Never,
-        // Purges are triggered by us as well. openraft's own policy never purges a group with few
-        // entries, and two triggers would conflict.
+        // Nethical also triggers purges itself. openraft's own policy never purges a group with few
+        // entries, and two independent triggers would conflict.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 64,
         api_channel_size: Some(1_024),
         notification_channel_size: Some(4_096),
-        // Must stay off: a restarted leader that lost an unflushed tail and resumed its term would
-        // fork the log.
+        // This must stay disabled. A restarted leader that lost its unflushed entries and resumed
+        // its term would fork the log.
         enable_leader_restore: Some(probe::planted("leader-restore")),
         enable_pre_vote: Some(true),
         ..Config::default()
@@ -184,10 +192,11 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
 }
 
 impl Group {
-    /// Starts a replica. It votes and follows from now on, and [`Group::progress`] shows the state
-    /// that it has recovered.
+    /// Starts a replica. Once the future completes, the replica takes part in elections and
+    /// replication, and [`Group::progress`] reports its recovered state.
     ///
-    /// The future is boxed so that Raft is compiled in this crate, and not in each caller.
+    /// The future is boxed so that openraft's generic code is compiled once in this crate instead
+    /// of in each caller.
     pub fn start(parts: GroupParts) -> BoxFuture<'static, Result<Self, Fault>> {
         Self::open(parts).boxed()
     }
@@ -199,11 +208,12 @@ impl Group {
         let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id, lease };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
-            .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
+            .map_err(|error| Fault(format!("partition {id} failed to start: {error}")))?;
         drop(restored);
-        // The metrics are empty until the core's task has run once. The core publishes them before
-        // it answers its first request, so afterwards they show the recovered membership.
-        raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
+        // openraft's metrics are empty until its core task has run once. The core publishes them
+        // before it responds to its first request, so after this call they contain the recovered
+        // membership.
+        raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} failed to start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&env.scope, &raft, id, ended.clone());
         let [interval, election_min] = [timing.heartbeat_ms, timing.election_min_ms].map(Duration::from_millis);
@@ -227,23 +237,23 @@ impl Group {
         })
     }
 
-    /// The group's number.
+    /// Returns the id of the Raft group.
     pub fn id(&self) -> GroupId {
         self.inner.id
     }
 
-    /// Id of this replica.
+    /// Returns the id of this replica.
     pub fn replica(&self) -> ReplicaId {
         self.inner.replica
     }
 
-    /// The group's log on this node.
+    /// Returns the group's log on this node.
     pub fn log(&self) -> &LogStore {
         &self.inner.log
     }
 
-    /// Sets the first membership. Every initial replica calls this with the same members. Later
-    /// calls change nothing.
+    /// Sets the group's initial membership. Every initial replica must call this with the same
+    /// members. It has no effect if the group is already initialized.
     pub async fn bootstrap(&self, members: BTreeMap<u64, NodeId>) -> Result<(), Fault> {
         if self.inner.raft.is_initialized().await.map_err(|error| Fault(error.to_string()))? {
             return Ok(());
@@ -254,11 +264,11 @@ impl Group {
         }
     }
 
-    /// Like [`Group::bootstrap`], for a group whose machine begins with the state of a snapshot.
+    /// Like [`Group::bootstrap`], but initializes the state machine from the snapshot `state`.
     ///
-    /// The replica installs it as if a leader of term 1, which is no member, had sent it. Every
-    /// initial replica must be given the same state. One that has voted since ignores it, and gets
-    /// it from the real leader.
+    /// The replica installs the snapshot as if it came from a term 1 leader that is not a member of
+    /// the group. Every initial replica must be given the same state. A replica that has already
+    /// voted in a later term ignores the snapshot and receives the state from the real leader.
     pub async fn bootstrap_from(&self, members: BTreeMap<u64, NodeId>, state: Vec<u8>) -> Result<(), Fault> {
         let (term, index) = RESTORED_POSITION;
         let last_log_id = Some(log_id(term, index));
@@ -270,8 +280,8 @@ impl Group {
         installed.await.map(drop).map_err(|error| self.fault("restore", &error.to_string()))
     }
 
-    /// Queues an entry. Proposals of one caller keep their order. The returned future gives the
-    /// reply after the entry is applied here.
+    /// Queues an entry for replication. Proposals from the same caller are appended in order. The
+    /// returned future resolves to the reply once this replica has applied the entry.
     pub async fn propose(
         &self,
         payload: Bytes,
@@ -285,8 +295,8 @@ impl Group {
         }))
     }
 
-    /// Confirms by a quorum that this replica is the leader and has applied everything committed
-    /// before (ReadIndex).
+    /// Confirms with a quorum that this replica is still the leader, and waits until it has applied
+    /// all previously committed entries (Raft's ReadIndex protocol).
     pub async fn confirm(&self) -> Result<(), ProposeError> {
         match self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(_) => Ok(()),
@@ -294,18 +304,18 @@ impl Group {
         }
     }
 
-    /// Current leader and all later changes.
+    /// Returns a receiver for the current leader and later leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// Requests a snapshot, which is made in the background.
+    /// Requests a snapshot, which is built in the background.
     pub async fn snapshot(&self) {
         let _ = self.inner.raft.trigger().snapshot().await;
     }
 
-    /// Makes a snapshot and waits for it, as long as more than [`SNAPSHOT_LOG_BYTES`] of the log
-    /// have been applied since the last one. The caller bounds the wait.
+    /// Takes snapshots until at most [`SNAPSHOT_LOG_BYTES`] of applied entries follow the newest
+    /// snapshot. This method has no timeout, so the caller must apply one.
     pub async fn snapshot_long_log(&self, clock: &dyn Clock) {
         loop {
             let Progress { applied, snapshot, .. } = self.progress();
@@ -313,32 +323,33 @@ impl Group {
             if replayed_bytes <= SNAPSHOT_LOG_BYTES || !self.is_running() {
                 return;
             }
-            // The request is ignored while another snapshot is being made.
+            // openraft ignores the request while it is building another snapshot.
             self.snapshot().await;
             clock.sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Size of the newest snapshot in bytes. 0 if there is none.
+    /// Returns the size of the newest snapshot in bytes, or 0 if there is no snapshot.
     pub fn snapshot_bytes(&self) -> u64 {
         self.inner.snapshot_store.bytes()
     }
 
-    /// Removes the log entries covered by the local snapshot, except the last `keep` and all after
-    /// `learners_matched`. A follower that is slightly behind then needs no snapshot.
+    /// Purges the log entries that the local snapshot covers, except for the last `keep` entries
+    /// and any entries after index `learners_matched`. Retaining these lets a slightly lagging
+    /// replica catch up without a snapshot.
     pub async fn purge(&self, keep: u64, learners_matched: Option<u64>) {
         let covered = self.inner.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
         let up_to = covered.saturating_sub(keep).min(learners_matched.unwrap_or(u64::MAX));
         if up_to > 0 {
-            // Facts: group, last index to be purged.
+            // Values reported to the simulator: group, last index to be purged.
             probe::observe("log.purging", &[u64::from(self.inner.id.0), up_to]);
             self.inner.log.purging.fetch_max(up_to, Ordering::AcqRel);
             let _ = self.inner.raft.trigger().purge_log(up_to).await;
         }
     }
 
-    /// Last entry that all replicas without a vote on these nodes have. `None` if there are no such
-    /// replicas, and unless this replica leads.
+    /// Returns the highest index that has been replicated to all learners on the given nodes.
+    /// Returns `None` if those nodes have no learners, or if this replica is not the leader.
     pub fn learners_matched(&self, nodes: &[NodeId]) -> Option<u64> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -355,31 +366,33 @@ impl Group {
         let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
     }
 
-    /// Adds a replica without a vote, which then receives the log. Only the leader can do this.
+    /// Adds a learner, which receives the log but does not vote. This must be called on the leader.
     pub async fn add_learner(&self, replica: ReplicaId, node: NodeId) -> Result<(), Fault> {
         let added = self.inner.raft.add_learner(replica.0, node, false).await;
         added.map(drop).map_err(|error| self.fault("add learner", &error.to_string()))
     }
 
-    /// Makes exactly these replicas the voters, in one joint change. Replicas that lose their vote
-    /// are not members any more. Only the leader can do this. After an interruption, call it again:
-    /// this also completes a change that another leader has begun.
+    /// Replaces the set of voters using joint consensus. Voters that are not in the new set are
+    /// removed from the group. This must be called on the leader.
+    ///
+    /// If the change is interrupted, call this method again. Doing so also completes a change that
+    /// a previous leader started.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Fault> {
         let changed = self.inner.raft.change_membership(voters, false).await;
         changed.map(drop).map_err(|error| self.fault("change voters", &error.to_string()))
     }
 
-    /// Removes replicas without a vote. Only the leader can do this.
+    /// Removes learners from the group. This must be called on the leader.
     pub async fn forget(&self, learners: BTreeSet<u64>) -> Result<(), Fault> {
         let changed = self.inner.raft.change_membership(ChangeMembers::RemoveNodes(learners), false).await;
-        changed.map(drop).map_err(|error| self.fault("forget replicas", &error.to_string()))
+        changed.map(drop).map_err(|error| self.fault("remove learners", &error.to_string()))
     }
 
     fn fault(&self, what: &str, error: &str) -> Fault {
         Fault(format!("partition {}: {what}: {error}", self.inner.id))
     }
 
-    /// Current status of the replica.
+    /// Returns the current status of the replica.
     pub fn progress(&self) -> Progress {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -399,16 +412,17 @@ impl Group {
         }
     }
 
-    /// Time since a quorum last answered this leader. `None` on other replicas and before the first
-    /// answer.
+    /// Returns the time since a quorum last acknowledged this leader. Returns `None` if this
+    /// replica is not the leader or has not been acknowledged yet.
     pub fn since_quorum_ack(&self) -> Option<Duration> {
         let acked = self.inner.raft.metrics().borrow_watched().last_quorum_acked;
         acked.map(|at| at.elapsed())
     }
 
-    /// True while the Raft core runs.
+    /// Returns `true` while the Raft core is running.
     pub fn is_running(&self) -> bool {
-        // A core that panicked reports no error; its metrics channel just ends.
+        // A core that panicked reports no error. It only closes its metrics channel, which sets
+        // `ended`.
         !self.inner.ended.load(Ordering::SeqCst) && self.inner.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
@@ -420,7 +434,8 @@ impl Group {
 }
 
 impl Group {
-    /// Answers a Raft message for this group. Calls on one lane keep their order.
+    /// Handles a Raft message for this group and returns the response. Messages on the same lane
+    /// are processed in order.
     pub fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         match kind {
             codec::KIND_APPEND => self.on_append(from, lane, body),
@@ -436,9 +451,9 @@ impl Group {
         if target != self.inner.replica.0 {
             return async { AppendResponseV1::Absent.to_bytes() }.boxed();
         }
-        // Heartbeats have their own lane. An empty append on the log lane must keep its place. If
-        // it overtook earlier entries, it would conflict at a position that the leader already
-        // counts as matched.
+        // Only heartbeats, which have their own lane, may bypass the queue. An empty append on the
+        // log lane must stay in order. If it overtook earlier entries, the follower would report a
+        // conflict at an index that the leader already considers replicated.
         if lane == Lane::Pulse {
             return self.clone().on_heartbeat(request).boxed();
         }
@@ -467,7 +482,8 @@ impl Group {
         answer.to_bytes()
     }
 
-    /// Ordered queue from one peer into the Raft core. Created again after an error has closed it.
+    /// Returns the queue that passes one peer's appends to the Raft core in order. The queue is
+    /// recreated if an error has closed it.
     fn append_queue(&self, from: NodeId) -> mpsc::Sender<AppendJob> {
         let mut appends = self.inner.appends.lock();
         if let Some(queue) = appends.get(&from).filter(|queue| !queue.is_closed()) {
@@ -500,7 +516,8 @@ impl Group {
             return VoteResponseV1::Absent.to_bytes();
         };
         let is_split = kind == codec::KIND_VOTE && !vote_granted && vote.leader_id.term == rival_term;
-        // Of two candidates in one term, the one with the longer log or else the higher id goes on.
+        // Break a split vote in favour of the candidate with the more up-to-date log, or with the
+        // higher id if the logs are equal.
         if is_split && (last_log_id, self.inner.replica.0) > rival {
             self.inner.scope.spawn(self.inner.timers.clone().break_tie(self.inner.raft.clone(), rival_term));
         }
@@ -527,7 +544,7 @@ impl Group {
         }
     }
 
-    /// Stores a chunk if it continues the part of the snapshot received so far.
+    /// Stores a snapshot chunk if it directly follows the data received so far.
     fn take_chunk(&self, chunk: &ChunkV1) -> Step {
         let mut incoming = self.inner.incoming.lock();
         if incoming.as_ref().is_none_or(|so_far| so_far.digest != chunk.digest) {
@@ -562,8 +579,8 @@ enum Step {
     Whole(Vec<u8>),
 }
 
-/// Passes one peer's appends through the core's pipeline and answers them in order. Ends at the
-/// first error; the sender then continues from the follower's position.
+/// Passes one peer's appends through the Raft core's pipeline and responds to them in order. It
+/// stops at the first error, after which the leader resumes from the follower's position.
 async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
     let (waiting_tx, mut waiting) = mpsc::channel::<oneshot::Sender<AppendResponseV1>>(APPEND_QUEUE_MAX * 2);
     let requests = futures::stream::unfold((jobs, waiting_tx), |(mut jobs, waiting)| async move {

@@ -1,7 +1,7 @@
-//! Leader of a group as known to one replica. Follows the Raft core's metrics and notifies
-//! watchers.
+//! Tracks which node leads a Raft group, as seen by one replica.
 //!
-//! Has no influence on elections.
+//! This module only observes the Raft core's metrics and notifies watchers. It has no influence on
+//! elections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,13 +22,13 @@ use super::types::Types;
 pub struct Leadership {
     /// Current term.
     pub term: u64,
-    /// Node of the leader, if known.
+    /// The node that hosts the leader, if known.
     pub leader: Option<NodeId>,
-    /// True if this replica is the leader.
+    /// Whether this replica is the leader.
     pub here: bool,
 }
 
-/// Keeps [`Leadership`] up to date from the core's metrics.
+/// Spawns a task that keeps [`Leadership`] up to date from the Raft core's metrics.
 pub(super) fn follow_leadership(
     scope: &Scope,
     raft: &Raft<Types, Adapter>,
@@ -50,7 +50,7 @@ pub(super) fn follow_leadership(
             };
             let has_changed = tx.send_if_modified(|old| std::mem::replace(old, now) != now);
             if has_changed && now.here {
-                // Facts: group, term.
+                // Values reported to the simulator: group, term.
                 probe::observe("leader.begun", &[u64::from(id.0), now.term]);
             }
             if metrics.changed().await.is_err() {

@@ -1,10 +1,14 @@
-//! All Raft groups of a node. Only this crate uses openraft.
+//! Raft replication for all Raft groups on a node. This is the only crate that uses openraft.
 //!
-//! A [`group::Group`] is one replica of one Raft group. It proposes entries, reports the leader and
-//! passes committed entries in order to a [`machine::Machine`]. This crate also keeps the rules
-//! that openraft 0.10 needs for safety. A restarted leader does not resume its term. Votes are
-//! durable on return and ordered with appends. A stopped core is detected. Each term has one
-//! leader.
+//! A [`group::Group`] is one replica of one Raft group. It proposes entries, reports the current
+//! leader and passes committed entries to a [`machine::Machine`] in log order.
+//!
+//! This crate also upholds the invariants that openraft 0.10 needs for safety:
+//!
+//! - A leader that restarts does not resume its term.
+//! - A vote is durable when the call that saves it returns, and votes are ordered with appends.
+//! - The node detects when openraft's core task has stopped.
+//! - Each term has at most one leader.
 
 pub mod codec;
 pub mod group;

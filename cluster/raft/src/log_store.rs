@@ -1,9 +1,9 @@
-//! Log of one group for openraft. It combines the node's write-ahead log with recent entries in
-//! memory.
+//! openraft's log storage for one group. It combines the node's write-ahead log with an in-memory
+//! cache of recent entries.
 //!
-//! `append` makes entries readable at once; the log's writer reports later that they are durable.
-//! `save_vote` is durable on return and ordered with appends. Replication reads from memory, and
-//! from disk only if a follower is far behind.
+//! `append` makes entries readable immediately, and the write-ahead log reports later when they are
+//! durable. `save_vote` returns only when the vote is durable, and votes are ordered with appends.
+//! Replication reads from the cache, and reads from disk only if a follower is far behind.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -25,12 +25,14 @@ use super::codec::{LogIdV1, VoteV1, decode_payload, encode_payload};
 use super::types::{Entry, EntryPayload, LogId, Types, Vote, log_id, term_of};
 use crate::wal::{RecoveredGroup, Wal, WalEntry};
 
-/// Maximum bytes of one group's entries in memory. Older entries are read from disk.
+/// Maximum size of one group's entry cache, in bytes. Older entries are read from disk.
 const RING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Maximum bytes of entries in one message to a follower, unless a single entry is larger.
+/// Maximum total size in bytes of the entries in one message to a follower. A single larger entry
+/// is sent by itself.
 pub(crate) const SENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
-/// Entries that are read at once for a follower. Large ones may be read twice.
+/// Number of entries read at a time for a follower. Large entries that do not fit into the message
+/// are read again for the next message.
 const READ_AT_ONCE: usize = 8;
 const _: () = assert!(ENTRY_BYTES_MAX + SENT_BYTES_MAX < FRAME_BYTES_MAX);
 
@@ -43,9 +45,11 @@ pub struct LogStore {
     wal: Wal,
     group: GroupId,
     inner: Arc<Mutex<Inner>>,
-    /// Index up to which entries are durable here. Later entries stay in memory.
+    /// Index of the last entry that is durable on this node. Later entries are never evicted from
+    /// the cache.
     durable: Arc<AtomicU64>,
-    /// Index up to which Raft was asked to purge. It may do so later, and sends snapshots at once.
+    /// Index up to which openraft has been asked to purge. It may delay the purge, but it
+    /// immediately starts sending snapshots to followers that need those entries.
     pub(super) purging: Arc<AtomicU64>,
 }
 
@@ -57,19 +61,20 @@ struct Inner {
     last: Option<LogId>,
     ring: BTreeMap<u64, Entry>,
     ring_bytes: usize,
-    /// Number of truncations. A flush that was queued before a truncation and ends after it no
-    /// longer counts.
+    /// Number of truncations so far. A flush is not reported to the simulator if a truncation
+    /// happened while it was in progress.
     cuts: u64,
 }
 
-/// True if a log has nothing but the initial vote, with which each replica begins.
+/// Returns `true` if a log contains only the initial vote that every replica starts with.
 pub fn is_blank(log: &RecoveredGroup) -> bool {
     let is_initial = |vote: &[u8]| VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0);
     log.last_index.is_none() && log.purged.is_none() && log.vote.as_deref().is_some_and(is_initial)
 }
 
 impl LogStore {
-    /// Creates the log of a group from the recovered state. Empty for a new group.
+    /// Creates a group's log from its recovered state. Pass `None` to create an empty log for a new
+    /// group.
     pub fn new(wal: Wal, group: GroupId, found: Option<&RecoveredGroup>) -> io::Result<Self> {
         let mut inner = Inner::default();
         if let Some(found) = found {
@@ -91,53 +96,56 @@ impl LogStore {
         let (term, voted_for) = inner.vote.map_or((0, 0), |vote| (vote.leader_id.term, vote.leader_id.voted_for));
         let (last_term, last) = inner.last.map_or((0, 0), |id| (term_of(&id), id.index));
         let purged = inner.purged.map_or(0, |id| id.index);
-        // Facts: group, own replica, term, replica voted for.
+        // Values reported to the simulator: group, local replica, term, replica voted for.
         probe::observe("vote.loaded", &[group, replica.0, term, voted_for]);
-        // Facts: group, last index, last term, purged index, own replica.
+        // Values reported to the simulator: group, last index, last term, purged index, local
+        // replica.
         probe::observe("log.loaded", &[group, last, last_term, purged, replica.0]);
     }
 
-    /// Index of the last entry, durable or not.
+    /// Returns the index of the last entry, even if it is not yet durable.
     pub fn last_index(&self) -> u64 {
         self.inner.lock().last.map_or(0, |id| id.index)
     }
 
-    /// Index of the last entry that is purged, or about to be. Replicas that lack it get a
-    /// snapshot.
+    /// Returns the index of the last entry that has been purged or is about to be. A replica that
+    /// is missing this entry must be sent a snapshot.
     pub fn purged_index(&self) -> u64 {
         self.inner.lock().purged.map_or(0, |id| id.index).max(self.purging.load(Ordering::Acquire))
     }
 
-    /// The vote and the committed position, durable or not.
+    /// Returns the vote and the committed position, even if they are not yet durable.
     pub(crate) fn heads(&self) -> (Option<VoteV1>, Option<LogIdV1>) {
         let inner = self.inner.lock();
         (inner.vote.map(Into::into), inner.committed.map(Into::into))
     }
 
-    /// Index of the last durable entry.
+    /// Returns the index of the last durable entry.
     pub fn durable_index(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Bytes of this group's entries after an index, without purged ones.
+    /// Returns the total size in bytes of this group's entries after `index`, excluding purged
+    /// entries.
     pub fn bytes_after(&self, index: u64) -> u64 {
         self.wal.log_bytes(self.group, Some(index))
     }
 
-    /// Number of segments that cannot be recycled only because of this group.
+    /// Returns the number of write-ahead log segments that this group's entries prevent from being
+    /// recycled.
     pub fn pinned_segments(&self) -> u64 {
         self.wal.pinned_segments(self.group)
     }
 
-    /// The commands among the entries in a range of indexes. Blank entries and changes of the
-    /// membership are left out.
+    /// Returns the commands in a range of log indexes, skipping blank entries and membership
+    /// changes.
     ///
     /// # Errors
-    /// Fails if the disk fails, or if an entry of the range is not here.
+    /// Fails if a disk read fails, or if this replica is missing an entry in the range.
     pub async fn commands(&self, range: Range<u64>) -> io::Result<Vec<Command>> {
         let entries = self.read(range.start, range.end).await?;
         if !entries.iter().map(|entry| entry.log_id.index).eq(range.clone()) {
-            return Err(io::Error::other(format!("partition {} lacks entries of {range:?}", self.group)));
+            return Err(io::Error::other(format!("partition {} is missing entries in {range:?}", self.group)));
         }
         let command = |Entry { log_id, payload }| match payload {
             EntryPayload::Normal(payload) => Some((term_of(&log_id), log_id.index, payload.0)),
@@ -174,8 +182,9 @@ impl LogStore {
     }
 
     async fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // The simulator may only skip the memory if the write-ahead log has all entries. An entry
-        // that waits for space there exists only in memory.
+        // The simulator may force a read to bypass the cache, but only if the write-ahead log has
+        // all the requested entries. An entry that is waiting for space in the write queue exists
+        // only in the cache.
         let is_below = |end: u64| self.wal.last(self.group).is_some_and(|(last, _)| end <= last + 1);
         let past_ring = buggify!("log.read-disk") && is_below(end.min(self.last_index() + 1));
         if let Some(found) = self.ring_entries(start, end).filter(|_| !past_ring) {
@@ -192,13 +201,15 @@ impl LogStore {
 fn report(what: &'static str, group: GroupId, entries: &[WalEntry]) {
     if probe::ENABLED {
         for WalEntry { term, index, payload } in entries {
-            // Facts: group, term, index, crc32c of kind and payload.
+            // Values reported to the simulator: group, term, index, CRC-32C of the kind and
+            // payload.
             probe::observe(what, &[u64::from(group.0), *term, *index, u64::from(crc32c::crc32c(payload))]);
         }
     }
 }
 
-/// Bytes of an entry in an append: its encoded payload, and space for its id, kind and length.
+/// Returns the size of an entry in an append message: its encoded payload plus space for its id,
+/// kind and length.
 fn entry_bytes(entry: &Entry) -> usize {
     64 + encode_payload(&entry.payload).1.len()
 }
@@ -213,7 +224,7 @@ fn wal_entry(entry: &Entry) -> WalEntry {
 
 pub(crate) fn entry_of(stored: WalEntry) -> io::Result<Entry> {
     let Some(kind) = stored.payload.first().copied() else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty log record"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the log record is empty"));
     };
     let payload = decode_payload(kind, stored.payload.slice(1..))?;
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
@@ -241,7 +252,7 @@ impl RaftLogReader<Types> for LogStore {
         Ok(self.inner.lock().vote)
     }
 
-    /// Returns at least one entry, and only as many as fit a frame.
+    /// Returns as many entries as fit into one network frame, and at least one.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -285,7 +296,7 @@ impl RaftLogStorage<Types> for LogStore {
         let before = self.inner.lock().vote.replace(*vote);
         let rises = before.is_none_or(|before| before.leader_id.term <= term);
         always!(rises, "vote-rises", "partition {}: vote {vote} after {before:?}", self.group);
-        // Facts: group, term, replica voted for.
+        // Values reported to the simulator: group, term, replica voted for.
         probe::observe("vote.saved", &[u64::from(self.group.0), term, vote.leader_id.voted_for]);
         nethical_env::pass(self.wal.clock(), "vote.after").await;
         Ok(())
@@ -322,7 +333,7 @@ impl RaftLogStorage<Types> for LogStore {
                 durable.fetch_max(last, Ordering::AcqRel);
             }
             if probe::ENABLED && result.is_ok() && inner.lock().cuts == cuts {
-                // Facts: group, last index, last term.
+                // Values reported to the simulator: group, last index, last term.
                 probe::observe("log.flushed", &[group, last, last_term]);
             }
             callback.io_completed(result);
@@ -335,7 +346,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let keep = last.map(|id| id.index);
-        // Facts: group, last index kept.
+        // Values reported to the simulator: group, last index kept.
         probe::observe("log.truncated", &[u64::from(self.group.0), keep.unwrap_or(0)]);
         sometimes!(true, "a conflicting end of a log was cut");
         {

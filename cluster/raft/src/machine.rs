@@ -1,8 +1,9 @@
-//! The state machine of a group, and the adapter that connects it to openraft.
+//! The state machine interface of a Raft group, and the adapter that connects it to openraft.
 //!
-//! A [`Machine`] receives committed entries in log order and answers. It never fails for a local
-//! reason. On a [`Fault`], such as a bad checksum or an impossible state, the group stops instead
-//! of guessing.
+//! A [`Machine`] receives committed entries in log order and returns a reply for each. Applying an
+//! entry must never fail for a reason that is specific to one node. On a [`Fault`], such as a
+//! checksum mismatch or an impossible state, the replica stops instead of continuing with a state
+//! that may be wrong.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -22,47 +23,54 @@ use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
 
-/// Longest wait for the segment writer when a lost snapshot is written again. Nothing is applied
-/// meanwhile, and a replica that still copies its audit log may need much longer.
+/// Maximum time to wait for the audit segment writer before rewriting a lost snapshot. The wait
+/// must be limited because no entries are applied during it, and a replica that is still copying
+/// its audit log could take much longer.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool, while the
-/// machine applies further entries.
+/// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool while the
+/// state machine continues to apply entries.
 pub type SnapshotEncoder = Box<dyn FnOnce() -> Result<Vec<u8>, Fault> + Send + Sync>;
 
-/// State of a group. Receives committed entries in log order, each once per run of the process.
+/// The replicated state machine of a Raft group. It receives committed entries in log order, each
+/// once per process lifetime.
 pub trait Machine: Send + 'static {
-    /// Applies one entry. `wanted` is true if a caller on this node waits for the reply.
+    /// Applies one entry. `wanted` is `true` if a caller on this node is waiting for the reply.
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault>;
-    /// Copies the whole state. Replicas at the same position encode equal bytes.
+    /// Copies the whole state and returns an encoder for it. Replicas at the same log position must
+    /// produce identical bytes.
     fn snapshot(&mut self) -> SnapshotEncoder;
-    /// Replaces the state. Invalid bytes are a fault.
+    /// Replaces the state with a snapshot. Returns a [`Fault`] if the bytes are invalid.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault>;
-    /// Number of leaves that audit segments must hold before a snapshot taken now may be used for a
-    /// restart.
+    /// Returns the number of audit leaves that must be durable in audit segments before a snapshot
+    /// of the current state may be used for a restart.
     fn leaves(&self) -> u64 {
         0
     }
-    /// Reports that a membership or blank entry was applied at this position.
+    /// Notifies the state machine that the log has advanced to this position without a command, for
+    /// example through a membership change or a blank entry.
     fn passed(&mut self, term: u64, index: u64);
 }
 
-/// Connects a machine to openraft and keeps its position, membership and snapshots.
+/// Connects a [`Machine`] to openraft, and tracks its applied position, membership and snapshots.
 pub struct Adapter {
-    /// The group's state. Readers lock it only briefly.
+    /// The group's state machine. Readers hold the lock only briefly.
     machine: Arc<Mutex<dyn Machine>>,
     snapshot_store: SnapshotStore,
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// The snapshot that was restored, while the replica starts.
+    /// The snapshot that was restored at startup. It is available only while the replica is
+    /// starting.
     restored: Weak<Snapshot>,
 }
 
 impl Adapter {
-    /// Restores the newest local snapshot into `machine`, if there is one, and returns it too.
+    /// Restores `machine` from the newest local snapshot, if there is one, and returns that
+    /// snapshot along with the adapter.
     ///
-    /// openraft asks for that snapshot twice while it starts, and gets it from memory as long as
-    /// the caller keeps it. The caller must drop it before the group can make or receive another.
+    /// openraft requests the snapshot twice during startup. It is served from memory for as long as
+    /// the caller holds the returned `Arc`. The caller must drop the `Arc` before the group can
+    /// build or receive another snapshot.
     pub async fn open(
         machine: Arc<Mutex<dyn Machine>>,
         snapshot_store: SnapshotStore,
@@ -103,8 +111,8 @@ impl Adapter {
     }
 }
 
-/// Replaces a machine's state and reports its new position at once, because the next entry may come
-/// much later.
+/// Restores a state machine from a snapshot. It also passes on the new log position immediately,
+/// because the next entry may not arrive for a long time.
 fn restore(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Result<(), Fault> {
     machine.restore(body)?;
     if let Some(last) = &meta.last_log_id {
@@ -114,7 +122,7 @@ fn restore(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Resul
 }
 
 fn stop(fault: Fault) -> io::Error {
-    tracing::error!(%fault, "the partition stops: apply found itself broken");
+    tracing::error!(%fault, "stopping the partition after an internal error in its state machine");
     io::Error::other(fault)
 }
 
@@ -169,15 +177,16 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
             other => return other,
         };
-        // An error would stop the core, and with it the only whole copy of the state on this node.
-        tracing::error!(%why, "a snapshot is written again from the state in memory");
+        // Returning an error would stop the Raft core and lose the in-memory state, which is the
+        // only intact copy on this node.
+        tracing::error!(%why, "snapshot is missing or corrupt; rewriting it from the in-memory state");
         let mut builder = self.get_snapshot_builder().await;
         self.snapshot_store.await_leaves(builder.leaves, REWRITE_TIMEOUT).await?;
         builder.build_snapshot().await.map(Some)
     }
 }
 
-/// Writes one captured state as the group's snapshot.
+/// Writes a captured copy of the state as the group's snapshot.
 pub struct Builder {
     leaves: u64,
     encoder: Option<SnapshotEncoder>,
@@ -209,7 +218,7 @@ mod tests {
     use crate::snapshot::SealBarrier;
     use crate::types::log_id;
 
-    /// A machine whose state is all of its payloads.
+    /// A state machine whose state is the concatenation of all payloads.
     struct Concatenation(Vec<u8>);
 
     impl Machine for Concatenation {

@@ -1,10 +1,9 @@
-//! openraft's network. Appends are pipelined on the log lane; votes and heartbeats use the pulse
-//! lane.
+//! The network layer for openraft. Appends are pipelined on [`Lane::Log`], and votes and heartbeats
+//! use [`Lane::Pulse`].
 //!
-//! Each instance talks to one replica. If the transport refuses or loses a call, the replica counts
-//! as
-//! *unreachable*, and openraft backs off. An append may be repeated at any time, because followers
-//! answer by position.
+//! Each [`Peer`] communicates with one replica. If the transport rejects or loses a call, the
+//! replica is reported as *unreachable*, and openraft backs off. An append can safely be resent at
+//! any time, because followers respond with their log position.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,26 +34,27 @@ use super::codec::{
 use super::piggyback::piggyback_commits;
 use super::types::{Snapshot, SnapshotData, Types, Vote};
 
-/// Maximum number of unanswered appends of one group to one follower. An entry may need two: one
-/// carries it, and an empty one says that it is committed.
+/// Maximum number of in-flight appends from one group to one follower. An entry may need two
+/// appends: one that carries the entry, and an empty one that announces its commit.
 pub(super) const APPENDS_IN_FLIGHT_MAX: usize = 2 * ENTRIES_IN_FLIGHT_MAX;
-/// Maximum number of large appends among them. A follower that catches up must neither fill the
-/// transport's queue nor get more than it can answer in time.
+/// Maximum number of large appends in flight to one follower. The limit prevents a follower that is
+/// catching up from filling the transport's queue or receiving more than it can acknowledge in
+/// time.
 const LARGE_APPENDS_IN_FLIGHT_MAX: usize = 8;
-/// An append counts once more against the maximum for each so many bytes.
+/// An append takes one additional in-flight permit for each multiple of this many bytes.
 const APPEND_UNIT_BYTES: usize = 64 * 1024;
-/// Time limit for an answer to an append. After it, the stream is given up.
+/// Timeout for the response to an append. When it expires, the replication stream is abandoned.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
-    /// The other nodes.
+    /// The transport to the other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Times the delay of commit notices.
+    /// The clock used to delay commit notices (empty appends that only advance the commit index).
     pub clock: Arc<dyn Clock>,
-    /// The group.
+    /// Id of the Raft group.
     pub group: GroupId,
-    /// Time after an append for which a follower votes for nobody else.
+    /// The leader lease: how long after an append a follower refuses to vote for another candidate.
     pub lease: Duration,
 }
 
@@ -109,20 +109,21 @@ impl From<CodecError> for RPCError<Types> {
     }
 }
 
-/// Places that an append of this size takes among those in flight.
+/// Returns the number of in-flight permits that an append of this size takes.
 fn places_of(append_bytes: usize) -> u32 {
     (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
 }
 
-/// Finds the answers of a stream that are too old to confirm a leader.
+/// Detects append responses that are too old to confirm leadership.
 ///
-/// openraft matches answers to appends by their position alone. It takes the answer to an append
-/// for that to a later commit notice at the same position, and concludes that the follower still
-/// followed when the notice left. That holds only within the lease. After it, a deposed leader
-/// could confirm a read (ReadIndex) with answers that were delayed.
+/// openraft matches responses to appends only by log position. It can therefore mistake the
+/// response to an append for the response to a later commit notice (an empty append) at the same
+/// position. It then concludes that the follower still accepted this leader when the notice was
+/// sent, which is true only within the leader lease. Without this guard, delayed responses could
+/// let a deposed leader confirm a read (ReadIndex).
 struct NoticeGuard {
     lease: Duration,
-    /// Time at which openraft made the latest notice.
+    /// The time at which openraft created the latest commit notice.
     noticed: Mutex<Duration>,
 }
 
@@ -135,14 +136,15 @@ impl NoticeGuard {
         *self.noticed.lock() = now;
     }
 
-    /// True if the answer to an append that left at `sent` must not reach openraft.
+    /// Returns `true` if the response to an append sent at time `sent` is too old to pass to
+    /// openraft.
     fn is_stale(&self, sent: Duration) -> bool {
         self.noticed.lock().saturating_sub(sent) >= self.lease
     }
 }
 
 fn absent() -> RPCError<Types> {
-    unreachable(std::io::Error::other("the replica is not there"))
+    unreachable(std::io::Error::other("the target replica is not running on that node"))
 }
 
 impl Peer {
@@ -264,7 +266,7 @@ impl RaftNetworkV2<Types> for Peer {
             .map(move |(answer, sent)| {
                 let answer = answer.map_err(unreachable)?;
                 if guard.is_stale(sent) {
-                    return Err(unreachable(std::io::Error::other("the answer is older than the lease")));
+                    return Err(unreachable(std::io::Error::other("the response is older than the leader lease")));
                 }
                 codec::decode_stream_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
@@ -319,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_does_not_stand_for_a_notice_that_was_made_a_lease_later() {
+    fn a_response_is_stale_if_a_commit_notice_was_created_a_full_lease_later() {
         let guard = NoticeGuard::new(Duration::from_millis(900));
         let sent = Duration::from_secs(10);
         assert!(!guard.is_stale(sent), "without a notice, an answer may take any time");

@@ -1,9 +1,12 @@
-//! Lets the commit index travel with the next entries instead of in a message of its own.
+//! Piggybacks the commit index on the next append, instead of sending it in a separate message.
 //!
-//! After each commit, openraft sends every follower an append without entries, a *commit notice*.
-//! That doubles the messages of a busy group, although the next append has the same information.
-//! A notice therefore waits for a moment, and is dropped if another append follows it. No client
-//! waits for a notice: the leader answers from its own state. Followers only apply a little later.
+//! After each commit, openraft sends every follower an append without entries, called a *commit
+//! notice* here. This doubles the number of messages in a busy group, even though the next append
+//! carries the same information. A notice is therefore delayed briefly, and dropped if another
+//! append follows it.
+//!
+//! The delay does not affect clients, because the leader responds from its own state. Followers
+//! only apply entries slightly later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +20,11 @@ use super::types::Types;
 
 type Append = AppendEntriesRequest<Types>;
 
-/// Longest time for which a commit notice waits for entries.
+/// Maximum time that a commit notice is delayed while waiting for an append with entries.
 const NOTICE_DELAY: Duration = Duration::from_millis(10);
 
-/// Returns the appends of one replication stream, without the notices that a later append makes
-/// unnecessary. The last append of a stream never waits, so heartbeats and probes leave at once.
+/// Filters a replication stream, dropping commit notices that a later append makes redundant. The
+/// last append of a stream is never delayed, so heartbeats and probes are sent immediately.
 pub(super) fn piggyback_commits(
     appends: impl Stream<Item = Append> + Send + Unpin + 'static,
     clock: Arc<dyn Clock>,
@@ -30,7 +33,8 @@ pub(super) fn piggyback_commits(
         let mut append = appends.next().await?;
         if append.entries.is_empty() {
             let mut delay = clock.sleep(NOTICE_DELAY);
-            // The next append begins at the same position, and its commit index is not lower.
+            // The next append can replace the notice, because it starts at the same position and
+            // its commit index is at least as high.
             while append.entries.is_empty() {
                 tokio::select! {
                     biased;
@@ -53,8 +57,9 @@ mod tests {
     use super::*;
     use crate::types::{Entry, EntryPayload, log_id, vote};
 
-    /// Offers appends, each after a pause in milliseconds, with or without an entry. Their commit
-    /// indexes count from 1. Returns the time and commit index of each append that leaves.
+    /// Passes appends through the filter. Each input is a delay in milliseconds and whether the
+    /// append has an entry. The appends have commit indexes 1, 2, 3 and so on. Returns the send
+    /// time and commit index of each append that is sent.
     async fn sent(offered: &[(u64, bool)]) -> Vec<(u128, u64)> {
         let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
         let pauses = clock.clone();
@@ -73,12 +78,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_leave_at_once_and_replace_the_notice_before_them() {
+    async fn entries_are_sent_immediately_and_replace_a_delayed_notice() {
         assert_eq!(sent(&[(1, true), (2, false), (2, true), (1, true)]).await, [(1, 1), (5, 3), (6, 4)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_latest_notice_leaves_when_the_first_one_has_waited_long_enough() {
+    async fn the_latest_notice_is_sent_when_the_delay_of_the_first_expires() {
         assert_eq!(sent(&[(1, false), (6, false), (50, true)]).await, [(11, 2), (57, 3)]);
     }
 

@@ -1,19 +1,22 @@
-//! Repairs a replica's damaged log or snapshot from the other replicas, record by record.
+//! Repairs a replica's corrupt log or snapshot, record by record, with data from the other
+//! replicas.
 //!
-//! This is protocol-aware recovery (Alagappan et al., FAST 2018), without its separate copies of
-//! identifiers. It needs no leader, so it also works if every replica is damaged:
+//! This is protocol-aware recovery (Alagappan et al., FAST 2018), except that entry identifiers are
+//! not stored separately from the entries. It does not need a leader, so it works even if every
+//! replica is corrupt:
 //!
-//! 1. The replica keeps its whole records in a file, the [`Salvage`]. It takes no part in Raft
-//!    while that file exists.
-//! 2. *Every* voter says what it has ([`Inventory`]). A quorum is not enough: the damage may hide a
-//!    vote for any of them.
-//! 3. [`plan()`] chooses the most up-to-date log among them, and a replica that has each of its
-//!    entries whole. By leader completeness, that log has all committed entries.
-//! 4. [`Repaired::install`] writes that log with a vote of the highest term. The replica has then
-//!    forgotten no acknowledgement and cannot vote twice, so it keeps its id.
+//! 1. The replica saves its intact records in a file, the [`Salvage`]. It does not take part in
+//!    Raft while that file exists.
+//! 2. *Every* voter reports which records it has ([`Inventory`]). A quorum is not enough, because
+//!    the corruption may have destroyed a vote for any of the voters.
+//! 3. [`plan()`] selects the most up-to-date log and, for each of its entries, a replica with an
+//!    intact copy. By Raft's Leader Completeness property, that log contains all committed entries.
+//! 4. [`Repaired::install`] writes that log together with a vote in the highest term. The replica
+//!    then honours all its earlier acknowledgements and cannot vote twice in a term, so it keeps
+//!    its id.
 //!
-//! A loss goes unnoticed only if the last entries of a log, and all records of their commit, are
-//! damaged on every replica that had them.
+//! Data loss goes undetected only if the last entries of a log, and all records of their commit,
+//! are corrupt on every replica that stored them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,7 +40,7 @@ mod tests;
 pub use plan::{Plan, Unrepairable, plan};
 pub use salvage::Salvage;
 
-/// Consecutive whole entries of one term.
+/// A range of consecutive intact entries from the same term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Run {
     /// Term of the entries.
@@ -50,25 +53,25 @@ pub struct Run {
     pub previous_term: Option<u64>,
 }
 
-/// What a replica has whole.
+/// A summary of the intact data on one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Inventory {
     /// Id of the replica.
     pub replica: u64,
-    /// Its last known vote.
+    /// The replica's last known vote.
     pub vote: Option<VoteV1>,
-    /// The last position that it knows to be committed.
+    /// The last position that the replica knows to be committed.
     pub committed: Option<LogIdV1>,
-    /// The last position that its snapshot covers, if it has a whole one.
+    /// The last position that the replica's snapshot covers, if it has an intact snapshot.
     pub snapshot: Option<LogIdV1>,
-    /// Its entries.
+    /// The replica's intact entries.
     pub runs: Vec<Run>,
 }
 
 impl Inventory {
-    /// The inventory of a running replica, without its snapshot.
+    /// Returns the inventory of a running replica's log. The `snapshot` field is left empty.
     pub fn of_log(replica: ReplicaId, wal: &Wal, group: GroupId, log: &LogStore) -> Self {
-        // The entries are read first, so that the vote is not older than they are.
+        // Read the entries first, so that the reported vote is at least as recent as the entries.
         let mut previous = None;
         let entries = wal.ids(group).into_iter().map(|(term, index)| (LogIdV1 { term, index }, previous.replace(term)));
         let runs = runs_of(entries);
@@ -77,7 +80,8 @@ impl Inventory {
     }
 }
 
-/// Joins entries to runs. Each entry comes with the term of the one before it, if that is certain.
+/// Groups consecutive entries into runs. Each input entry is paired with the term of its
+/// predecessor, if that term is certain.
 fn runs_of(entries: impl Iterator<Item = (LogIdV1, Option<u64>)>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (LogIdV1 { term, index }, previous_term) in entries {
@@ -89,7 +93,8 @@ fn runs_of(entries: impl Iterator<Item = (LogIdV1, Option<u64>)>) -> Vec<Run> {
     runs
 }
 
-/// The payloads of the first entries of a run that are among `entries` and fit a frame.
+/// Returns the payloads of the longest prefix of `run` that `entries` contains and that fits into
+/// one network frame.
 pub fn payloads(run: Run, entries: impl IntoIterator<Item = WalEntry>) -> Vec<Bytes> {
     let mut bytes = 0;
     let fits = |(entry, index): &(WalEntry, u64)| {
@@ -99,18 +104,19 @@ pub fn payloads(run: Run, entries: impl IntoIterator<Item = WalEntry>) -> Vec<By
     entries.into_iter().zip(run.first..=run.last).take_while(fits).map(|(entry, _)| entry.payload).collect()
 }
 
-/// The log that a [`Plan`] has described.
+/// A repaired log, assembled according to a [`Plan`].
 pub struct Repaired {
-    /// The vote, by the plan.
+    /// The vote that the plan selected.
     pub vote: Option<VoteV1>,
     /// The snapshot with which the log begins.
     pub snapshot: Option<Snapshot>,
-    /// The entries after it.
+    /// The entries that follow the snapshot.
     pub entries: Vec<WalEntry>,
 }
 
 impl Repaired {
-    /// The voters by the last membership in the log. Empty if the group was never bootstrapped.
+    /// Returns the voters of the latest membership in the log. The set is empty if the group was
+    /// never bootstrapped.
     ///
     /// # Errors
     /// Fails if an entry cannot be decoded.
@@ -123,10 +129,10 @@ impl Repaired {
         Ok(self.snapshot.iter().flat_map(|found| found.meta.last_membership.membership().voter_ids()).collect())
     }
 
-    /// Replaces a group's snapshot and log durably. Can be repeated after a crash.
+    /// Durably replaces a group's snapshot and log. It is safe to repeat after a crash.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn install(self, group: GroupId, wal: &Wal, snapshots: &SnapshotStore) -> io::Result<RecoveredGroup> {
         let base = self.snapshot.as_ref().and_then(|found| found.meta.last_log_id).map(LogIdV1::from);
         match self.snapshot {

@@ -1,8 +1,9 @@
-//! openraft's async runtime. Its tasks end with the node's scope, and its random numbers come from
-//! that scope.
+//! The async runtime for openraft. It spawns tasks in the node's [`Scope`], so that they stop with
+//! the node, and draws random numbers from that scope.
 //!
-//! One type serves production and simulation, because each task finds its scope through a
-//! task-local. Timers are tokio's; a simulation pauses tokio's clock and advances it in jumps.
+//! Production and the simulator use the same type, because each task finds its scope through a
+//! task-local variable. The runtime uses Tokio's timers. The simulator pauses Tokio's clock and
+//! advances it in jumps.
 
 use std::future::Future;
 use std::time::Duration;
@@ -17,14 +18,16 @@ use nethical_env::Scope;
 
 type Inner = TokioRuntime;
 
-/// Least time that openraft waits for an answer; the farthest regions are 330 ms apart.
+/// Minimum time that openraft waits for a response. It exceeds the 330 ms round trip between the
+/// most distant regions.
 ///
-/// openraft gives up on a heartbeat after one heartbeat interval, and has no setting for this. A
-/// leader whose quorum is farther away would never see an answer: its lease would end, and it would
-/// refuse writes and reads. Heartbeats to such a follower are now one round trip apart.
+/// openraft abandons a heartbeat after one heartbeat interval, and this is not configurable.
+/// Without a minimum, a leader whose quorum is farther away would never receive a response. Its
+/// lease would expire, and it would reject reads and writes. With the minimum, heartbeats to a
+/// distant follower are sent once per round trip.
 const TIMEOUT_MIN: Duration = Duration::from_millis(400);
 
-/// Runtime of all groups.
+/// The async runtime that all Raft groups use.
 #[derive(Debug)]
 pub struct NodeRuntime(Inner);
 
@@ -69,7 +72,8 @@ impl AsyncRuntime for NodeRuntime {
         join_error.is_panic()
     }
 
-    /// Random numbers for election timeouts, from the scope of the calling task.
+    /// Returns a random number generator for election timeouts, seeded from the calling task's
+    /// scope.
     fn thread_rng() -> Self::ThreadLocalRng {
         Scope::current().map_or_else(|| ChaCha12Rng::from_seed([0; 32]), |scope| scope.fork_rng())
     }
@@ -90,8 +94,8 @@ impl AsyncRuntime for NodeRuntime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        // Runs inline: openraft gives this function no blocking work here, and a separate thread
-        // would leave the scope.
+        // Run the closure inline. In this configuration openraft passes no blocking work here, and
+        // a separate thread would run outside the node's scope.
         std::future::ready(Ok(work()))
     }
 }

@@ -1,7 +1,7 @@
-//! Snapshots of a group on disk: one file with a checksum, replaced atomically.
+//! Stores a group's snapshot on disk, as one checksummed file that is replaced atomically.
 //!
-//! A snapshot used for a restart must not cover more than the segment writer has made durable
-//! (ARCHITECTURE 5). `save` therefore waits for the segment writer first.
+//! After a restart, the entries that a snapshot covers are not replayed, so their audit records
+//! must already be durable. `save` therefore waits for the audit segment writer first.
 
 use std::io;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, term_of};
 use super::wal::RecoveredGroup;
 
 const KIND_META: u16 = 40;
-/// Bytes of a part of the file that another replica reads.
+/// Size in bytes of the parts in which another replica reads the snapshot file during a repair.
 const PART_BYTES: usize = 1024 * 1024;
 
-/// Waits until the group's audit segments durably hold this many leaves.
+/// Waits until the given number of audit leaves is durable in the group's audit segments.
 pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
 
 /// Reads and writes one group's snapshot file. Cheap to clone; clones share the file.
@@ -39,7 +39,7 @@ pub struct SnapshotStore {
     barrier: SealBarrier,
     /// Locked while the file is written.
     writer: Arc<tokio::sync::Mutex<WriterState>>,
-    /// Size of the file that was last read or written.
+    /// Size in bytes of the snapshot file that was last read or written.
     bytes: Arc<AtomicU64>,
 }
 
@@ -51,8 +51,8 @@ struct WriterState {
 }
 
 impl SnapshotStore {
-    /// Creates a snapshot store for a group. A local snapshot waits for `barrier` before it is
-    /// saved.
+    /// Creates a snapshot store for a group. Saving a locally built snapshot first waits for
+    /// `barrier`.
     pub fn new(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
@@ -63,17 +63,17 @@ impl SnapshotStore {
         Self { disk, clock, pool, group, barrier, writer: Arc::default(), bytes: Arc::default() }
     }
 
-    /// The node's clock.
+    /// Returns the node's clock.
     pub fn clock(&self) -> &dyn Clock {
         &*self.clock
     }
 
-    /// Size of the newest snapshot in bytes. 0 if there is none.
+    /// Returns the size of the newest snapshot in bytes, or 0 if there is no snapshot.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Runs work that reads a whole snapshot on the blocking pool.
+    /// Runs work that processes a whole snapshot, such as encoding, on the blocking pool.
     pub(crate) async fn in_pool<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         run_blocking(&*self.pool, work).await.ok_or_else(|| io::Error::other("encoding a snapshot panicked"))
     }
@@ -82,7 +82,7 @@ impl SnapshotStore {
         format!("{}.snap", self.group)
     }
 
-    /// Saves a local snapshot after audit segments cover its `leaves`.
+    /// Saves a locally built snapshot, after waiting until `leaves` audit leaves are durable.
     pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
         let meta = found.meta.clone();
         let body = found.snapshot.clone();
@@ -93,21 +93,25 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Waits until [`Self::save`] need not wait for these `leaves`. Fails after `limit`.
+    /// Waits until `leaves` audit leaves are durable, so that [`Self::save`] will not have to wait.
+    /// Returns `TimedOut` after `limit`.
     pub(crate) async fn await_leaves(&self, leaves: u64, limit: Duration) -> io::Result<()> {
-        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("audit segments lack some of {leaves} leaves"));
+        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("timed out syncing {leaves} audit leaves"));
         nethical_env::timeout(&*self.clock, limit, (self.barrier)(leaves)).await.ok_or_else(late)?
     }
 
-    /// Saves a snapshot received from a leader. Its audit leaves are copied separately; until then
-    /// the replica's audit log is incomplete.
+    /// Saves a snapshot received from the leader. The audit records that it covers are copied
+    /// separately, and the replica's audit log is incomplete until that finishes.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
         nethical_env::pass(&*self.clock, "snapshot.install").await;
         self.write(meta.last_log_id, encode(meta, &body)).await
     }
 
-    /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the segment
-    /// writer, a leader's newer one may arrive, and the log before that one is gone.
+    /// Writes a snapshot unless a newer one has already been written.
+    ///
+    /// A newer snapshot can arrive from the leader while a local snapshot is waiting for the audit
+    /// segment writer. It must not be overwritten, because the log entries that it covers have been
+    /// deleted.
     async fn write(&self, last: Option<LogId>, file: Bytes) -> io::Result<()> {
         let mut writer = self.writer.lock().await;
         if writer.is_closed {
@@ -129,15 +133,19 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Waits for a write in progress, and refuses later ones. openraft does not end the task that
-    /// builds a snapshot with its core, and the file may belong to the next core by then.
+    /// Waits for any write in progress and rejects later writes. This is needed because openraft
+    /// does not cancel its snapshot task when the Raft core stops, and the task could overwrite a
+    /// file that a new core is using.
     pub(crate) async fn close(&self) {
         self.writer.lock().await.is_closed = true;
     }
 
-    /// Last index that a restarted replica still has, in its `log` or in its snapshot: a leader's
-    /// snapshot is acknowledged before the log records it. `None` if the snapshot is damaged,
-    /// because the log no longer has the entries that it covered.
+    /// Returns the last index that a restarted replica still has, in either its `log` or its
+    /// snapshot. The snapshot can be ahead, because a snapshot from the leader is acknowledged
+    /// before the log records it.
+    ///
+    /// Returns `None` if the snapshot is corrupt, because the log no longer contains the entries
+    /// that the snapshot covered.
     pub async fn last_index(&self, log: Option<&RecoveredGroup>) -> io::Result<Option<u64>> {
         let covered = match self.load().await {
             Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id),
@@ -145,15 +153,16 @@ impl SnapshotStore {
             Err(error) => return Err(error),
         };
         let Some(log) = log else { return Ok(Some(0)) };
-        // A vote is durable before a snapshot of its term. If it is older, the log has lost it.
+        // A vote is made durable before any snapshot from its term. If the stored vote is older
+        // than the snapshot, the log has lost a vote, and the snapshot is ignored.
         let term = log.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(|vote| vote.term);
         let covered = covered.filter(|id| term >= Some(term_of(id))).map(|id| id.index);
         let logged = log.last_index.or(log.purged.as_ref().map(|(index, _)| *index));
         Ok(Some(logged.max(covered).unwrap_or(0)))
     }
 
-    /// Loads the newest snapshot, if there is one. A damaged file is an error: the replica is lost,
-    /// not empty.
+    /// Loads the newest snapshot, if there is one. A corrupt file returns `InvalidData`, so that
+    /// the replica is treated as lost instead of empty.
     pub async fn load(&self) -> io::Result<Option<Snapshot>> {
         if !self.disk.list("snap").await?.contains(&self.name()) {
             return Ok(None);
@@ -163,23 +172,24 @@ impl SnapshotStore {
         decode(&bytes).map(Some).map_err(|why| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("snapshot of partition {} is damaged: {why}", self.group),
+                format!("snapshot of partition {} is corrupt: {why}", self.group),
             )
         })
     }
 
-    /// Reads a part of the snapshot's file, for a replica that repairs its own. Empty at the end.
+    /// Reads part of the snapshot file for another replica that is repairing its snapshot. Returns
+    /// no bytes at the end of the file.
     pub async fn read_part(&self, offset: u64) -> io::Result<Bytes> {
         self.disk.open(&format!("snap/{}", self.name()), false).await?.read_at(offset, PART_BYTES).await
     }
 
-    /// Deletes the group's snapshot, what an interrupted write left of another one, and the salvage
-    /// of its log. If the replica starts again, it does so under a new id.
+    /// Deletes the group's snapshot, any temporary file left by an interrupted write, and the
+    /// group's salvage file. If the replica is started again, it uses a new id.
     pub async fn forget(&self) -> io::Result<()> {
         self.remove(&format!("{}.", self.group)).await
     }
 
-    /// Deletes the snapshot alone.
+    /// Deletes the snapshot but keeps the salvage file.
     pub(crate) async fn remove_snapshot(&self) -> io::Result<()> {
         self.remove(&self.name()).await
     }
@@ -194,7 +204,7 @@ impl SnapshotStore {
     }
 }
 
-/// The bytes of a snapshot's file.
+/// Encodes the contents of a snapshot file.
 fn encode(meta: &SnapshotMeta, body: &[u8]) -> Bytes {
     let meta = SnapshotMetaV1::from(meta).to_bytes();
     let mut bytes = Vec::with_capacity(meta.len() + body.len() + 128);
@@ -205,21 +215,21 @@ fn encode(meta: &SnapshotMeta, body: &[u8]) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Checks and decodes the bytes of a snapshot's file. The error says what is wrong with them.
+/// Validates and decodes the contents of a snapshot file. The error describes what is invalid.
 pub fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
     let (header, meta, end) = frame::decode(bytes).map_err(|error| error.to_string())?;
     if header.kind != KIND_META {
-        return Err(format!("frame kind {}", header.kind));
+        return Err(format!("unexpected frame kind {}", header.kind));
     }
     let meta = SnapshotMetaV1::from_bytes(meta).map_err(|error| error.to_string())?;
     let rest = &bytes[end..];
-    let (length, rest) = rest.split_first_chunk::<8>().ok_or("cut short")?;
-    let (digest, body) = rest.split_first_chunk::<32>().ok_or("cut short")?;
+    let (length, rest) = rest.split_first_chunk::<8>().ok_or("the file is truncated")?;
+    let (digest, body) = rest.split_first_chunk::<32>().ok_or("the file is truncated")?;
     if u64::from_le_bytes(*length) != body.len() as u64 || body.len() > SNAPSHOT_BYTES_MAX {
-        return Err("its length is wrong".to_owned());
+        return Err("invalid length".to_owned());
     }
     if Sha256::digest(body).as_slice() != digest && !probe::planted("snapshot-without-checksum") {
-        return Err("its digest does not match".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     let meta = SnapshotMeta::try_from(&meta).map_err(|error| error.to_string())?;
     Ok(Snapshot { meta, snapshot: Arc::new(body.to_vec()) })
@@ -255,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_counts_as_log_only_beside_a_vote_of_its_term() {
+    async fn a_snapshot_extends_the_last_index_only_if_the_vote_is_at_least_as_recent() {
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
         let snapshot_store = SnapshotStore::new(
             Arc::new(MemoryDisk::new()),
@@ -288,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_crash_left_of_a_snapshot_is_forgotten_too() {
+    async fn forget_also_deletes_a_partly_written_snapshot() {
         let disk = Arc::new(MemoryDisk::new());
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
         let snapshot_store =

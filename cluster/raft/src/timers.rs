@@ -1,14 +1,14 @@
-//! Keeps idle groups quiet: sends a leader's heartbeats, and runs openraft's ticks only while a
-//! replica may have to start an election.
+//! Reduces the wakeups of idle Raft groups. This module sends the leader's heartbeats itself, and
+//! enables openraft's ticks only while a replica may need to start an election.
 //!
-//! openraft wakes every replica five times in each heartbeat interval, each at a moment of its
-//! own. A leader needs these ticks only for heartbeats, and a follower only once its election
-//! timeout can have passed. Here all replicas of a node wake together, once in each interval. The
-//! heartbeats to one peer then also share a datagram.
+//! By default, openraft wakes every replica five times per heartbeat interval, and replicas wake at
+//! different times. A leader needs these ticks only to send heartbeats, and a follower only when
+//! its election timeout may have expired. With this module, all replicas on a node wake together
+//! once per interval. Their heartbeats to the same peer can then share a datagram.
 //!
-//! Elections are as early as with ticks that never stop: ticks resume before the shortest election
-//! timeout has passed since the last heartbeat, and keep their random phase. Safety does not depend
-//! on these timers.
+//! Elections are not delayed, because ticks resume before the minimum election timeout has passed
+//! since the last heartbeat, and they keep their random phase. Raft's safety does not depend on
+//! these timers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,33 +25,34 @@ use super::leadership::Leadership;
 use super::machine::Adapter;
 use super::types::Types;
 
-/// The timers of one replica. Times are those of the node's clock.
+/// The timers of one replica. All times are read from the node's monotonic clock.
 pub(super) struct Timers {
     clock: Arc<dyn Clock>,
     /// Interval between heartbeats.
     interval: Duration,
-    /// Shortest election timeout.
+    /// Minimum election timeout.
     election_min: Duration,
-    /// Arrival of the last heartbeat that this replica has accepted.
+    /// Arrival time of the last heartbeat that this replica accepted.
     heard: Mutex<Option<Duration>>,
 }
 
 impl Timers {
-    /// Creates the timers of a replica that has not heard of a leader yet.
+    /// Creates the timers for a replica that has not received a heartbeat yet.
     pub(super) fn new(clock: Arc<dyn Clock>, interval: Duration, election_min: Duration) -> Self {
         Self { clock, interval, election_min, heard: Mutex::new(None) }
     }
 
-    /// Returns the present time.
+    /// Returns the current time.
     pub(super) fn now(&self) -> Duration {
         self.clock.now()
     }
 
-    /// Ends a split vote in this term: begins the next election after one heartbeat interval,
-    /// unless there is a leader by then. Only one of the candidates calls this.
+    /// Resolves a split vote in `term` by starting the next election after one heartbeat interval,
+    /// unless a leader has been elected by then. Only one of the candidates calls this.
     ///
-    /// Random timeouts (Raft §5.2) often collide again where a round trip is a large part of their
-    /// range. Pre-vote keeps this from deposing a rival that has won after all.
+    /// Randomized timeouts (Raft paper, §5.2) often collide again when the round-trip time is a
+    /// large fraction of the timeout range. If the other candidate won after all, pre-vote prevents
+    /// the new election from deposing it.
     pub(super) async fn break_tie(self: Arc<Self>, raft: Raft<Types, Adapter>, term: u64) {
         self.clock.sleep(self.interval).await;
         let is_undecided = {
@@ -65,12 +66,12 @@ impl Timers {
         }
     }
 
-    /// Notes that the Raft core has accepted a heartbeat, which restarts its election timeout.
+    /// Records that the Raft core accepted a heartbeat, which resets its election timeout.
     pub(super) fn heard(&self, arrived: Duration) {
         *self.heard.lock() = Some(arrived);
     }
 
-    /// Runs until the replica's core ends.
+    /// Runs the timers until the replica's Raft core stops.
     pub(super) async fn run(self: Arc<Self>, raft: Raft<Types, Adapter>, mut leadership: watch::Receiver<Leadership>) {
         let mut reached = Duration::ZERO;
         loop {
@@ -79,7 +80,8 @@ impl Timers {
             if here && raft.trigger().heartbeat().await.is_err() {
                 return;
             }
-            // A clock that is slow may still show a time before the round that has just begun.
+            // A slow clock may still report a time before the round that has just started, so
+            // `reached` prevents that round from running twice.
             let now = self.now();
             let next = self.round_after(now.max(reached));
             tokio::select! {
@@ -90,12 +92,13 @@ impl Timers {
         }
     }
 
-    /// True if the shortest election timeout can pass before the next round.
+    /// Returns `true` if the minimum election timeout can expire before the next wakeup.
     fn may_time_out(&self, now: Duration) -> bool {
         self.heard.lock().is_none_or(|heard| now + self.interval >= heard + self.election_min)
     }
 
-    /// Returns the next multiple of the interval, which is the same for all replicas of a node.
+    /// Returns the next multiple of the heartbeat interval after `time`, so that all replicas on a
+    /// node wake together.
     fn round_after(&self, time: Duration) -> Duration {
         let elapsed_ns = time.as_nanos() % self.interval.as_nanos().max(1);
         time + self.interval - Duration::from_nanos(elapsed_ns as u64)

@@ -11,8 +11,11 @@ use nethical_protocol::ids::NodeId;
 use super::runtime::NodeRuntime;
 
 openraft::declare_raft_types!(
-    /// Replicated data is opaque bytes. Each term has one leader (standard Raft leader ids).
-    /// openraft's "node id" is our replica id, and its "node" is the id of the replica's node.
+    /// The openraft type configuration. Replicated data is opaque bytes, and leader ids follow
+    /// standard Raft, with at most one leader per term.
+    ///
+    /// What openraft calls a "node id" is a replica id in Nethical. What it calls a "node" is the
+    /// id of the node that hosts the replica.
     pub Types:
         D = Payload,
         R = Reply,
@@ -22,7 +25,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = NodeRuntime,
 );
 
-/// Bytes of one entry as encoded by the proposer. Logged and sent unchanged.
+/// The bytes of one log entry, as encoded by the proposer. They are stored and replicated
+/// unchanged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Payload(pub Bytes);
 
@@ -41,21 +45,21 @@ impl fmt::Display for Payload {
 /// A snapshot as checksummed bytes.
 pub type SnapshotData = Arc<Vec<u8>>;
 
-/// Position in a group's log.
+/// The term and index that identify an entry in a group's log.
 pub type LogId = openraft::alias::LogIdOf<Types>;
-/// A vote.
+/// A Raft vote: a term and the replica that was voted for.
 pub type Vote = openraft::alias::VoteOf<Types>;
 /// A log entry.
 pub type Entry = openraft::alias::EntryOf<Types>;
-/// Content of an entry.
+/// The content of a log entry: data, a membership change, or nothing for a blank entry.
 pub type EntryPayload = openraft::EntryPayload<Payload, u64, NodeId>;
-/// A membership with the position of the entry that set it.
+/// A group's membership, together with the log id of the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
-/// A membership.
+/// The voters and learners of a Raft group.
 pub type Membership = openraft::Membership<u64, NodeId>;
 /// Snapshot metadata.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
-/// A snapshot.
+/// A snapshot of the state machine, with its metadata.
 pub type Snapshot = openraft::alias::SnapshotOf<Types, SnapshotData>;
 
 /// Builds a log id.
@@ -63,7 +67,7 @@ pub fn log_id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-/// The term of a log id.
+/// Returns the term of a log id.
 pub fn term_of(id: &LogId) -> u64 {
     id.committed_leader_id().term
 }
@@ -73,7 +77,8 @@ pub fn vote(term: u64, voted_for: u64, committed: bool) -> Vote {
     if committed { Vote::new_committed(term, voted_for) } else { Vote::new(term, voted_for) }
 }
 
-/// Reply of apply to the proposer. Exists only in memory.
+/// The result of applying an entry, which is returned to the proposer. It is never stored or
+/// replicated.
 #[derive(Clone, Default)]
 pub struct Reply(pub Option<Arc<dyn std::any::Any + Send + Sync>>);
 
@@ -90,12 +95,12 @@ impl fmt::Display for Reply {
 }
 
 impl Reply {
-    /// Wraps a value. The proposer downcasts it.
+    /// Wraps a value of any type. The proposer retrieves it with [`Reply::get`].
     pub fn of<T: Send + Sync + 'static>(value: T) -> Self {
         Self(Some(Arc::new(value)))
     }
 
-    /// The value, if it has this type.
+    /// Returns the wrapped value, or `None` if the reply is empty or the value is not a `T`.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.clone().and_then(|any| any.downcast::<T>().ok())
     }

@@ -1,35 +1,42 @@
-//! Write-ahead log of a node. All groups share it, so one sync makes the changes of all of them
-//! durable.
+//! The node's write-ahead log (WAL). All Raft groups on the node share it, so a single fsync makes
+//! the changes of every group durable (group commit).
 //!
 //! # Writing
-//! Changes (entries, votes, truncations, purges) are queued in call order. [`Wal::read`] sees them
-//! at once. One task takes the queue as a *batch*, writes it with one `write_and_sync` and runs the
-//! callbacks. Meanwhile the next batch gathers. There is no timer: an idle log syncs a single vote
-//! at once.
+//! Changes (entries, votes, truncations and purges) are queued in call order and are immediately
+//! visible to [`Wal::read`]. A single writer task takes the queued changes as a *batch*, writes
+//! them with one `write_and_sync` call and runs their callbacks. The next batch accumulates during
+//! that write. There is no batching timer, so an idle log syncs even a single vote immediately.
 //!
-//! Batches are appended to *segments*: files of fixed size that are filled with zeros once and then
-//! recycled. A sync therefore never changes a file's length or blocks. Each segment begins with a
-//! head (epoch, salt, previous segment) and every group's vote, committed position and purged
-//! position. Older segments are therefore needed only for their entries. A segment is recycled
-//! after every group has purged its entries *and* a durable batch has recorded this.
+//! Batches are appended to *segments*, which are fixed-size files that are filled with zeros once
+//! and then recycled. A sync therefore never changes a file's length or allocates blocks. Each
+//! segment begins with a header (its epoch, which is the segment's sequence number, a salt and the
+//! previous segment's epoch), followed by every group's vote, committed position and purged
+//! position. Older segments are therefore needed only for their entries. A segment is recycled once
+//! every group has purged its entries from it *and* a durable batch has recorded that fact.
 //!
 //! # Recovery
-//! Every batch carries its sequence number, the end of the previous batch and a checksum
-//! (`record`). A start can therefore tell apart:
-//! - a torn tail that was never reported as durable; it is cut ([`Recovered::torn_bytes`]);
-//! - rot: a gap before a later batch ([`Recovered::rot`]);
-//! - a log that ends before the high-water mark ([`Recovered::lost_tail`]).
+//! Every batch stores its sequence number, the position where the previous batch ended and a
+//! checksum (see the `record` module). This lets recovery distinguish three cases:
 //!
-//! In the last two cases the log has lost acknowledged changes, possibly votes. It then answers
-//! reads but refuses every change. The caller salvages the whole records ([`crate::repair`]) or
-//! records that the replicas are lost. Then it opens the log again with [`WalOptions::reset`], which
-//! drops everything. Until then every start reports the same loss.
+//! - A torn tail is a partly written last batch that was never reported as durable. It is discarded
+//!   ([`Recovered::torn_bytes`]).
+//! - Corruption is an invalid batch that is followed by a later batch ([`Recovered::rot`]).
+//! - A lost tail means that the log ends before its high-water mark, the separately stored number
+//!   of a batch that is known to be durable ([`Recovered::lost_tail`]).
 //!
-//! # Limits
-//! The log keeps no audit copy, does not know Raft's rules and never repairs. Payloads are opaque.
-//! The high-water mark is written lazily. If fewer than [`WalOptions::mark_every`] of the latest
-//! batches are lost and nothing follows them, this looks like a torn tail. The node finds such a
-//! loss by asking its peers (ARCHITECTURE 5).
+//! In the last two cases the log has lost acknowledged changes, which may include votes. It then
+//! serves reads but rejects all changes. The caller must either salvage the intact records
+//! ([`crate::repair`]) or record that the replicas are lost, and then reopen the log with
+//! [`WalOptions::reset`], which discards its contents. Until then, every startup reports the same
+//! loss.
+//!
+//! # Limitations
+//! The log treats payloads as opaque. It does not store a copy of the audit log, enforce Raft's
+//! rules or repair itself.
+//!
+//! The high-water mark is written lazily. If the last few batches are lost (fewer than
+//! [`WalOptions::mark_every`]) and no later batch survives, the loss looks like a torn tail. The
+//! node detects such a loss by querying its peers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -64,14 +71,15 @@ mod segment;
 mod tests;
 mod writer;
 
-/// Maximum bytes of a vote or position. Each is repeated at the start of every segment.
+/// Maximum size of an encoded vote or log position, in bytes. These values are repeated at the
+/// start of every segment.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Called exactly once, when a change is durable or has failed. Never called after the node's scope
-/// was killed.
+/// Callback that runs exactly once, when a change has become durable or has failed. It never runs
+/// after the node's scope has been killed.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Called with the error that ended the log. In production it ends the process.
+/// Callback for an error that makes the log unusable. In production it terminates the process.
 pub type OnFatal = Arc<dyn Fn(&io::Error) + Send + Sync>;
 
 /// A log entry. The payload is opaque.
@@ -85,31 +93,30 @@ pub struct WalEntry {
     pub payload: Bytes,
 }
 
-/// Options of a log.
+/// Configuration of the write-ahead log.
 #[derive(Clone)]
 pub struct WalOptions {
-    /// Segment size in bytes. May change between starts.
+    /// Size of a segment file, in bytes. It may be changed across restarts.
     pub segment_bytes: u64,
-    /// Maximum bytes of a batch, and so of an entry. Each batch being written takes this much
-    /// memory.
+    /// Maximum size of a batch, and therefore of a single entry, in bytes. Writing a batch uses up
+    /// to this much memory.
     pub batch_bytes_max: usize,
-    /// Maximum bytes of queued entries, held in memory. [`Wal::append`] waits while the queue is
-    /// full.
+    /// Maximum total size of the entries queued in memory, in bytes. [`Wal::append`] waits while
+    /// the queue is full.
     pub queue_bytes_max: usize,
-    /// Number of batches between two writes of the high-water mark. Each write costs one extra
-    /// sync.
+    /// Number of batches between updates of the high-water mark. Each update costs one extra fsync.
     pub mark_every: u64,
-    /// Called when the disk has failed and the log has ended.
+    /// Called when a disk error makes the log unusable.
     pub on_fatal: OnFatal,
-    /// Clock for delays that a simulator adds. Unused in production.
+    /// Clock used for the delays that the simulator injects. It is unused in production.
     pub clock: Arc<dyn Clock>,
-    /// Drops everything. For a log with rot or a lost tail, after the caller has salvaged it or
-    /// recorded that its replicas are lost.
+    /// Whether to discard the log's contents when opening it. Set this for a log that is corrupt or
+    /// has lost its tail, after salvaging its records or recording that its replicas are lost.
     pub reset: bool,
 }
 
 impl WalOptions {
-    /// Options for production.
+    /// Returns the options used in production.
     pub fn new(on_fatal: OnFatal, clock: Arc<dyn Clock>) -> Self {
         let segment_bytes = probe::knob("wal.segment-bytes", WAL_SEGMENT_BYTES);
         Self {
@@ -128,36 +135,36 @@ impl WalOptions {
         let batch = self.batch_bytes_max as u64;
         let refuse = |why: &str| Err(WalError::Options(why.to_owned()));
         if !(2_048..=1 << 30).contains(&segment) {
-            return refuse("a segment has 2 KiB to 1 GiB");
+            return refuse("`segment_bytes` must be between 2 KiB and 1 GiB");
         }
         if batch > segment / 2 {
-            return refuse("a batch has at most half a segment");
+            return refuse("`batch_bytes_max` must be at most half of `segment_bytes`");
         }
         if self.queue_bytes_max < self.batch_bytes_max || self.queue_bytes_max > 1 << 30 {
-            return refuse("the queue must hold at least one batch, and at most 1 GiB");
+            return refuse("`queue_bytes_max` must be between `batch_bytes_max` and 1 GiB");
         }
         if self.mark_every == 0 {
-            return refuse("the mark is written every 1 or more batches");
+            return refuse("`mark_every` must be at least 1");
         }
         Ok(())
     }
 }
 
-/// Reasons why a log cannot be opened.
+/// An error that prevents the log from being opened.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// The disk returned an error.
-    #[error("the log's directory cannot be read or written: {0}")]
+    #[error("cannot read or write the write-ahead log directory: {0}")]
     Io(#[from] io::Error),
-    /// The options contradict each other.
-    #[error("log options: {0}")]
+    /// The options are out of range or inconsistent.
+    #[error("invalid write-ahead log options: {0}")]
     Options(String),
-    /// A newer release wrote the log.
+    /// The log was written by a newer release, in a format that this release cannot read.
     #[error("{path} was written by a newer release (log version {version})")]
     Newer {
-        /// The segment.
+        /// Path of the segment file.
         path: String,
-        /// Version of the segment.
+        /// Format version of the segment.
         version: u8,
     },
 }
@@ -165,11 +172,12 @@ pub enum WalError {
 /// Recovered state of one group's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveredGroup {
-    /// The last vote.
+    /// The most recently saved vote.
     pub vote: Option<Bytes>,
-    /// Last committed position that was written.
+    /// The last committed position that was written to disk.
     pub committed: Option<Bytes>,
-    /// Position up to which the group was purged, and the payload given with that purge.
+    /// The index up to which the group's entries were purged, and the payload that was passed to
+    /// [`Wal::purge`].
     pub purged: Option<(u64, Bytes)>,
     /// Index of the first entry.
     pub first_index: Option<u64>,
@@ -179,40 +187,43 @@ pub struct RecoveredGroup {
     pub last_term: Option<u64>,
 }
 
-/// Result of a recovery.
+/// The state that recovery found on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// All groups in the log that were not forgotten. After rot: their state before the damage.
+    /// The state of every group that has not been removed with [`Wal::forget_group`]. If the log is
+    /// corrupt, this is the state just before the corruption.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// True if the log ends before its high-water mark: acknowledged changes are lost.
+    /// Whether the log ends before its high-water mark, which means that acknowledged changes were
+    /// lost.
     pub lost_tail: bool,
-    /// Bytes of a torn batch that was cut, as far as they can be told from older bytes.
+    /// Size in bytes of the partly written last batch that was discarded, if it could be
+    /// distinguished from older data in the file.
     pub torn_bytes: u64,
-    /// Description of damage in the middle of the log.
+    /// A description of the corruption found in the middle of the log, if any.
     pub rot: Option<String>,
 }
 
 impl Recovered {
-    /// True if acknowledged changes are lost.
+    /// Returns `true` if acknowledged changes were lost.
     pub fn has_lost(&self) -> bool {
         self.lost_tail || self.rot.is_some()
     }
 }
 
-/// Statistics since the start. The segment counts are current values.
+/// Statistics since the log was opened. The segment counts are current values, not totals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WalStats {
-    /// Sequence number of the last durable batch, counted over all starts.
+    /// Sequence number of the last durable batch. The sequence continues across restarts.
     pub sequence: u64,
-    /// Batches made durable; one sync each.
+    /// Number of batches made durable. Each batch takes one fsync.
     pub batches: u64,
-    /// Bytes written to segments, without the initial zeros.
+    /// Number of bytes written to segments, excluding the zeros that initialize a new file.
     pub written_bytes: u64,
-    /// Zero bytes written to new segments.
+    /// Number of zero bytes written to initialize new segment files.
     pub prepared_bytes: u64,
-    /// Segments in use.
+    /// Number of segments in use.
     pub live_segments: u64,
-    /// Segments ready to be recycled.
+    /// Number of segment files available for reuse.
     pub free_segments: u64,
 }
 
@@ -226,7 +237,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Clock from [`WalOptions::clock`].
+    /// Returns the clock from [`WalOptions::clock`].
     pub fn clock(&self) -> &dyn Clock {
         &*self.clock
     }
@@ -237,9 +248,11 @@ impl Wal {
         open::open(disk, scope, options).await
     }
 
-    /// Queues entries and calls `done` when they are durable. They can be read at once. Waits while
-    /// the queue is full; if this future is dropped during the wait, nothing is queued and `done`
-    /// is not called. The entries must directly follow the group's last one.
+    /// Queues entries and calls `done` when they are durable. The entries must directly follow the
+    /// group's last entry, and can be read as soon as they are queued.
+    ///
+    /// This method waits while the queue is full. If the future is dropped during that wait,
+    /// nothing is queued and `done` is not called.
     pub async fn append(&self, group: GroupId, entries: Vec<WalEntry>, done: Done) {
         if let Some(index) = self.too_large(&entries) {
             let message = format!("partition {group}: entry {index} is larger than {} bytes", self.batch_bytes_max);
@@ -257,7 +270,8 @@ impl Wal {
         self.shared.push_append(group, entries, self.batch_bytes_max, done, headroom);
     }
 
-    /// Saves a vote. The call itself queues the vote; it is durable when the future completes.
+    /// Saves a vote. The vote is queued before this method returns, and is durable when the
+    /// returned future completes.
     pub fn save_vote(&self, group: GroupId, vote: Bytes) -> BoxFuture<'static, io::Result<()>> {
         if let Err(error) = check_head(group, &vote) {
             return Box::pin(async { Err(error) });
@@ -265,44 +279,51 @@ impl Wal {
         self.awaited(group, Change::Vote(vote))
     }
 
-    /// Saves the committed position with the next batch, without forcing one. The position is never
-    /// durable before the entries that were queued earlier.
+    /// Saves the committed position as part of the next batch, without triggering a write. The
+    /// position never becomes durable before entries that were queued earlier.
     pub fn save_committed(&self, group: GroupId, committed: Bytes) {
         match check_head(group, &committed) {
             Ok(()) => self.shared.set_lazy_commit(group, committed),
-            Err(error) => tracing::error!(%error, "a position was not written"),
+            Err(error) => tracing::error!(%error, "failed to save the committed position"),
         }
     }
 
-    /// Removes the entries after `index`, or all. The call itself queues the removal, so later
-    /// appends are never durable without it.
+    /// Removes the entries after `index`, or all entries if `index` is `None`. The truncation is
+    /// queued before this method returns, so later appends never become durable without it.
     pub fn truncate_after(&self, group: GroupId, index: Option<u64>) -> BoxFuture<'static, io::Result<()>> {
         self.awaited(group, Change::Truncate(index))
     }
 
-    /// Removes the entries up to and including `up_to`. Saves `payload`, the position as Raft
-    /// encodes it. Both are written with the next batch; unneeded segments are recycled after the
-    /// batch that follows.
+    /// Removes the entries up to and including `up_to`, and saves `payload`, which is Raft's
+    /// encoding of that position.
+    ///
+    /// The purge is written with the next batch. Segments that it makes unnecessary are recycled
+    /// one batch later.
     pub fn purge(&self, group: GroupId, up_to: u64, payload: Bytes) {
         match check_head(group, &payload) {
             Ok(()) => self.shared.push(Op { group, change: Change::Purge(up_to, payload), done: None, headroom: None }),
-            Err(error) => tracing::error!(%error, "a purge was not written"),
+            Err(error) => tracing::error!(%error, "failed to purge the write-ahead log"),
         }
     }
 
-    /// Removes everything of a group. For a replica that was lost or has left.
+    /// Removes all of a group's entries and state. This is used when a replica is lost or has left
+    /// its group.
     pub fn forget_group(&self, group: GroupId) {
         self.shared.push(Op { group, change: Change::Forget, done: None, headroom: None });
     }
 
-    /// Completes when everything requested before is durable, including committed positions.
+    /// Waits until all earlier changes are durable, including committed positions.
     pub fn flush(&self) -> BoxFuture<'static, io::Result<()>> {
         self.awaited(GroupId::default(), Change::Flush)
     }
 
-    /// Existing entries of `range` in order, durable or not. Entries damaged on disk give an
-    /// `InvalidData` error and end the log; the next start finds the rot and repairs
-    /// it. Entries purged meanwhile give `NotFound`.
+    /// Returns the existing entries in `range` in order, including entries that are not yet
+    /// durable.
+    ///
+    /// # Errors
+    /// Returns `NotFound` if an entry is purged during the read. Returns `InvalidData` and calls
+    /// [`WalOptions::on_fatal`] if an entry is corrupt on disk. The node then detects and repairs
+    /// the corruption at its next startup.
     pub fn read(&self, group: GroupId, range: Range<u64>) -> BoxFuture<'static, io::Result<Vec<WalEntry>>> {
         let reading = read::read(self.shared.clone(), group, range);
         let on_fatal = self.on_fatal.clone();
@@ -317,36 +338,39 @@ impl Wal {
         })
     }
 
-    /// Number of segments that cannot be recycled because of a group's oldest entry, including the
-    /// current one.
+    /// Returns the number of segments that the group's oldest entry prevents from being recycled,
+    /// including the current segment.
     pub fn pinned_segments(&self, group: GroupId) -> u64 {
         let state = self.shared.state.lock();
         state.index.oldest_epoch_of(group).map_or(0, |epoch| state.files.range(epoch..).count() as u64)
     }
 
-    /// Bytes of a group's entries in the log. With `after`, only of those with a higher index.
+    /// Returns the total size of a group's entries, in bytes. If `after` is given, only entries
+    /// with a higher index are counted.
     pub fn log_bytes(&self, group: GroupId, after: Option<u64>) -> u64 {
         let state = self.shared.state.lock();
         state.index.bytes(group) - after.map_or(0, |last| state.index.bytes_through(group, last))
     }
 
-    /// Index and term of a group's last entry, durable or not. `None` if it has no entries.
+    /// Returns the index and term of a group's last entry, even if it is not yet durable. Returns
+    /// `None` if the group has no entries.
     pub fn last(&self, group: GroupId) -> Option<(u64, u64)> {
         let state = self.shared.state.lock();
         state.index.bounds(group).map(|bounds| (bounds.last, bounds.last_term))
     }
 
-    /// Term and index of each entry of a group, durable or not.
+    /// Returns the term and index of each of a group's entries, including entries that are not yet
+    /// durable.
     pub fn ids(&self, group: GroupId) -> Vec<(u64, u64)> {
         self.shared.state.lock().index.find(group, 0..u64::MAX).iter().map(|entry| (entry.term, entry.index)).collect()
     }
 
-    /// Index up to which a group was purged.
+    /// Returns the index up to which a group's entries have been purged.
     pub fn purged(&self, group: GroupId) -> Option<u64> {
         self.shared.state.lock().index.purged(group)
     }
 
-    /// Current statistics.
+    /// Returns the current statistics.
     pub fn stats(&self) -> WalStats {
         self.shared.state.lock().stats
     }
@@ -354,7 +378,7 @@ impl Wal {
     fn awaited(&self, group: GroupId, change: Change) -> BoxFuture<'static, io::Result<()>> {
         let (sender, receiver) = oneshot::channel();
         let done: Done = Box::new(move |result| {
-            // The caller may have stopped waiting. The change remains valid.
+            // The caller may have dropped the future. The change takes effect regardless.
             let _ = sender.send(result);
         });
         self.shared.push(Op { group, change, done: Some(done), headroom: None });
@@ -371,6 +395,6 @@ fn check_head(group: GroupId, value: &Bytes) -> io::Result<()> {
     if value.len() <= HEAD_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("partition {group}: a head of {} bytes; {HEAD_BYTES_MAX} are allowed", value.len());
+    let message = format!("partition {group}: vote or position of {} bytes exceeds {HEAD_BYTES_MAX}", value.len());
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }

@@ -1,29 +1,34 @@
-//! Chooses the log that a damaged replica gets, and where each part of it comes from. Pure.
+//! Plans the repair of a corrupt replica: which log it should have, and which replica supplies each
+//! part. Planning is a pure function.
 
 use super::{Inventory, Run};
 use crate::codec::{LogIdV1, VoteV1};
 
-/// How to put a log together. Replicas are named by their places in the list of inventories.
+/// Instructions for assembling a repaired log. Replicas are identified by their index in the list
+/// of inventories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// A vote that is at least as high as any that the replica may have lost.
+    /// A vote that is at least as high as any vote that the replica may have lost.
     pub vote: Option<VoteV1>,
-    /// The replica whose snapshot the log begins with, and the last position that it covers.
+    /// The replica that supplies the snapshot, and the last position that the snapshot covers.
     pub snapshot: Option<(usize, LogIdV1)>,
-    /// The entries after the snapshot in order, each run with a replica that has it.
+    /// The runs of entries that follow the snapshot, in order, each with the replica that supplies
+    /// it.
     pub runs: Vec<(usize, Run)>,
 }
 
-/// No replica has the entry with this index whole, or can tell which of its versions counts.
+/// The entry at this index cannot be recovered. Either no replica has an intact copy, or it is
+/// unknown which of several versions belongs to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no replica has entry {0} whole")]
+#[error("no replica has an intact copy of entry {0}")]
 pub struct Unrepairable(pub u64);
 
-/// Plans the repair of the replica whose inventory comes first. It keeps what it has whole, and
-/// takes another snapshot only if the entries since its own cannot be found.
+/// Plans the repair of the replica whose inventory is first in `all`. The replica keeps its own
+/// intact data. It fetches another replica's snapshot only if the entries after its own snapshot
+/// cannot all be found.
 ///
 /// # Errors
-/// Fails if a part of the most up-to-date log is nowhere.
+/// Fails if part of the most up-to-date log is missing from every replica.
 pub fn plan(all: &[Inventory]) -> Result<Plan, Unrepairable> {
     let ends = all.iter().flat_map(|one| &one.runs).map(|run| LogIdV1 { term: run.term, index: run.last });
     let last = ends.chain(committed(all)).max();
@@ -36,13 +41,16 @@ pub fn plan(all: &[Inventory]) -> Result<Plan, Unrepairable> {
     from(own).or_else(|_: Unrepairable| from(newest.max_by_key(|(_, id)| *id)))
 }
 
-/// Positions that are known to be committed.
+/// Returns the positions that are known to be committed.
 fn committed(all: &[Inventory]) -> impl Iterator<Item = LogIdV1> {
     all.iter().flat_map(|one| [one.committed, one.snapshot]).flatten()
 }
 
-/// A candidate saves its term before it asks for votes, so no lost vote is above the highest term
-/// of all voters. In that term the replica follows the leader, or refuses every other candidate.
+/// Selects a vote that prevents the repaired replica from voting twice in a term.
+///
+/// A candidate saves its term before it requests votes, so a lost vote cannot be from a later term
+/// than the highest term among all voters. In that term, the replica either follows the known
+/// leader or rejects every other candidate.
 fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
     let own = all.first()?;
     let for_self = |term| VoteV1 { term, voted_for: own.replica, committed: false };
@@ -52,13 +60,14 @@ fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
         (Some(vote), term) if vote.term > term => {
             Some(own.vote.filter(|own| *own == vote).unwrap_or(for_self(vote.term)))
         }
-        // Entry 0 has no leader, and nobody has voted yet.
+        // Entry 0 is not created by a leader, so no election has taken place yet.
         (_, 0) => own.vote.or(Some(for_self(0))),
         (_, term) => Some(for_self(term + 1)),
     }
 }
 
-/// Walks the log that ends with `last` back to the index `first`.
+/// Follows the log backwards from the entry `last` to index `first`, and selects a replica to
+/// supply each entry.
 fn chain(all: &[Inventory], first: u64, last: Option<LogIdV1>) -> Result<Vec<(usize, Run)>, Unrepairable> {
     let mut runs: Vec<(usize, Run)> = Vec::new();
     let Some(LogIdV1 { mut term, index: last }) = last else { return Ok(runs) };
@@ -76,14 +85,17 @@ fn chain(all: &[Inventory], first: u64, last: Option<LogIdV1>) -> Result<Vec<(us
     Ok(runs)
 }
 
-/// The first replica that has an entry whole. Term and index identify it (log matching).
+/// Returns the first replica that has an intact copy of an entry. The term and index identify the
+/// entry uniquely (Raft's Log Matching property).
 fn holder(all: &[Inventory], term: u64, index: u64) -> Option<usize> {
     all.iter().position(|one| one.runs.iter().any(|run| run.term == term && (run.first..=run.last).contains(&index)))
 }
 
-/// The term of the entry before this one, in every log that has this one.
+/// Returns the term of the entry that precedes the given entry. It is the same in every log that
+/// contains the given entry.
 fn term_before(all: &[Inventory], term: u64, index: u64) -> Option<u64> {
-    // One leader made both entries, and a leader never replaces its own.
+    // Entries from the same term have the same leader, and a leader never overwrites its own
+    // entries.
     if holder(all, term, index - 1).is_some() {
         return Some(term);
     }

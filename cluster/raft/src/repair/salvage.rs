@@ -1,5 +1,7 @@
-//! The whole records of one group's damaged log. They wait in a file until the repair is complete,
-//! so that the node's log can start over and serve the other groups.
+//! The intact records salvaged from one group's corrupt log.
+//!
+//! They are stored in a separate file until the repair is complete, so that the node's write-ahead
+//! log can be reset and used by the other groups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,41 +20,44 @@ use crate::types::EntryPayload;
 use crate::wal::salvage::{Step, steps};
 use crate::wal::{RecoveredGroup, Wal, WalEntry};
 
-/// The file lies beside the group's snapshot, and is deleted with it.
+/// The salvage file is stored next to the group's snapshot and is deleted with it.
 const DIRECTORY: &str = "snap";
 const EXTENSION: &str = ".salvage";
 
-/// The whole records of a group. Frozen, because it is the content of the file.
+/// The intact records of one group. This type is serialized to disk, so its layout must not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Salvage {
     vote: Option<VoteV1>,
     committed: Option<LogIdV1>,
-    /// In the order of their indexes, possibly with holes.
+    /// The entries in index order, possibly with gaps.
     entries: Vec<Salvaged>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Salvaged {
     id: LogIdV1,
-    /// Term of the entry before it, if no gap can hide that that one was replaced.
+    /// Term of the preceding entry. It is `None` if a gap in the log could hide that the preceding
+    /// entry was overwritten.
     previous_term: Option<u64>,
     payload: Bytes,
 }
 
-/// A salvage while the log is read.
+/// Accumulates a group's [`Salvage`] while the log is read.
 #[derive(Default)]
 struct Reader {
     vote: Option<VoteV1>,
     committed: Option<LogIdV1>,
     entries: BTreeMap<u64, Salvaged>,
-    /// The entries below this index were read before a gap, which may hide that they were replaced.
+    /// Entries below this index were read before a gap, so the unreadable records may have
+    /// overwritten them.
     doubtful_below: u64,
 }
 
 impl Reader {
     fn append(&mut self, WalEntry { term, index, payload }: WalEntry) {
         let id = LogIdV1 { term, index };
-        // A misdirected write repeats records. Another entry at an index replaces all from there on.
+        // Ignore a duplicate, which a misdirected write can produce. A different entry at an
+        // existing index replaces that entry and all later entries.
         if self.entries.get(&index).is_some_and(|known| known.id == id) {
             return;
         }
@@ -66,11 +71,13 @@ impl Reader {
 }
 
 impl Salvage {
-    /// Reads the whole records of a node's damaged log. `None` if the log has lost its end: all
-    /// replicas may have lost theirs for the same reason, and nothing would show it.
+    /// Reads the intact records of a node's corrupt write-ahead log.
+    ///
+    /// Returns `None` if the log has lost its tail. Such a log cannot be repaired safely, because
+    /// all replicas may have lost their tails for the same reason without any evidence of the loss.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn from_damaged_log(disk: &dyn Disk) -> io::Result<Option<BTreeMap<GroupId, Self>>> {
         steps(disk).await?.map(Self::of_steps).transpose()
     }
@@ -108,26 +115,26 @@ impl Salvage {
         Ok(groups.into_iter().map(|(group, reader)| (group, salvage(reader))).collect())
     }
 
-    /// Copies a log that is whole, for a replica whose snapshot is not.
+    /// Copies an intact log. This is used when only the replica's snapshot is corrupt.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn from_intact_log(wal: &Wal, group: GroupId, recovered: &RecoveredGroup) -> io::Result<Self> {
         let mut steps: Vec<Step> = recovered.vote.iter().map(|vote| Step::Vote(group, vote.clone())).collect();
-        // What was purged had been committed.
+        // Only committed entries are purged, so the purged position is also a committed position.
         let positions = recovered.committed.iter().chain(recovered.purged.as_ref().map(|(_, position)| position));
         steps.extend(positions.map(|position| Step::Committed(group, position.clone())));
         steps.extend(wal.read(group, 0..u64::MAX).await?.into_iter().map(|entry| Step::Entry(group, entry)));
         Ok(Self::of_steps(steps)?.remove(&group).unwrap_or_default())
     }
 
-    /// The inventory of the replica, without its snapshot.
+    /// Returns the inventory of the salvaged records. The `snapshot` field is left empty.
     pub fn inventory(&self, replica: ReplicaId) -> Inventory {
         let runs = runs_of(self.entries.iter().map(|entry| (entry.id, entry.previous_term)));
         Inventory { replica: replica.0, vote: self.vote, committed: self.committed, snapshot: None, runs }
     }
 
-    /// The entries from an index on.
+    /// Returns the salvaged entries from index `first` onwards.
     pub fn entries(&self, first: u64) -> impl Iterator<Item = WalEntry> {
         let entries = &self.entries[self.entries.partition_point(|entry| entry.id.index < first)..];
         entries.iter().map(|Salvaged { id, payload, .. }| WalEntry {
@@ -137,14 +144,15 @@ impl Salvage {
         })
     }
 
-    /// The commands from an index on, up to the first entry that is missing or in doubt.
+    /// Returns the commands from index `first` onwards, stopping where an entry is missing or may
+    /// have been overwritten.
     ///
     /// # Errors
-    /// Fails if an entry cannot be decoded, or if `first` is 0 and the log has lost its beginning:
-    /// no commands would pass for a group in which nothing has happened.
+    /// Fails if an entry cannot be decoded. Also fails if `first` is 0 and the start of the log is
+    /// missing, because an empty result would be mistaken for a group without any history.
     pub fn commands(&self, first: u64) -> io::Result<Vec<Command>> {
         if first == 0 && self.entries.first().is_none_or(|entry| entry.id.index > 0) {
-            return Err(io::Error::other("it has neither a snapshot nor the beginning of its log"));
+            return Err(io::Error::other("the replica has neither a snapshot nor the beginning of its log"));
         }
         let mut commands = Vec::new();
         let mut next = first;
@@ -164,19 +172,19 @@ impl Salvage {
         Ok(commands)
     }
 
-    /// The groups that have a salvage on a disk.
+    /// Returns the groups that have a salvage file on the disk.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn groups(disk: &dyn Disk) -> io::Result<Vec<GroupId>> {
         let names = disk.list(DIRECTORY).await?;
         Ok(names.iter().filter_map(|name| name.strip_suffix(EXTENSION)?.parse().ok()).map(GroupId).collect())
     }
 
-    /// Saves this as a group's salvage, durably.
+    /// Durably writes these records to the group's salvage file.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn save(&self, disk: &dyn Disk, group: GroupId) -> io::Result<()> {
         let body = rkyv::to_bytes::<Error>(self).map_err(io::Error::other)?;
         let file = [Sha256::digest(&body).as_slice(), &body].concat();
@@ -184,10 +192,10 @@ impl Salvage {
         nethical_env::replace(disk, DIRECTORY, &format!("{group}{EXTENSION}"), file.into()).await
     }
 
-    /// Loads a group's salvage, if it has one.
+    /// Loads a group's salvage file, if there is one.
     ///
     /// # Errors
-    /// `InvalidData` if the file is damaged too.
+    /// Returns `InvalidData` if the salvage file is itself corrupt.
     pub async fn load(disk: &dyn Disk, group: GroupId) -> io::Result<Option<Self>> {
         if !Self::groups(disk).await?.contains(&group) {
             return Ok(None);
@@ -196,14 +204,14 @@ impl Salvage {
         let whole = file.split_first_chunk::<32>().filter(|(digest, body)| Sha256::digest(body).as_slice() == *digest);
         let salvage = whole.and_then(|(_, body)| rkyv::from_bytes::<Self, Error>(body).ok());
         let damaged =
-            || io::Error::new(io::ErrorKind::InvalidData, format!("the salvage of partition {group} is damaged"));
+            || io::Error::new(io::ErrorKind::InvalidData, format!("the salvage file of partition {group} is corrupt"));
         salvage.map(Some).ok_or_else(damaged)
     }
 
-    /// Deletes a group's salvage durably. The replica may run again afterwards.
+    /// Durably deletes a group's salvage file, which allows the replica to run again.
     ///
     /// # Errors
-    /// Fails if the disk does.
+    /// Returns an error if a disk operation fails.
     pub async fn remove(disk: &dyn Disk, group: GroupId) -> io::Result<()> {
         disk.remove(&format!("{DIRECTORY}/{group}{EXTENSION}")).await?;
         disk.sync_dir(DIRECTORY).await

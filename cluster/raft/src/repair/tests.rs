@@ -1,4 +1,4 @@
-//! Tests of salvaging and planning, on real logs in memory.
+//! Tests of log salvage and repair planning, using real write-ahead logs on an in-memory disk.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn inventory(replica: u64, steps: &[Vec<Step>]) -> Inventory {
     Salvage::of_steps(steps.concat()).unwrap().remove(&GROUP).unwrap_or_default().inventory(ReplicaId(replica))
 }
 
-/// Holder, term, first and last index of each run of a plan.
+/// Plans a repair, and returns the supplying replica, term, first index and last index of each run.
 fn runs(all: &[Inventory]) -> Result<Vec<(usize, u64, u64, u64)>, Unrepairable> {
     Ok(plan(all)?.runs.iter().map(|(holder, run)| (*holder, run.term, run.first, run.last)).collect())
 }
@@ -77,14 +77,14 @@ fn an_entry_before_a_gap_stays_in_doubt_when_its_successor_is_replaced() {
 }
 
 #[test]
-fn a_committed_entry_that_nobody_has_is_never_left_out() {
+fn a_committed_entry_is_never_dropped_even_if_no_replica_has_it() {
     let shortened = inventory(1, &[entries(1, 0..4), vec![Step::Gap, Step::Committed(GROUP, id(1, 4).to_bytes())]]);
     assert_eq!(runs(&[shortened.clone(), inventory(2, &[entries(1, 0..4)])]), Err(Unrepairable(4)));
     assert_eq!(runs(&[shortened, inventory(2, &[entries(1, 0..5)])]), Ok(vec![(0, 1, 0, 3), (1, 1, 4, 4)]));
 }
 
 #[test]
-fn a_snapshot_replaces_what_the_others_have_purged() {
+fn a_snapshot_replaces_entries_that_other_replicas_have_purged() {
     let damaged = inventory(1, &[entries(1, 0..3), vec![Step::Gap], entries(1, 4..9)]);
     let purged = Inventory { snapshot: Some(id(1, 5)), ..inventory(2, &[entries(1, 6..9)]) };
     let all = [damaged, purged];
@@ -92,7 +92,7 @@ fn a_snapshot_replaces_what_the_others_have_purged() {
 }
 
 #[test]
-fn a_replica_never_votes_again_in_a_term_in_which_it_may_have() {
+fn a_repaired_replica_never_votes_twice_in_a_term() {
     let with = |replica, vote| Inventory { vote, ..inventory(replica, &[entries(2, 0..3)]) };
     let planned = |own, other| plan(&[with(1, own), with(2, other)]).unwrap().vote;
     assert_eq!(planned(Some(vote(2, 2, true)), Some(vote(5, 2, false))), Some(vote(5, 1, false)));
@@ -101,7 +101,7 @@ fn a_replica_never_votes_again_in_a_term_in_which_it_may_have() {
     assert_eq!(planned(None, Some(vote(1, 2, true))), Some(vote(3, 1, false)));
 }
 
-/// Writes 40 entries of two terms with one batch each, over several segments.
+/// Writes 40 entries from two terms, one per batch, across several segments.
 async fn written() -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     let scope = Scope::new([1; 32]);
@@ -118,7 +118,7 @@ async fn written() -> Arc<MemoryDisk> {
 }
 
 #[tokio::test]
-async fn damage_anywhere_costs_only_the_records_that_it_touches() {
+async fn corruption_at_any_offset_loses_only_the_affected_records() {
     let disk = written().await;
     let whole = Salvage::from_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
     assert_eq!(whole.commands(0).unwrap().len(), 40);

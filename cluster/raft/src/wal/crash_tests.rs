@@ -1,5 +1,5 @@
-//! Crash tests of the log: every possible crash during a short script, and many random crashes over
-//! long runs.
+//! Crash tests for the write-ahead log. They try every possible crash during a short script, and
+//! many random crashes during long runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use nethical_protocol::ids::GroupId;
 use super::model::{Driver, History, State, Step, open, random_step, read_state, small_options};
 use super::{WalEntry, WalOptions};
 
-/// The disk at one instant, with the number of changes requested and acknowledged by then.
+/// A disk image taken at one instant, with the number of changes that had been requested and
+/// acknowledged by then.
 struct Moment {
     image: DiskImage,
     asked: usize,
@@ -36,12 +37,13 @@ fn payload(index: u64, term: u64) -> Bytes {
     Bytes::from(vec![index as u8 ^ term as u8; 200 + index as usize % 7 * 40])
 }
 
-/// Options with space for batches of several sectors.
+/// Returns options that allow a batch to span several disk sectors.
 fn script_options() -> WalOptions {
     WalOptions { segment_bytes: 4_096, batch_bytes_max: 2_048, ..small_options() }
 }
 
-/// Runs appends, votes, truncations and purges, and forgets a group, so that segments are recycled.
+/// Runs a script of appends, votes, truncations, purges and group removals that causes segments to
+/// be recycled.
 async fn play_script(driver: &Driver) {
     let a = GroupId(0);
     let b = GroupId(7);
@@ -71,7 +73,7 @@ async fn play_script(driver: &Driver) {
 async fn record_script() -> (Vec<Moment>, History) {
     let disk = MemoryDisk::new();
     let scope = Scope::new([3; 32]);
-    // Syncs take time, so that the log and its mark are written simultaneously.
+    // Add latency to syncs, so that writes to the log and to its high-water mark overlap.
     let micros = Duration::from_micros;
     let latency = DiskLatency { access: micros(0)..micros(200), sync: micros(100)..micros(900) };
     disk.set_latency(Arc::new(RealClock::new()), latency, 3);
@@ -100,13 +102,13 @@ async fn record_script() -> (Vec<Moment>, History) {
     (moments, std::mem::take(&mut *history.lock()))
 }
 
-/// Recovers after a crash and compares the state, then writes more, crashes again and compares
-/// again.
+/// Recovers from a crash image and checks the state against the model. Then writes another entry,
+/// crashes again and repeats the check.
 async fn survive(image: DiskImage, history: &mut History, moment: &Moment, context: &str) {
     let disk = MemoryDisk::from_image(image);
     let scope = Scope::new([4; 32]);
     let (wal, recovered) = open(&disk, &scope, script_options()).await;
-    assert!(!recovered.has_lost(), "{context}: an honest disk was called a liar: {recovered:?}");
+    assert!(!recovered.has_lost(), "{context}: data loss was reported for a healthy disk: {recovered:?}");
     let found = read_state(&wal, &recovered).await;
     let states = history.states.split_off(moment.asked + 1);
     history.acked = moment.acked;
@@ -131,7 +133,7 @@ async fn survive(image: DiskImage, history: &mut History, moment: &Moment, conte
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_legal_crash_of_a_script_leaves_all_that_was_acknowledged_and_nothing_impossible() {
+async fn every_possible_crash_recovers_to_a_valid_state_with_all_acknowledged_changes() {
     let (moments, mut history) = record_script().await;
     let mut crashes = 0;
     for (number, moment) in moments.iter().enumerate() {
@@ -144,7 +146,7 @@ async fn every_legal_crash_of_a_script_leaves_all_that_was_acknowledged_and_noth
     assert!(crashes > 1_000, "only {crashes} crashes");
 }
 
-/// Appends one entry. Returns the disk after every change on the way.
+/// Appends one entry and returns an image of the disk after each intermediate disk operation.
 async fn append_watched(disk: &MemoryDisk, entry: WalEntry) -> Vec<DiskImage> {
     let scope = Scope::new([6; 32]);
     let images = Arc::new(Mutex::new(Vec::new()));
@@ -159,11 +161,11 @@ async fn append_watched(disk: &MemoryDisk, entry: WalEntry) -> Vec<DiskImage> {
 }
 
 #[tokio::test]
-async fn a_torn_batch_that_was_cut_never_completes_the_one_written_in_its_place() {
+async fn a_discarded_torn_batch_never_combines_with_the_batch_that_overwrites_it() {
     let entry = |index, byte| WalEntry { term: 1, index, payload: Bytes::from(vec![byte; 900]) };
     let disk = MemoryDisk::new();
-    // The first batch is sized so that the next batch's mark ends a sector and its entry begins a
-    // new one.
+    // Size the first batch so that the next batch's header ends a sector and its entry starts a new
+    // sector.
     let first = WalEntry { term: 1, index: 0, payload: Bytes::from(vec![0; 512 - 56 - 64 - 32 - 64]) };
     append_watched(&disk, first).await;
     let mut cut = 0;
@@ -186,7 +188,7 @@ async fn a_torn_batch_that_was_cut_never_completes_the_one_written_in_its_place(
     assert!(cut > 3 && seen > 30, "{cut} cut, {seen} seen");
 }
 
-/// One run of a node: random changes until a random time.
+/// Simulates one lifetime of a node by making random changes for a random length of time.
 async fn live(driver: &Driver, clock: &RealClock, rng: &mut ChaCha12Rng, term: u64) {
     let until = clock.now() + Duration::from_micros(rng.random_range(0..60_000));
     while clock.now() < until {
@@ -225,8 +227,8 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
         let history = Arc::new(Mutex::new(History::new(state.clone())));
         for (group, found) in &recovered.groups {
             if found.committed.is_some() {
-                // Change numbers restart with each run, so the old position is replaced by a new
-                // one.
+                // Committed positions encode change numbers, which restart with each run. The
+                // position from the previous run must therefore be replaced.
                 committed.push(*group);
             }
         }
@@ -238,7 +240,8 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
         sequence = stats.sequence;
         segments = stats.live_segments + stats.free_segments;
         scope.kill();
-        // Otherwise only the process dies, and the page cache survives.
+        // Usually simulate a power loss. Otherwise only the process dies, and the page cache
+        // survives.
         if rng.random_ratio(3, 4) {
             disk.crash(&mut rng);
         }
@@ -256,7 +259,7 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn random_lives_and_crashes_agree_with_the_naive_model() {
+async fn random_runs_and_crashes_agree_with_the_naive_model() {
     let mut sequences = 0;
     let mut segments = 0;
     for seed in 0..150 {

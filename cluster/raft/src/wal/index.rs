@@ -1,7 +1,7 @@
-//! Index of all entries in memory, by group and log index. The log itself is never searched.
+//! In-memory index of all log entries, by group and log index. Lookups never search the log files.
 //!
-//! An entry is indexed as soon as it is queued, because Raft must read it before it is durable.
-//! Costs about 48 bytes per entry. An entry is a batch of up to 256 commands.
+//! An entry is indexed as soon as it is queued, because Raft must be able to read it before it is
+//! durable. The index uses about 48 bytes per entry, and each entry batches up to 256 commands.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -17,17 +17,17 @@ use super::record::record_bytes;
 pub(super) struct Location {
     pub(super) epoch: u64,
     pub(super) offset: u32,
-    /// Length of the whole record, header included.
+    /// Length of the record in bytes, including its header.
     pub(super) bytes: u32,
 }
 
-/// Location of an entry's bytes.
+/// Where an entry's payload can be read from.
 #[derive(Debug, Clone)]
 pub(super) enum PayloadSource {
-    /// Not durable yet. The ticket distinguishes entries that were queued at the same index one
-    /// after the other.
+    /// The entry is in memory and not yet durable. The ticket distinguishes it from an earlier
+    /// entry that was queued at the same index and then truncated.
     Queued { ticket: u64, payload: Bytes },
-    /// Written to a segment.
+    /// The entry has been written to a segment.
     Written(Location),
 }
 
@@ -46,7 +46,7 @@ impl Slot {
     }
 }
 
-/// Entries of one group, contiguous from `first` on.
+/// The entries of one group, with consecutive indexes starting at `first`.
 #[derive(Debug, Default)]
 struct Entries {
     first: u64,
@@ -60,7 +60,7 @@ impl Entries {
         self.first + self.slots.len() as u64
     }
 
-    /// Required index of the next entry. `None` if any index is allowed.
+    /// Returns the index that the next entry must have, or `None` if any index is allowed.
     fn next(&self) -> Option<u64> {
         match (self.slots.is_empty(), self.purged) {
             (false, _) => Some(self.end()),
@@ -97,7 +97,7 @@ impl Entries {
     }
 }
 
-/// First and last entry of a group.
+/// The index range of a group's entries, and the term of its last entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub(super) first: u64,
@@ -112,15 +112,15 @@ pub(super) struct IndexedEntry {
     pub(super) place: PayloadSource,
 }
 
-/// Entries of all groups.
+/// The index of the entries of all groups.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     groups: BTreeMap<GroupId, Entries>,
 }
 
 impl Index {
-    /// Adds an entry. If it would leave a gap or an overlap, refuses it and returns the expected
-    /// index.
+    /// Adds an entry. If the entry would create a gap or an overlap, returns the expected index as
+    /// an error.
     pub(super) fn push(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {
@@ -132,8 +132,9 @@ impl Index {
         }
     }
 
-    /// Adds a recovered entry. A group's first entries may have been in a recycled segment. In that
-    /// case a later purge covers them; the caller checks this at the end.
+    /// Adds an entry during recovery. A gap before the group's first entry is allowed, because
+    /// earlier entries may have been in a recycled segment. A later purge record must then cover
+    /// the gap, which the caller checks at the end of recovery.
     pub(super) fn restore(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {
@@ -145,19 +146,20 @@ impl Index {
         }
     }
 
-    /// Required index of the group's next entry. `None` if any index is allowed.
+    /// Returns the index that the group's next entry must have, or `None` if any index is allowed.
     pub(super) fn next(&self, group: GroupId) -> Option<u64> {
         self.groups.get(&group).and_then(Entries::next)
     }
 
-    /// Removes the entries after `after`, or all.
+    /// Removes the entries after index `after`, or all entries if `after` is `None`.
     pub(super) fn truncate(&mut self, group: GroupId, after: Option<u64>) {
         if let Some(entries) = self.groups.get_mut(&group) {
             entries.truncate(after);
         }
     }
 
-    /// Removes the entries up to `up_to`. The next entry must follow directly.
+    /// Removes the entries up to and including `up_to`. If none remain, the next entry must
+    /// directly follow the purged index.
     pub(super) fn purge(&mut self, group: GroupId, up_to: u64) {
         self.groups.entry(group).or_default().purge(up_to);
     }
@@ -167,7 +169,8 @@ impl Index {
         self.groups.remove(&group);
     }
 
-    /// Records the location of a queued entry, unless it has been truncated or purged meanwhile.
+    /// Records where a queued entry was written, unless the entry has since been truncated or
+    /// purged.
     pub(super) fn settle(&mut self, group: GroupId, index: u64, queued: u64, location: Location) {
         let Some(entries) = self.groups.get_mut(&group) else { return };
         let position = index.checked_sub(entries.first).and_then(|position| usize::try_from(position).ok());
@@ -178,7 +181,7 @@ impl Index {
         }
     }
 
-    /// Existing entries of `range`.
+    /// Returns the existing entries in `range`.
     pub(super) fn find(&self, group: GroupId, range: Range<u64>) -> Vec<IndexedEntry> {
         let Some(entries) = self.groups.get(&group) else { return Vec::new() };
         let from = range.start.max(entries.first);
@@ -192,52 +195,52 @@ impl Index {
             .collect()
     }
 
-    /// True if the group still has this entry.
+    /// Returns `true` if the group still has an entry at this index.
     pub(super) fn contains(&self, group: GroupId, index: u64) -> bool {
         self.groups.get(&group).is_some_and(|entries| (entries.first..entries.end()).contains(&index))
     }
 
-    /// First and last entry, if there are any.
+    /// Returns the bounds of the group's entries, or `None` if it has no entries.
     pub(super) fn bounds(&self, group: GroupId) -> Option<Bounds> {
         let entries = self.groups.get(&group)?;
         let last = entries.slots.back()?;
         Some(Bounds { first: entries.first, last: entries.end() - 1, last_term: last.term })
     }
 
-    /// Index up to which the group was purged.
+    /// Returns the index up to which the group's entries have been purged.
     pub(super) fn purged(&self, group: GroupId) -> Option<u64> {
         self.groups.get(&group)?.purged
     }
 
-    /// Bytes of a group's entries up to and including an index.
+    /// Returns the total size in bytes of a group's entries up to and including index `last`.
     pub(super) fn bytes_through(&self, group: GroupId, last: u64) -> u64 {
         let Some(entries) = self.groups.get(&group) else { return 0 };
         (entries.first..=last).zip(&entries.slots).map(|(_, slot)| slot.bytes()).sum()
     }
 
-    /// Bytes of a group's entries in the log.
+    /// Returns the total size of a group's entries, in bytes.
     pub(super) fn bytes(&self, group: GroupId) -> u64 {
         self.groups.get(&group).map_or(0, |entries| entries.bytes)
     }
 
-    /// Segment of a group's oldest written entry.
+    /// Returns the epoch of the segment that contains the group's oldest written entry.
     pub(super) fn oldest_epoch_of(&self, group: GroupId) -> Option<u64> {
         front_epoch(self.groups.get(&group)?)
     }
 
-    /// Oldest segment needed by any group.
+    /// Returns the epoch of the oldest segment that any group still needs.
     pub(super) fn oldest_epoch(&self) -> Option<u64> {
         self.groups.values().filter_map(front_epoch).min()
     }
 
-    /// All known groups.
+    /// Returns the ids of all groups in the index.
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.groups.keys().copied()
     }
 }
 
-/// Segment of the first entry. Entries become durable in order, so if the first is not written,
-/// none is.
+/// Returns the epoch of the segment that contains the first entry. Entries become durable in order,
+/// so if the first entry has not been written, no entry has.
 fn front_epoch(entries: &Entries) -> Option<u64> {
     match entries.slots.front()?.place {
         PayloadSource::Queued { .. } => None,
@@ -280,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_and_purging_keep_the_bounds_and_the_bytes() {
+    fn truncating_and_purging_update_the_bounds_and_the_size() {
         let mut index = filled(1..13);
         index.purge(GROUP, 4);
         index.truncate(GROUP, Some(9));
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_entry_that_was_written_is_settled() {
+    fn a_location_is_recorded_only_for_the_entry_that_was_written() {
         let mut index = Index::default();
         let queued = |ticket| PayloadSource::Queued { ticket, payload: Bytes::from_static(b"x") };
         index.push(GROUP, 1, 1, queued(10)).unwrap();

@@ -1,9 +1,10 @@
-//! High-water mark: the highest batch known to be durable. Two files store it, written in turn.
+//! The high-water mark: the sequence number of the latest batch that is known to be durable. It is
+//! stored in two files, which are written alternately.
 //!
-//! The mark distinguishes a torn end, which is normal after a crash, from the loss of acknowledged
-//! batches. It is written in the background after every few batches, so it is only a lower bound. A
-//! loss of later batches is not noticed here; the node finds it by asking its peers (ARCHITECTURE
-//! 5).
+//! The mark lets recovery distinguish a torn tail, which is normal after a crash, from the loss of
+//! acknowledged batches. It is written in the background every few batches, so it is only a lower
+//! bound. The loss of batches after the mark cannot be detected locally. The node detects that by
+//! querying its peers.
 
 use std::io;
 use std::sync::Arc;
@@ -19,16 +20,16 @@ use super::segment::DIRECTORY;
 
 const PATHS: [&str; 2] = ["wal/mark.0", "wal/mark.1"];
 
-/// Content of the mark files.
+/// The state of the two high-water mark files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum MarkState {
     /// The files do not exist.
     #[default]
     Absent,
-    /// Files exist, but none is valid. A crash cannot cause this: one file is durable before the
-    /// other is changed.
+    /// At least one file exists, but neither is valid. A crash cannot cause this, because one file
+    /// is always durable before the other is modified.
     Unreadable,
-    /// Highest valid mark, and the file that holds it.
+    /// The highest valid mark, and the index of the file that contains it.
     At { sequence: u64, slot: usize },
 }
 
@@ -38,7 +39,7 @@ fn bytes_of(sequence: u64) -> Bytes {
     out.freeze()
 }
 
-/// Reads both files. `names` lists the files in the log's directory.
+/// Reads both mark files. `names` lists the files in the log's directory.
 pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<MarkState> {
     let mut mark = MarkState::Absent;
     for (slot, path) in PATHS.into_iter().enumerate() {
@@ -59,14 +60,14 @@ pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<MarkSt
     Ok(mark)
 }
 
-/// Writes the mark whenever it has advanced.
+/// Background task that writes the high-water mark whenever it advances.
 pub(super) struct Marker {
     files: [Arc<dyn File>; 2],
     slot: usize,
     wanted: Arc<Wanted>,
 }
 
-/// Sequence number to be written to the mark.
+/// The sequence number that the [`Marker`] should write next.
 #[derive(Default)]
 pub(super) struct Wanted {
     sequence: AtomicU64,
@@ -74,7 +75,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Reports that everything up to `sequence` is durable.
+    /// Records that all batches up to `sequence` are durable.
     pub(super) fn set(&self, sequence: u64) {
         self.sequence.store(sequence, Ordering::Release);
         self.moved.notify_one();
@@ -82,7 +83,8 @@ impl Wanted {
 }
 
 impl Marker {
-    /// Opens the files and creates missing ones. If neither is valid, writes `sequence` to both.
+    /// Opens the mark files, creating them if necessary. If neither is valid, writes `sequence` to
+    /// both.
     pub(super) async fn open(
         disk: &dyn Disk,
         mark: MarkState,
@@ -92,8 +94,8 @@ impl Marker {
         let files = [disk.open(PATHS[0], true).await?, disk.open(PATHS[1], true).await?];
         let slot = match mark {
             MarkState::At { slot, .. } => {
-                // A killed process may have left its last mark only in the page cache. If a crash
-                // then tore the next write too, no valid mark would remain.
+                // A killed process may have left its last mark only in the page cache. Sync it now,
+                // because otherwise a power loss during the next write could leave no valid mark.
                 for file in &files {
                     file.sync().await?;
                 }
@@ -110,7 +112,7 @@ impl Marker {
         Ok(Marker { files, slot, wanted })
     }
 
-    /// Writes `sequence` to the file without the latest mark.
+    /// Writes `sequence` to the file that does not contain the latest mark.
     pub(super) async fn write(&mut self, sequence: u64) -> io::Result<()> {
         self.slot = 1 - self.slot;
         self.files[self.slot].write_and_sync(0, bytes_of(sequence)).await
@@ -143,7 +145,7 @@ mod tests {
         read(disk, &disk.list(DIRECTORY).await.unwrap()).await.unwrap()
     }
 
-    /// Writes a mark. Returns the disk after every change on the way.
+    /// Writes a mark and returns an image of the disk after each intermediate disk operation.
     async fn write_watched(disk: &MemoryDisk, marker: &mut Marker, sequence: u64) -> Vec<DiskImage> {
         let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let images = seen.clone();
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_highest_valid_mark_counts_whatever_a_crash_leaves_of_the_other() {
+    async fn the_highest_valid_mark_is_used_after_any_crash() {
         let (disk, mut marker) = started().await;
         for sequence in 1..20 {
             let images = write_watched(&disk, &mut marker, sequence).await;
@@ -184,10 +186,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_mark_that_a_killed_process_left_unsynced_is_not_risked_with_the_next() {
+    async fn an_unsynced_mark_is_synced_before_the_next_mark_is_written() {
         let (disk, mut marker) = started().await;
         for image in write_watched(&disk, &mut marker, 1).await {
-            // The process dies here, and the page cache survives.
+            // Simulate a process crash at this point, which preserves the page cache.
             let disk = MemoryDisk::from_image(image);
             let mut marker = Marker::open(&disk, found(&disk).await, 0, Arc::default()).await.unwrap();
             let images = write_watched(&disk, &mut marker, 2).await;

@@ -1,4 +1,5 @@
-//! Simple model for testing the log: applies every change to plain maps and keeps every state.
+//! A simple reference model for testing the write-ahead log. It applies each change to plain maps
+//! and records every intermediate state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +31,7 @@ impl Group {
 
 pub(super) type State = BTreeMap<GroupId, Group>;
 
-/// One change.
+/// One change to the log.
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     Append(GroupId, Vec<WalEntry>),
@@ -48,11 +49,12 @@ pub(super) struct History {
     pub(super) states: Vec<State>,
     /// Number of acknowledged changes.
     pub(super) acked: usize,
-    /// Every saved committed position, as the number of changes requested before it.
+    /// Every committed position that was saved. A position is represented by the number of changes
+    /// requested before it.
     known: BTreeSet<(GroupId, usize)>,
-    /// Latest committed position of each group, unless the group was forgotten since.
+    /// The latest committed position of each group, unless the group has since been removed.
     committed: BTreeMap<GroupId, usize>,
-    /// Latest committed position covered by an acknowledged flush.
+    /// Each group's latest committed position that an acknowledged flush has made durable.
     pub(super) flushed: BTreeMap<GroupId, usize>,
 }
 
@@ -94,8 +96,9 @@ impl History {
         self.states.push(state);
     }
 
-    /// Number of the change after which the recovered state existed. Panics if the state is not a
-    /// permitted one.
+    /// Finds the recovered state in the history, and returns the number of changes that led to it.
+    /// Panics unless it is a state between the last acknowledged change and the last requested
+    /// change.
     pub(super) fn matched(&self, found: &State, recovered: &Recovered, context: &str) -> usize {
         let matched = (self.acked..=self.asked()).rev().find(|number| is_same(&self.states[*number], found));
         let Some(number) = matched else {
@@ -108,7 +111,7 @@ impl History {
             let after = u64::from_le_bytes(committed[..].try_into().unwrap()) as usize;
             assert!(
                 after <= number,
-                "{context}: partition {group}: a position from after {after} rode ahead of {number}"
+                "{context}: partition {group}: the position saved after change {after} overtook change {number}"
             );
             assert!(self.known.contains(&(*group, after)), "{context}: partition {group}: nobody saved {after}");
             assert!(
@@ -120,7 +123,7 @@ impl History {
     }
 }
 
-/// Compares two states. An unknown group equals an empty one.
+/// Compares two states, treating a missing group as an empty group.
 fn is_same(left: &State, right: &State) -> bool {
     let nothing = Group::default();
     let mut groups = left.keys().chain(right.keys());
@@ -146,7 +149,7 @@ pub(super) async fn read_state(wal: &Wal, recovered: &Recovered) -> State {
     state
 }
 
-/// A log that records every change in a history.
+/// A wrapper around the log that records every change in a [`History`].
 #[derive(Clone)]
 pub(super) struct Driver {
     pub(super) wal: Wal,
@@ -189,7 +192,7 @@ impl Driver {
         scope.spawn(async move { done(future.await) });
     }
 
-    /// Saves a committed position that encodes when it was saved.
+    /// Saves a committed position whose value is the number of changes requested so far.
     pub(super) fn commit(&self, group: GroupId) {
         let after = {
             let mut history = self.history.lock();
@@ -201,7 +204,7 @@ impl Driver {
         self.wal.save_committed(group, Bytes::copy_from_slice(&(after as u64).to_le_bytes()));
     }
 
-    /// Waits until everything requested is durable, including committed positions.
+    /// Waits until all requested changes are durable, including committed positions.
     pub(super) async fn settle(&self) {
         let (number, committed) = {
             let mut history = self.history.lock();
@@ -213,7 +216,7 @@ impl Driver {
     }
 }
 
-/// Options for a log so small that a few changes recycle its segments.
+/// Returns options with segments so small that a few changes cause them to be recycled.
 pub(super) fn small_options() -> WalOptions {
     WalOptions {
         segment_bytes: 2_048,
@@ -228,7 +231,7 @@ pub(super) async fn open(disk: &MemoryDisk, scope: &Scope, options: WalOptions) 
     Wal::open(Arc::new(disk.clone()), scope.clone(), options).await.expect("the log opens")
 }
 
-/// A random change that is valid in this state.
+/// Returns a random change that is valid in this state.
 pub(super) fn random_step(state: &State, rng: &mut impl Rng, term: u64) -> Step {
     let group = GroupId(rng.random_range(0..3));
     let empty = Group::default();
@@ -250,8 +253,8 @@ pub(super) fn random_step(state: &State, rng: &mut impl Rng, term: u64) -> Step 
             let after = rng.random_range(first..=next.max(first));
             Step::Truncate(group, if held.purged.is_none() && rng.random() { None } else { Some(after) })
         }
-        // Purges often reach the end, so that segments are freed. Some go beyond it, as after
-        // installing a snapshot.
+        // Most purges remove all entries, so that segments are freed. Some go past the last entry,
+        // as happens after a snapshot is installed.
         15..=17 if rng.random_ratio(1, 6) => Step::Purge(group, next + rng.random_range(0..5)),
         15..=17 if next > 0 => Step::Purge(group, next - 1),
         18 if rng.random_ratio(1, 5) => Step::Forget(group),

@@ -1,4 +1,4 @@
-//! Opens the log: starts the writer from the recovered state.
+//! Opens the write-ahead log: recovers its state from disk and starts the writer task.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,8 +34,8 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     sometimes!(recovered.rot.is_some(), "a start found rot in the log");
     sometimes!(recovered.lost_tail, "a start missed the log's end");
     if recovered.has_lost() {
-        tracing::error!(?recovered.rot, recovered.lost_tail, "the log has lost acknowledged changes; it takes no more");
-        let message = "the log has lost acknowledged changes; it has to be started over";
+        tracing::error!(?recovered.rot, recovered.lost_tail, "the log lost acknowledged changes; rejecting writes");
+        let message = "the write-ahead log has lost acknowledged changes and must be reset";
         shared.state.lock().closed = Some(Closed::Failed(io::ErrorKind::InvalidData, message.to_owned()));
         shared.headroom.close();
         return Ok((wal, recovered));
@@ -44,7 +44,7 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     Ok((wal, recovered))
 }
 
-/// Starts the writer and the marker.
+/// Starts the writer task and the task that updates the high-water mark.
 async fn start(
     disk: Arc<dyn Disk>,
     scope: Scope,
@@ -57,8 +57,9 @@ async fn start(
     let reset = options.reset;
     let mark = found.mark;
     let end = found.end;
-    // After a loss the marks may be unreadable. They are written again only after the new beginning
-    // is durable. Otherwise a crash between the two steps would make the old log look intact.
+    // After data loss, the high-water mark files may be unreadable. On a reset they are rewritten
+    // only after the first batch of the new log is durable. Otherwise, a crash between the two
+    // steps would make the old log look intact.
     let wanted: Arc<Wanted> = Arc::default();
     let early = if reset { None } else { Some(Marker::open(&*disk, mark, 0, wanted.clone()).await?) };
     let writer = build(disk.clone(), scope.clone(), options, found, shared.clone(), wanted.clone());
@@ -120,7 +121,8 @@ fn build(
     }
 }
 
-/// Drops the recovered state, except the sequence and epoch numbers that must not be reused.
+/// Discards the recovered state, except for the sequence and epoch numbers, which must not be
+/// reused.
 fn drop_everything(found: &mut RecoveredLog) {
     let marked = if let MarkState::At { sequence, .. } = found.mark { sequence } else { 0 };
     let sequence = found.end.map_or(0, |end| end.sequence).max(marked);

@@ -1,8 +1,8 @@
-//! State shared by the log's handles and its writer: the queue, the index and the open segments,
-//! under one lock.
+//! State shared between the log's handles and its writer task: the queue, the index and the open
+//! segments. A single lock protects all three.
 //!
-//! A change enters the queue and the index together, so both always have the same order. Nothing
-//! here awaits or accesses the disk.
+//! A change is added to the queue and the index atomically, so both see changes in the same order.
+//! Nothing in this module awaits or accesses the disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -20,12 +20,14 @@ use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};
 use super::{Done, WalEntry, WalStats};
 
-/// Number of queued changes without a waiting caller at which the writer is woken anyway.
+/// Queue length above which the writer is woken even if no caller is waiting for any of the
+/// changes.
 const LAZY_CHANGES_MAX: usize = 1_024;
 
-/// A change of one group, in log order.
+/// A change to one group's log.
 pub(super) enum Change {
-    /// Entries. The first one has this ticket.
+    /// Appends entries. `ticket` is the ticket of the first entry, and later entries have
+    /// consecutive tickets.
     Append {
         entries: Vec<WalEntry>,
         ticket: u64,
@@ -34,12 +36,12 @@ pub(super) enum Change {
     Truncate(Option<u64>),
     Purge(u64, Bytes),
     Forget,
-    /// No change. Reports when everything before it is durable.
+    /// Changes nothing, and completes when all earlier changes are durable.
     Flush,
 }
 
 impl Change {
-    /// Size in the log, in bytes.
+    /// Returns the number of bytes that the change occupies in the log.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Change::Append { entries, .. } => entries.iter().map(|entry| record_bytes(entry.payload.len())).sum(),
@@ -49,7 +51,8 @@ impl Change {
         }
     }
 
-    /// True if a caller waits for the change.
+    /// Returns `true` if the change triggers a write. Only purges wait for another change to
+    /// trigger one.
     fn is_awaited(&self) -> bool {
         !matches!(self, Change::Purge(..))
     }
@@ -60,18 +63,19 @@ pub(super) struct Op {
     pub(super) group: GroupId,
     pub(super) change: Change,
     pub(super) done: Option<Done>,
-    /// Share of the queue's capacity. Released when the change is durable.
+    /// The queue capacity that this change occupies. It is released when the change is durable.
     pub(super) headroom: Option<OwnedSemaphorePermit>,
 }
 
-/// An open segment, for readers.
+/// An open segment file, with the checksum seed needed to read it.
 #[derive(Clone)]
 pub(super) struct SegmentFile {
     pub(super) file: Arc<dyn File>,
     pub(super) seed: Seed,
 }
 
-/// Splits entries into pieces of at most `piece_bytes`. A larger entry gets its own piece.
+/// Splits entries into pieces of at most `piece_bytes`. An entry larger than that forms a piece by
+/// itself.
 fn split(entries: Vec<WalEntry>, piece_bytes: usize) -> Vec<Vec<WalEntry>> {
     let mut pieces = Vec::new();
     let mut piece = Vec::new();
@@ -89,10 +93,10 @@ fn split(entries: Vec<WalEntry>, piece_bytes: usize) -> Vec<Vec<WalEntry>> {
     pieces
 }
 
-/// Reasons for accepting no more changes.
+/// The reason why the log no longer accepts changes.
 #[derive(Clone)]
 pub(super) enum Closed {
-    /// The node has been killed. Its callbacks must not run.
+    /// The node has been killed. Pending callbacks must not run.
     Killed,
     /// The log has failed.
     Failed(io::ErrorKind, String),
@@ -101,15 +105,17 @@ pub(super) enum Closed {
 impl Closed {
     pub(super) fn error(&self) -> io::Error {
         match self {
-            Closed::Killed => io::Error::new(io::ErrorKind::BrokenPipe, "the log's node was stopped"),
+            Closed::Killed => io::Error::new(io::ErrorKind::BrokenPipe, "the write-ahead log has been shut down"),
             Closed::Failed(kind, message) => io::Error::new(*kind, message.clone()),
         }
     }
 }
 
-/// Committed positions of a group that are written with a later batch. Each waits for the changes
-/// queued before it; a newer position replaces the latest one. The first is kept separately, so
-/// that a queue that never empties does not delay it forever.
+/// A group's committed positions that are waiting to be written with a later batch.
+///
+/// A position may be written only after the changes that were queued before it. At most two
+/// positions are stored, and a new position replaces the second. The first is never replaced,
+/// because under constant load the newest position might never become eligible.
 #[derive(Default)]
 struct LazyCommit {
     waiting: VecDeque<(u64, Bytes)>,
@@ -123,7 +129,7 @@ impl LazyCommit {
         self.waiting.push_back((after, value));
     }
 
-    /// Latest position for which all earlier changes have been taken.
+    /// Takes the latest position whose preceding changes have all been taken by the writer.
     fn take(&mut self, taken: u64) -> Option<Bytes> {
         let mut latest = None;
         while self.waiting.front().is_some_and(|(after, _)| *after <= taken) {
@@ -144,15 +150,15 @@ pub(super) struct State {
     pub(super) closed: Option<Closed>,
     pub(super) stats: WalStats,
     queue: VecDeque<Op>,
-    /// Number of queued changes with a waiting caller.
+    /// Number of queued changes that trigger a write (see `Change::is_awaited`).
     awaited: usize,
-    /// Total number of changes queued, and taken, so far.
+    /// Total number of changes queued so far. `taken` counts how many of them the writer has taken.
     queued: u64,
     taken: u64,
     next_ticket: u64,
     lazy_commits: BTreeMap<GroupId, LazyCommit>,
-    /// Change count and segment: the oldest segment needed after all changes up to that count are
-    /// durable.
+    /// A pair of a change count and a segment epoch. Once that many changes are durable, segments
+    /// older than that epoch are no longer needed.
     floor: Option<(u64, u64)>,
 }
 
@@ -161,9 +167,9 @@ pub(super) struct Taken {
     pub(super) ops: Vec<Op>,
     /// Committed positions for this batch, by group.
     pub(super) lazy_commits: Vec<(GroupId, Bytes)>,
-    /// Oldest segment needed after this batch is durable, if known.
+    /// Epoch of the oldest segment that is still needed once this batch is durable, if known.
     pub(super) floor: Option<u64>,
-    /// True if the batch does not fit into the current segment.
+    /// Whether the batch needs a new segment because it does not fit into the current one.
     pub(super) fresh: bool,
 }
 
@@ -171,7 +177,7 @@ pub(super) struct Taken {
 pub(super) struct Space {
     /// Bytes left in the current segment, if there is one.
     pub(super) current_bytes: Option<usize>,
-    /// Bytes in a new segment after its heads.
+    /// Bytes available in a new segment, after the header and each group's vote and positions.
     pub(super) fresh_bytes: usize,
     /// Epoch of the current segment.
     pub(super) epoch: u64,
@@ -195,7 +201,7 @@ impl Shared {
         }
     }
 
-    /// Queues a change. If the log is closed, fails the change at once.
+    /// Queues a change. If the log is closed, the change fails immediately.
     pub(super) fn push(&self, op: Op) {
         let refused = {
             let mut state = self.state.lock();
@@ -214,8 +220,8 @@ impl Shared {
         }
     }
 
-    /// Queues entries in pieces that fit into a batch. The last piece carries the callback. Queues
-    /// all entries or none.
+    /// Queues entries atomically, split into pieces that each fit into a batch. The callback is
+    /// attached to the last piece.
     pub(super) fn push_append(
         &self,
         group: GroupId,
@@ -244,7 +250,8 @@ impl Shared {
         }
     }
 
-    /// Sets a committed position. It is written with the next batch but does not cause one.
+    /// Sets a group's committed position. It is written with the next batch, but does not trigger a
+    /// write.
     pub(super) fn set_lazy_commit(&self, group: GroupId, committed: Bytes) {
         let mut state = self.state.lock();
         if state.closed.is_none() {
@@ -253,21 +260,22 @@ impl Shared {
         }
     }
 
-    /// Takes the next batch, if a caller waits for one.
+    /// Takes the changes for the next batch, or returns `None` if no write is needed yet.
     pub(super) fn take(&self, space: &Space) -> Option<Taken> {
         self.state.lock().take(space)
     }
 
-    /// Fails all queued changes and every later one.
+    /// Closes the log after an error, and fails all queued and future changes.
     pub(super) fn fail(&self, error: &io::Error, taken: Vec<Op>) {
-        let closed = Closed::Failed(error.kind(), format!("the log has failed: {error}"));
+        let closed = Closed::Failed(error.kind(), format!("the write-ahead log has failed: {error}"));
         let queued = self.close(closed.clone());
         for done in taken.into_iter().chain(queued).filter_map(|op| op.done) {
             done(Err(closed.error()));
         }
     }
 
-    /// Drops all queued changes without callbacks, because the node has been killed.
+    /// Drops all queued changes without running their callbacks. This is called when the node is
+    /// killed.
     pub(super) fn kill(&self) {
         drop(self.close(Closed::Killed));
     }
@@ -285,7 +293,7 @@ impl Shared {
 }
 
 impl State {
-    /// Accepts a change other than entries. Returns true if the writer must be woken.
+    /// Queues a change other than an append. Returns `true` if the writer must be woken.
     fn admit(&mut self, op: Op) -> Result<bool, (Op, Closed)> {
         if let Some(closed) = &self.closed {
             return Err((op, closed.clone()));
@@ -316,7 +324,7 @@ impl State {
         let mut expected = self.index.next(group);
         for entry in entries {
             if expected.is_some_and(|expected| expected != entry.index) {
-                let message = format!("partition {group}: entry {} does not follow; {expected:?} would", entry.index);
+                let message = format!("partition {group}: got entry {}, expected index {expected:?}", entry.index);
                 return Err(Closed::Failed(io::ErrorKind::InvalidInput, message));
             }
             expected = Some(entry.index + 1);
@@ -355,8 +363,8 @@ impl State {
         let mut headroom = current_bytes.unwrap_or(space.fresh_bytes).saturating_sub(rider_bytes);
         let mut ops = Vec::new();
         while let Some(op) = self.queue.front() {
-            // Always takes at least one change, or the queue would never move. The writer checks
-            // that the change fits.
+            // Always take at least one change, so that the queue makes progress. The writer checks
+            // that the change fits into the segment.
             let bytes = op.change.bytes();
             if !ops.is_empty() && (bytes > headroom || buggify!("wal.batch-of-one")) {
                 break;
@@ -378,8 +386,10 @@ impl State {
         lazy_commits
     }
 
-    /// Oldest segment needed after the changes in this batch. The index already includes all queued
-    /// changes. Its current needs are therefore the log's needs after those changes are durable.
+    /// Returns the epoch of the oldest segment that is still needed after this batch, if known.
+    ///
+    /// The index already reflects all queued changes. A value computed from the index is therefore
+    /// returned only once the writer has taken all changes that were queued when it was computed.
     fn take_floor(&mut self, epoch: u64) -> Option<u64> {
         let needed = self.index.oldest_epoch().unwrap_or(epoch).min(epoch);
         let (after, floor) = *self.floor.get_or_insert((self.queued, needed));
