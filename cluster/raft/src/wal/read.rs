@@ -1,5 +1,5 @@
-//! Reads entries: queued ones from memory, the others from the segments. Neighbouring entries are
-//! read together.
+//! Reads log entries. Queued entries come from memory and written entries come from the segment
+//! files. Nearby entries are fetched with a single disk read.
 
 use std::io;
 use std::ops::Range;
@@ -15,18 +15,18 @@ use super::index::{IndexedEntry, Location, PayloadSource};
 use super::queue::{SegmentFile, Shared};
 use super::record::{self, Kind};
 
-/// Maximum gap between entries that are read together.
+/// Maximum gap in bytes between two entries that are fetched with a single disk read.
 const GAP_BYTES_MAX: u32 = 4096;
-/// Maximum bytes of one disk read.
+/// Maximum size of a single disk read, in bytes.
 const RUN_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
-/// A contiguous part of one segment.
+/// A contiguous byte range of one segment, fetched with a single disk read.
 struct Run {
     segment: SegmentFile,
     epoch: u64,
     start: u32,
     end: u32,
-    /// Entries in this part: each one's index in the answer and its location.
+    /// The entries in this range, each with its position in the result and its location on disk.
     wanted: Vec<(usize, Location)>,
 }
 
@@ -66,7 +66,8 @@ pub(super) fn read(
     })
 }
 
-/// Plans the disk reads while holding the lock. Payloads on disk stay empty until they are read.
+/// Plans the disk reads while holding the lock. Entries that are on disk are returned with empty
+/// payloads, which the caller fills in.
 fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<WalEntry>, Vec<Run>)> {
     let state = shared.state.lock();
     let mut entries = Vec::new();
@@ -105,11 +106,11 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
     Ok((entries, runs))
 }
 
-/// Reports an invalid record as damaged. If the group no longer has the entry, its segment was
-/// recycled during the read, and the entry counts as purged.
+/// Returns the error for a record that failed validation. If the group still has the entry, the
+/// record is corrupt. Otherwise the entry was purged, and its segment was recycled during the read.
 fn missing(shared: &Shared, group: GroupId, index: u64) -> io::Error {
     if shared.state.lock().index.contains(group, index) {
-        let message = format!("partition {group}: entry {index} is damaged on disk");
+        let message = format!("partition {group}: entry {index} is corrupt on disk");
         io::Error::new(io::ErrorKind::InvalidData, message)
     } else {
         io::Error::new(io::ErrorKind::NotFound, format!("partition {group}: entry {index} was purged"))

@@ -1,23 +1,25 @@
-//! Byte format of the log: all records share one header.
+//! On-disk format of the write-ahead log. All records have the same header:
 //!
 //! ```text
 //! payload bytes u32 | crc32c u32 | kind u8 | version u8 | flags u16
 //! group u32 | term u64 | index u64 | payload
 //! ```
 //!
-//! Numbers are little-endian. The checksum is seeded with the segment's epoch and salt and covers
-//! everything except itself. Old bytes in a recycled file are therefore never valid, and a payload
-//! cannot contain a forged record. Decoding never panics on any bytes.
+//! Integers are little-endian. The checksum covers the whole record except the checksum field, and
+//! is seeded with the segment's epoch and random salt. Stale records in a recycled file are
+//! therefore never valid, and a payload cannot contain a forged record. Decoding never panics,
+//! whatever the input.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use nethical_protocol::probe;
 
-/// Length of the header before every payload.
+/// Size of the header that precedes every payload, in bytes.
 pub(super) const HEADER_BYTES: usize = 32;
 /// Version of the record layout written by this release.
 pub(super) const VERSION: u8 = 1;
-/// Largest valid `index`. No log grows this long, and readers can count on from it without overflow.
+/// Largest valid `index`. No real log reaches it, and the limit lets readers increment an index
+/// without overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Kinds of records. The numbers are stored on disk and must never change.
@@ -30,24 +32,25 @@ pub(super) enum Kind {
     BatchMark = 2,
     /// A log entry of a group.
     Entry = 3,
-    /// Vote of a group. The latest one counts.
+    /// A group's vote. It replaces any earlier vote.
     Vote = 4,
-    /// Removes the entries after `index`, or all if [`FLAG_ALL`] is set.
+    /// Removes the entries after `index`, or all entries if [`FLAG_ALL`] is set.
     Truncate = 5,
     /// Removes the entries up to `index`.
     Purge = 6,
-    /// Committed position of a group. The latest one counts.
+    /// A group's committed position. It replaces any earlier position.
     Committed = 7,
     // 8 was used by an earlier format.
-    /// Cancels all earlier records of the group.
+    /// Invalidates all earlier records of the group.
     Forget = 9,
-    /// Only record of a mark file. `index` is the highest sequence number known to be durable.
+    /// The only record in a high-water mark file. `index` is the highest batch sequence number
+    /// known to be durable.
     Mark = 10,
 }
 
-/// Flag of [`Kind::Truncate`]: no entry is left.
+/// Flag on a [`Kind::Truncate`] record that removes all entries.
 pub(super) const FLAG_ALL: u16 = 1;
-/// Flag: the record repeats a group's state at the start of a segment.
+/// Flag on a record that repeats a group's state at the start of a segment.
 pub(super) const FLAG_HEAD: u16 = 2;
 
 impl Kind {
@@ -72,16 +75,17 @@ impl Kind {
 pub(super) struct Seed(u32);
 
 impl Seed {
-    /// Seed for segment heads and marks, which are read before any other seed is known.
+    /// Seed for segment headers and high-water marks, which must be read before any segment's seed
+    /// is known.
     pub(super) const OPEN: Seed = Seed(0x4E57_414C);
 
-    /// Seed for all other records of a segment.
+    /// Returns the seed for all records of a segment except its header.
     pub(super) fn of(epoch: u64, salt: u64) -> Seed {
         Seed(crc32c::crc32c_append(crc32c::crc32c(&epoch.to_le_bytes()), &salt.to_le_bytes()))
     }
 }
 
-/// Fixed part of a record.
+/// The fixed-size header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) kind: Kind,
@@ -92,7 +96,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Header of a kind, with all other fields zero.
+    /// Returns a header of this kind with all other fields set to zero.
     pub(super) fn of(kind: Kind) -> Header {
         Header { kind, flags: 0, group: 0, term: 0, index: 0 }
     }
@@ -105,7 +109,7 @@ pub(super) struct Record {
     pub(super) payload: Bytes,
 }
 
-/// Length of a record with a payload of this length.
+/// Returns the size in bytes of a record whose payload has `payload` bytes.
 pub(super) fn record_bytes(payload: usize) -> usize {
     HEADER_BYTES + payload
 }
@@ -133,22 +137,23 @@ fn checksum(seed: Seed, length: u32, fixed: &[u8], payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc, fixed), payload)
 }
 
-/// True if a record may begin here. Cheap enough to be called for every byte of a segment.
+/// Returns `true` if `bytes` could start with a record. The check is cheap enough to run at every
+/// offset of a segment.
 pub(super) fn may_begin(bytes: &[u8]) -> bool {
     matches!(bytes.get(8..12), Some(&[kind, VERSION, 0..=3, 0]) if Kind::from_byte(kind).is_some())
 }
 
-/// Decodes the record at the start of `bytes`. `None` if it is invalid.
+/// Decodes the record at the start of `bytes`. Returns `None` if it is invalid.
 pub(super) fn decode(bytes: &Bytes, seed: Seed) -> Option<Record> {
     decode_checked(bytes, Some(seed))
 }
 
-/// Decodes the record at the start of `bytes`, which lie within a batch. `None` if it is invalid.
+/// Decodes a record inside a batch, at the start of `bytes`. Returns `None` if it is invalid.
 pub(super) fn decode_in_batch(bytes: &Bytes, seed: Seed) -> Option<Record> {
     decode_checked(bytes, Some(seed).filter(|_| !probe::planted("torn-tail-accepted")))
 }
 
-/// Decodes a record. Without a seed, the checksum is not compared.
+/// Decodes a record. The checksum is verified only if `seed` is given.
 fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
     let (mut fixed, payload) = split(bytes, seed)?;
     let kind = Kind::from_byte(fixed.get_u8())?;
@@ -164,8 +169,8 @@ fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
     is_valid.then(|| Record { header, payload: bytes.slice(HEADER_BYTES..record_bytes(payload.len())) })
 }
 
-/// Returns the header behind the checksum, and the payload. `None` if the record is cut short, or
-/// if its checksum does not match under a given seed.
+/// Returns the header fields that follow the checksum, and the payload. Returns `None` if the
+/// record is truncated, or if `seed` is given and the checksum does not match.
 fn split(bytes: &[u8], seed: Option<Seed>) -> Option<(&[u8], &[u8])> {
     let (mut fixed, rest) = bytes.split_at_checked(HEADER_BYTES)?;
     let length = fixed.get_u32_le();
@@ -174,27 +179,29 @@ fn split(bytes: &[u8], seed: Option<Seed>) -> Option<(&[u8], &[u8])> {
     seed.is_none_or(|seed| crc == checksum(seed, length, fixed, payload)).then_some((fixed, payload))
 }
 
-/// Decodes a record that must have this kind and length. Returns its `index` and its payload.
+/// Decodes a record that must have the given kind and payload size. Returns its `index` and
+/// payload.
 fn decode_exact(bytes: &Bytes, seed: Seed, kind: Kind, payload_bytes: usize) -> Option<(u64, Bytes)> {
     let Record { header, payload } = decode(bytes, seed)?;
     (header.kind == kind && payload.len() == payload_bytes).then_some((header.index, payload))
 }
 
-/// Version of an intact segment head from a newer release. Older software must report the version
-/// instead of damage.
+/// Returns the format version if `bytes` starts with an intact segment header from a newer release.
+/// This lets an older release report a version mismatch instead of corruption.
 pub(super) fn newer_version(bytes: &Bytes) -> Option<u8> {
     let (fixed, _) = split(bytes, Some(Seed::OPEN))?;
     (fixed[1] > VERSION).then_some(fixed[1])
 }
 
-/// Head of a segment. Its epoch is in the header's `index`.
+/// The header of a segment, stored as its first record. The epoch is stored in the record's `index`
+/// field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHead {
-    /// Increases with every segment. Never reused.
+    /// The segment's sequence number. It increases with every segment and is never reused.
     pub(super) epoch: u64,
     /// Random number chosen for each segment. Part of the checksum seed.
     pub(super) salt: u64,
-    /// Epoch of the previous segment. 0 if the log begins here.
+    /// Epoch of the previous segment, or 0 if this is the first segment of the log.
     pub(super) previous_epoch: u64,
     /// Sequence number of the first batch.
     pub(super) base_sequence: u64,
@@ -213,7 +220,7 @@ impl SegmentHead {
         encode(out, Seed::OPEN, Header { index: self.epoch, ..Header::of(Kind::SegmentHead) }, payload.as_flattened());
     }
 
-    /// Decodes the head at the start of a segment.
+    /// Decodes the header at the start of a segment.
     pub(super) fn decode(bytes: &Bytes) -> Option<SegmentHead> {
         let (epoch, mut payload) = decode_exact(bytes, Seed::OPEN, Kind::SegmentHead, Self::PAYLOAD_BYTES)?;
         Some(SegmentHead {
@@ -225,21 +232,22 @@ impl SegmentHead {
     }
 }
 
-/// Head of a batch. A batch is valid as a whole or not at all. Its sequence number is in the
-/// header's `index`.
+/// The header of a batch, stored as its first record. A batch is atomic: either all of its records
+/// are valid or none are. The sequence number is stored in the record's `index` field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BatchMark {
-    /// Sequence number. Batches are counted from 1 without a gap.
+    /// The batch's sequence number. Batches are numbered consecutively from 1.
     pub(super) sequence: u64,
-    /// Segment in which the previous batch ended. 0 if there was none.
+    /// Epoch of the segment that contains the previous batch, or 0 if there is no previous batch.
     pub(super) previous_epoch: u64,
-    /// Position of that end in its segment.
+    /// Byte offset at which the previous batch ends in its segment.
     pub(super) previous_end: u64,
-    /// Oldest segment still needed, according to what was durable when the batch was made.
+    /// Epoch of the oldest segment that is still needed, based on the changes that were durable
+    /// when this batch was created.
     pub(super) oldest_epoch: u64,
-    /// Length of the records that follow.
+    /// Total size of the batch's remaining records, in bytes.
     pub(super) bytes: u32,
-    /// crc32c of the records that follow.
+    /// CRC-32C of the batch's remaining records.
     pub(super) checksum: u32,
 }
 
@@ -258,13 +266,13 @@ impl BatchMark {
         encode(out, seed, Header { index: self.sequence, ..Header::of(Kind::BatchMark) }, &payload);
     }
 
-    /// True if a mark may begin here. Called for every byte after the last batch, so it checks only
-    /// two bytes.
+    /// Returns `true` if `bytes` could start with a batch header. It checks only two bytes, because
+    /// recovery calls it at every offset after the last batch.
     pub(super) fn may_begin(bytes: &[u8]) -> bool {
         bytes.first() == Some(&(Self::PAYLOAD_BYTES as u8)) && bytes.get(8) == Some(&(Kind::BatchMark as u8))
     }
 
-    /// Decodes the mark at the start of `bytes`.
+    /// Decodes the batch header at the start of `bytes`.
     pub(super) fn decode(bytes: &Bytes, seed: Seed) -> Option<BatchMark> {
         let (sequence, mut payload) = decode_exact(bytes, seed, Kind::BatchMark, Self::PAYLOAD_BYTES)?;
         Some(BatchMark {
@@ -278,7 +286,7 @@ impl BatchMark {
     }
 }
 
-/// Changes the version of a segment head, as another release would write it.
+/// Rewrites a segment header with another format version, to simulate a different release.
 #[cfg(test)]
 pub(super) fn with_version(head: &Bytes, version: u8) -> Bytes {
     let mut bytes = head.to_vec();
@@ -316,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_without_a_successor_is_not_valid() {
+    fn an_index_that_would_overflow_is_not_valid() {
         let mut out = BytesMut::new();
         encode(&mut out, Seed::OPEN, Header { index: u64::MAX, ..Header::of(Kind::Purge) }, b"");
         assert_eq!(decode(&out.freeze(), Seed::OPEN), None);
@@ -335,7 +343,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(payload: Vec<u8>, group: u32, term: u64, index in 0..=INDEX_MAX, flags: u16) {
+        fn any_encoded_record_round_trips(payload: Vec<u8>, group: u32, term: u64, index in 0..=INDEX_MAX, flags: u16) {
             let header = Header { kind: Kind::Entry, flags, group, term, index };
             let mut out = BytesMut::new();
             encode(&mut out, Seed::OPEN, header, &payload);
@@ -350,7 +358,7 @@ mod tests {
         }
 
         #[test]
-        fn heads_and_marks_read_back(a in 0..=INDEX_MAX, b: u64, c: u64, d: u64, e: u32, f: u32) {
+        fn segment_and_batch_headers_round_trip(a in 0..=INDEX_MAX, b: u64, c: u64, d: u64, e: u32, f: u32) {
             let head = SegmentHead { epoch: a, salt: b, previous_epoch: c, base_sequence: d };
             let mut out = BytesMut::new();
             head.encode(&mut out);

@@ -1,10 +1,15 @@
-//! Reads the log at start. Finds the valid batches, a tail torn by a crash, and losses.
+//! Recovers the write-ahead log at startup. Recovery finds the valid batches and detects torn
+//! writes and data loss.
 //!
-//! Batches form one chain over all segments. The chain can end in three ways. A torn tail is an
-//! invalid batch with no later batch after it; it was never reported as durable, so it is cut. Rot
-//! is an invalid batch followed by a later batch, since each batch is written only after the
-//! previous one was synced. A chain that ends before the high-water mark has lost batches. Rot and
-//! loss are reported, never repaired here.
+//! The batches form a single chain across all segments. The chain can end abnormally in three ways:
+//!
+//! - A *torn tail* is an invalid batch with no later batch after it. It was never reported as
+//!   durable, so it is discarded.
+//! - *Corruption* (`rot` in the code) is an invalid batch followed by a later batch. A crash cannot
+//!   cause this, because each batch is written only after the previous one was synced.
+//! - A *lost tail* is a chain that ends before the high-water mark.
+//!
+//! This module reports corruption and lost tails, but does not repair them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +27,7 @@ use super::mark::{self, MarkState};
 use super::record::{self, BatchMark, FLAG_ALL, Kind, Record, Seed, SegmentHead, newer_version};
 use super::segment::{DIRECTORY, FreeFile, number_of, path_of};
 
-/// Latest state of a group, without its entries.
+/// A group's latest vote, committed position and purged position.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Heads {
     pub(super) vote: Option<Bytes>,
@@ -30,7 +35,7 @@ pub(super) struct Heads {
     pub(super) purged: Option<(u64, Bytes)>,
 }
 
-/// A segment file with a valid head.
+/// A segment file with a valid header.
 pub(super) struct Segment {
     pub(super) head: SegmentHead,
     number: u64,
@@ -41,7 +46,7 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Its file, as the pool keeps it.
+    /// Converts the segment into a file for the segment pool.
     pub(super) fn into_file(self) -> FreeFile {
         FreeFile { number: self.number, file: self.file, is_whole: self.is_whole }
     }
@@ -61,7 +66,7 @@ pub(super) struct End {
 pub(super) struct RecoveredLog {
     pub(super) heads: BTreeMap<GroupId, Heads>,
     pub(super) index: Index,
-    /// Needed segments, oldest first. The last one is the current segment.
+    /// The segments that are still needed, oldest first. The last one is the current segment.
     pub(super) chain: Vec<Segment>,
     pub(super) free: Vec<FreeFile>,
     pub(super) end: Option<End>,
@@ -75,7 +80,8 @@ pub(super) struct RecoveredLog {
     pub(super) rot: Option<String>,
 }
 
-/// Reads the whole log without changing it. Everything read is durable afterwards.
+/// Reads the whole log without modifying it. The files are also synced, so that all recovered data
+/// is durable.
 pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<RecoveredLog, WalError> {
     let names = disk.list(DIRECTORY).await?;
     let mark = mark::read(disk, &names).await?;
@@ -87,7 +93,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
         found.replay_all().await?;
         if found.rot.is_none() && found.end != scan.end {
             found.rot =
-                Some(format!("the chain of batches ends at {:?}, its last segment at {:?}", found.end, scan.end));
+                Some(format!("replay ended at {:?}, but the last segment ends at {:?}", found.end, scan.end));
         }
         found.rot = scan.rot.or(found.rot.take());
         found.torn_bytes = scan.torn_bytes;
@@ -98,7 +104,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
 }
 
 impl RecoveredLog {
-    /// Opens all files. Returns those with a valid head, by epoch.
+    /// Opens all segment files, and returns the segments that have a valid header, keyed by epoch.
     async fn open_all(
         &mut self,
         disk: &dyn Disk,
@@ -129,8 +135,8 @@ impl RecoveredLog {
         Ok(segments)
     }
 
-    /// Newest segment with a batch. Newer segments without one were started, but a crash removed
-    /// their first batch.
+    /// Returns the newest segment that contains a batch. A newer segment can exist without one if a
+    /// crash lost its first batch. Such segments are freed.
     async fn find_last(&mut self, segments: &mut BTreeMap<u64, Segment>) -> io::Result<Option<(Segment, Scan)>> {
         while let Some((_, segment)) = segments.pop_last() {
             let bytes = segment.file.read_at(0, segment.bytes as usize).await?;
@@ -143,8 +149,8 @@ impl RecoveredLog {
         Ok(None)
     }
 
-    /// Follows the chain from its last segment back to the oldest needed one. All other segments
-    /// are free.
+    /// Follows the chain from its last segment back to the oldest segment that is still needed, and
+    /// frees all other segments.
     fn link(&mut self, last: Segment, scan: &Scan, mut segments: BTreeMap<u64, Segment>) {
         let oldest = scan.end.map_or(last.head.epoch, |end| end.oldest_epoch);
         let mut epoch = last.head.epoch;
@@ -161,12 +167,12 @@ impl RecoveredLog {
         }
         self.chain.reverse();
         if let Some(segment) = self.chain.iter().find(|segment| self.duplicates.contains(&segment.head.epoch)) {
-            self.rot = Some(format!("more than one file holds segment {}", segment.head.epoch));
+            self.rot = Some(format!("more than one file contains segment {}", segment.head.epoch));
         }
         self.free.extend(segments.into_values().map(Segment::into_file));
     }
 
-    /// Applies all batches of the chain in order, up to the first damage.
+    /// Applies the chain's batches in order, stopping at the first corruption.
     async fn replay_all(&mut self) -> io::Result<()> {
         for number in 0..self.chain.len() {
             let segment = &self.chain[number];
@@ -175,7 +181,7 @@ impl RecoveredLog {
                 let epoch = segment.head.epoch;
                 let base = segment.head.base_sequence;
                 self.rot.get_or_insert(format!(
-                    "segment {epoch} begins with batch {base}, the one before ends with {ended}"
+                    "segment {epoch} begins with batch {base}, but the previous segment ends with batch {ended}"
                 ));
                 return Ok(());
             }
@@ -209,13 +215,14 @@ impl RecoveredLog {
     fn apply(&mut self, record: &Record, location: Location) -> Result<(), String> {
         let header = &record.header;
         let group = GroupId(header.group);
-        // Copies the payload. A slice would keep the whole segment in memory for one vote.
+        // Copy the payload, because a slice would keep the whole segment in memory for a single
+        // vote.
         let payload = || Bytes::copy_from_slice(&record.payload);
         match header.kind {
             Kind::Entry => {
                 let pushed = self.index.restore(group, header.index, header.term, PayloadSource::Written(location));
                 pushed.map_err(|expected| {
-                    format!("partition {group} has entry {} in place of {expected}", header.index)
+                    format!("partition {group} has entry {} instead of entry {expected}", header.index)
                 })?;
             }
             Kind::Vote => self.heads.entry(group).or_default().vote = Some(payload()),
@@ -239,7 +246,7 @@ impl RecoveredLog {
         Ok(())
     }
 
-    /// Checks the result for missing entries and lost batches.
+    /// Checks the recovered state for missing entries and lost batches.
     fn judge(&mut self) {
         for group in self.index.groups().collect::<BTreeSet<_>>() {
             let bounds = self.index.bounds(group);
@@ -247,7 +254,7 @@ impl RecoveredLog {
             if let (Some(bounds), Some(purged)) = (bounds, purged)
                 && bounds.first > purged + 1
             {
-                let why = format!("partition {group} is purged to {purged} and begins at {}", bounds.first);
+                let why = format!("partition {group} is purged up to {purged} but begins at entry {}", bounds.first);
                 self.rot.get_or_insert(why);
             }
         }
@@ -255,21 +262,22 @@ impl RecoveredLog {
         match self.mark {
             MarkState::At { sequence, .. } => self.lost_tail = sequence > last,
             MarkState::Absent | MarkState::Unreadable if last > 0 => {
-                self.rot.get_or_insert("the log has batches and no valid mark".to_owned());
+                self.rot.get_or_insert("the log contains batches but no valid high-water mark".to_owned());
             }
             MarkState::Absent | MarkState::Unreadable => {}
         }
     }
 }
 
-/// End of the batches in one segment.
+/// The result of scanning one segment: where its batches end, and whether it is torn or corrupt.
 struct Scan {
     end: Option<End>,
     torn_bytes: u64,
     rot: Option<String>,
 }
 
-/// Reads a segment's batches and searches the bytes after them for later ones.
+/// Reads a segment's consecutive valid batches, then searches the rest of the segment for later
+/// batches, which would indicate corruption.
 fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
     let mut end = None;
     let mut at = SegmentHead::BYTES;
@@ -286,7 +294,7 @@ fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
         } else {
             let epoch = head.epoch;
             let why =
-                format!("segment {epoch}: no batch {expected} at {at}, but batch {} at {position}", mark.sequence);
+                format!("segment {epoch}: expected batch {expected} at {at}, found {} at {position}", mark.sequence);
             scan.rot = Some(why);
             break;
         }
@@ -294,8 +302,8 @@ fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
     scan
 }
 
-/// Possible positions of marks from `at` on. Nearly all bytes after the last batch are zeros, which
-/// are skipped quickly.
+/// Returns the offsets from `at` onwards at which a batch header could start. Runs of zeros, which
+/// make up nearly all of the space after the last batch, are skipped quickly.
 fn marks_from(at: usize, bytes: &Bytes) -> impl Iterator<Item = usize> {
     const PIECE: usize = 1_024;
     let end = bytes.len().saturating_sub(BatchMark::BYTES - 1);
@@ -307,15 +315,16 @@ fn marks_from(at: usize, bytes: &Bytes) -> impl Iterator<Item = usize> {
 /// A valid batch.
 struct Batch {
     mark: BatchMark,
-    /// Position of its first record.
+    /// Byte offset of the first record after the batch header.
     start: usize,
-    /// Position after its last record.
+    /// Byte offset just past the batch's last record.
     end: usize,
     records: Vec<Record>,
 }
 
 impl Batch {
-    /// Reads the batch at a position. `None` if it is invalid or does not follow `previous`.
+    /// Reads the batch at offset `at`. Returns `None` if it is invalid or does not follow
+    /// `previous`.
     fn at(bytes: &Bytes, head: &SegmentHead, at: usize, previous: Option<End>) -> Option<Batch> {
         if at > bytes.len() {
             return None;
@@ -345,7 +354,7 @@ impl Batch {
     }
 }
 
-/// All records of a batch. `None` if they do not fill it exactly.
+/// Decodes all records of a batch. Returns `None` unless `body` consists entirely of valid records.
 fn records(mut body: Bytes, seed: Seed) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     while !body.is_empty() {

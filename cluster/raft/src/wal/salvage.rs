@@ -1,7 +1,7 @@
-//! Reads every whole record of a damaged log, also those behind the damage.
+//! Reads every intact record of a corrupt log, including the records after the corruption.
 //!
-//! Each record has a checksum of its own, so reading resumes at the next position at which one
-//! matches. What the records mean across a gap is for [`crate::repair`] to decide.
+//! Each record has its own checksum, so reading can resume at the next offset where a checksum
+//! matches. [`crate::repair`] decides how to interpret the records on either side of a gap.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,10 +16,10 @@ use super::mark::{self, MarkState};
 use super::record::{self, BatchMark, FLAG_ALL, Kind, Record, SegmentHead};
 use super::segment::{DIRECTORY, number_of, path_of};
 
-/// One step of a damaged log, in the order of writing.
+/// One change read from a corrupt log, or a gap between changes. Steps are listed in write order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Bytes that are no record. They may have held any changes of any groups.
+    /// A range of bytes that is not a valid record. It may have contained any changes to any group.
     Gap,
     /// An entry was appended.
     Entry(GroupId, WalEntry),
@@ -27,28 +27,28 @@ pub(crate) enum Step {
     Vote(GroupId, Bytes),
     /// A committed position was saved.
     Committed(GroupId, Bytes),
-    /// The entries after this index were removed, or all.
+    /// The entries after this index were removed, or all entries if the index is `None`.
     Truncate(GroupId, Option<u64>),
     /// The entries up to this index were removed.
     Purge(GroupId, u64),
-    /// Everything of the group was removed.
+    /// All of the group's entries and state were removed.
     Forget(GroupId),
 }
 
-/// A whole record with its place: the segment's epoch, and the offsets of its start and end.
+/// An intact record with its location: the segment's epoch and the record's start and end offsets.
 struct Found {
     epoch: u64,
     start: u64,
     end: u64,
     record: Record,
-    /// The content of a batch's mark.
+    /// The decoded batch header, if the record is one.
     mark: Option<BatchMark>,
-    /// True for the mark of a batch without damage.
+    /// Whether the record is the header of a completely intact batch.
     is_whole_batch: bool,
 }
 
-/// Returns the steps of the log up to its last whole batch. `None` if the log has lost its end, or
-/// if nothing shows where it ended.
+/// Returns the log's steps up to the end of its last intact batch. Returns `None` if the log has
+/// lost its tail, or if its end cannot be determined.
 pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
     let names = disk.list(DIRECTORY).await?;
     let MarkState::At { sequence: marked, .. } = mark::read(disk, &names).await? else { return Ok(None) };
@@ -69,7 +69,7 @@ pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
         }
         let mut found = records(&read_all(disk, path).await?, head);
         if last.is_none() {
-            // What follows the last whole batch was torn by a crash, and never acknowledged.
+            // Anything after the last intact batch was torn by a crash and never acknowledged.
             let Some(whole) = found.iter().rfind(|one| one.is_whole_batch) else { continue };
             let end = whole.end + whole.mark.map_or(0, |mark| u64::from(mark.bytes));
             last = whole.mark;
@@ -81,7 +81,7 @@ pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
     Ok(is_complete.then(|| in_order(newest_first.into_iter().rev().flatten())))
 }
 
-/// All whole records of a segment.
+/// Returns all intact records of a segment.
 fn records(bytes: &Bytes, head: &SegmentHead) -> Vec<Found> {
     let mut found = Vec::new();
     let mut at = SegmentHead::BYTES;
@@ -103,11 +103,12 @@ fn records(bytes: &Bytes, head: &SegmentHead) -> Vec<Found> {
     found
 }
 
-/// Converts records to steps, with a gap wherever one does not follow the other.
+/// Converts records to steps, inserting a gap wherever a record does not directly follow the
+/// previous one.
 ///
-/// A whole record may be in a wrong place: a torn batch can outlast the shorter one that replaced
-/// it, and a misdirected write copies records. Each mark names the place where the batch before it
-/// ended, which exposes both.
+/// A record can be intact but misplaced. The end of a torn batch can survive when a shorter batch
+/// overwrites it, and a misdirected write can duplicate records. Both cases are detected because
+/// each batch header stores where the previous batch ended.
 fn in_order(found: impl Iterator<Item = Found>) -> Vec<Step> {
     let mut kept: Vec<Found> = Vec::new();
     for one in found {
@@ -134,7 +135,7 @@ fn in_order(found: impl Iterator<Item = Found>) -> Vec<Step> {
 }
 
 fn step_of(Record { header, payload }: &Record) -> Option<Step> {
-    // Copies the payload. A slice would keep the whole segment in memory.
+    // Copy the payload, because a slice would keep the whole segment in memory.
     let group = GroupId(header.group);
     let payload = Bytes::copy_from_slice(payload);
     Some(match header.kind {

@@ -1,7 +1,9 @@
-//! Segment files of the log: fixed in size, filled with zeros once and then recycled.
+//! Segment files of the write-ahead log. Each file has a fixed size, is filled with zeros once and
+//! is then recycled.
 //!
-//! A file's number is only its name. The head at the start of the file says which segment it holds.
-//! Recycling a file is therefore a single write, and a crash cannot interrupt a rename or removal.
+//! The number in a file's name has no meaning. The header at the start of the file identifies the
+//! segment that it contains. Recycling a file therefore takes a single write, with no rename or
+//! deletion that a crash could interrupt.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -12,30 +14,31 @@ use tokio::task::JoinHandle;
 use nethical_env::{Disk, File, Scope};
 use nethical_protocol::sometimes;
 
-/// Directory of the log.
+/// Directory that contains the write-ahead log.
 pub(super) const DIRECTORY: &str = "wal";
 
-/// Path of a file by number.
+/// Returns the path of the segment file with this number.
 pub(super) fn path_of(number: u64) -> String {
     format!("{DIRECTORY}/{number:08}.seg")
 }
 
-/// Number of a file by name. `None` if the file is not a segment.
+/// Parses the number in a segment file's name. Returns `None` if the file is not a segment.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".seg")?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// A file ready for use.
+/// A segment file that is available for use.
 pub(super) struct FreeFile {
     pub(super) number: u64,
     pub(super) file: Arc<dyn File>,
-    /// False if the file is shorter than a segment, because a crash interrupted its creation.
+    /// Whether the file has the full segment size. It can be shorter if a crash interrupted its
+    /// creation.
     pub(super) is_whole: bool,
 }
 
-/// Creates a file of zeros and makes it durable. Later syncs then never change its length or
-/// blocks.
+/// Creates a zero-filled file and makes it durable, so that later syncs never change its length or
+/// allocate blocks.
 async fn prepare(disk: Arc<dyn Disk>, number: u64, segment_bytes: u64) -> io::Result<FreeFile> {
     let file = disk.open(&path_of(number), true).await?;
     file.fill_with_zeros(segment_bytes).await?;
@@ -43,7 +46,8 @@ async fn prepare(disk: Arc<dyn Disk>, number: u64, segment_bytes: u64) -> io::Re
     Ok(FreeFile { number, file, is_whole: true })
 }
 
-/// All segment files except the current one: those with needed records and the free ones.
+/// The pool of segment files: live files, which contain records that are still needed, and free
+/// files.
 pub(super) struct Pool {
     disk: Arc<dyn Disk>,
     scope: Scope,
@@ -51,9 +55,9 @@ pub(super) struct Pool {
     live: BTreeMap<u64, FreeFile>,
     free: VecDeque<FreeFile>,
     next_number: u64,
-    /// A file that is being created, with its number.
+    /// The number of the file being created in the background, and the task that creates it.
     preparing: Option<(u64, JoinHandle<io::Result<FreeFile>>)>,
-    /// Total zero bytes written.
+    /// Total number of zero bytes written to initialize files.
     pub(super) prepared_bytes: u64,
 }
 
@@ -71,7 +75,7 @@ impl Pool {
         }
     }
 
-    /// Adds the file that holds the segment of this epoch.
+    /// Adds a live file, which contains the segment with this epoch.
     pub(super) fn add_live(&mut self, epoch: u64, file: FreeFile) {
         self.live.insert(epoch, file);
     }
@@ -81,7 +85,7 @@ impl Pool {
         self.free.push_back(file);
     }
 
-    /// Frees the segments before `oldest`. Returns their epochs.
+    /// Frees the segments whose epoch is lower than `oldest`, and returns their epochs.
     pub(super) fn reclaim(&mut self, oldest: u64) -> Vec<u64> {
         let kept = self.live.split_off(&oldest);
         let freed = std::mem::replace(&mut self.live, kept);
@@ -101,7 +105,7 @@ impl Pool {
         }
     }
 
-    /// Takes a file for the segment of this epoch.
+    /// Returns a file for the new segment with this epoch, reusing a free file if there is one.
     pub(super) async fn take(&mut self, epoch: u64) -> io::Result<Arc<dyn File>> {
         let free = match self.free.pop_front() {
             Some(free) if free.is_whole => {
@@ -116,7 +120,7 @@ impl Pool {
                 self.prepare_ahead();
                 let (number, preparing) = self.preparing.take().expect("prepare_ahead left one behind");
                 match preparing.await.map_err(io::Error::other)? {
-                    // The disk was full when the file was created ahead, and may have space now.
+                    // The disk was full during the background attempt, but it may have space now.
                     Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                         prepare(self.disk.clone(), number, self.segment_bytes).await?
                     }
@@ -129,7 +133,7 @@ impl Pool {
         Ok(file)
     }
 
-    /// Number of files with needed records, and of free files.
+    /// Returns the number of live files and the number of free files.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.live.len() as u64, self.free.len() as u64)
     }
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_that_found_no_capacity_ahead_is_made_once_there_is_some() {
+    async fn segment_creation_is_retried_after_the_disk_was_full() {
         let disk = MemoryDisk::new();
         let scope = Scope::new([1; 32]);
         disk.create_dir(DIRECTORY).await.unwrap();

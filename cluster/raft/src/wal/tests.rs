@@ -67,7 +67,7 @@ async fn entries_can_be_read_before_they_are_durable_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_lone_vote_is_synced_at_once_and_riders_force_nothing() {
+async fn a_vote_triggers_a_sync_but_committed_positions_and_purges_do_not() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
@@ -77,7 +77,7 @@ async fn a_lone_vote_is_synced_at_once_and_riders_force_nothing() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(wal.stats().batches, 1, "nobody waits for riders");
+    assert_eq!(wal.stats().batches, 1, "committed positions and purges do not trigger a write");
     wal.save_vote(B, Bytes::from_static(b"v2")).await.unwrap();
     assert_eq!(wal.stats().batches, 2);
     scope.kill();
@@ -89,7 +89,7 @@ async fn a_lone_vote_is_synced_at_once_and_riders_force_nothing() {
 }
 
 #[tokio::test]
-async fn an_append_that_leaves_a_hole_or_is_too_large_is_refused_whole() {
+async fn an_append_that_leaves_a_gap_or_is_too_large_is_rejected_entirely() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
@@ -108,7 +108,7 @@ async fn an_append_that_leaves_a_hole_or_is_too_large_is_refused_whole() {
 }
 
 #[tokio::test]
-async fn a_large_append_is_cut_into_batches_and_calls_back_once() {
+async fn a_large_append_is_split_into_batches_and_calls_back_once() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
@@ -151,7 +151,7 @@ async fn a_full_queue_makes_appends_wait() {
 }
 
 #[tokio::test]
-async fn a_failed_sync_ends_the_log_and_is_told_to_everybody() {
+async fn a_failed_sync_is_fatal_and_fails_all_later_changes() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let fatal_errors = Arc::new(Mutex::new(Vec::new()));
@@ -200,7 +200,7 @@ async fn nothing_is_called_back_after_the_scope_was_killed() {
 }
 
 #[tokio::test]
-async fn segments_are_used_again_and_never_resurrect_what_they_held() {
+async fn segments_are_recycled_and_stale_records_never_reappear() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
@@ -214,7 +214,7 @@ async fn segments_are_used_again_and_never_resurrect_what_they_held() {
     assert!(stats.written_bytes > 80_000, "the same few files were written many times over");
     scope.kill();
     disk.power_off();
-    // The files contain complete old records after the end of the log.
+    // The recycled files contain intact stale records after the end of the log.
     let disk = disk.reincarnate();
     let (wal, recovered) = open(&disk, &Scope::new([2; 32]), small_options()).await;
     assert!(!recovered.has_lost());
@@ -246,7 +246,8 @@ async fn a_cold_group_pins_segments_until_it_is_purged_or_forgotten() {
     assert!(wal.stats().live_segments <= 2, "{:?}", wal.stats());
 }
 
-/// Creates a log of several segments on a disk that lost power. Returns its number of batches too.
+/// Creates a log of several segments and simulates a power loss. Returns the disk and the number of
+/// batches.
 async fn written_log() -> (MemoryDisk, u64) {
     let disk = MemoryDisk::new();
     let scope = scope();
@@ -262,7 +263,7 @@ async fn written_log() -> (MemoryDisk, u64) {
 }
 
 #[tokio::test]
-async fn every_damaged_byte_is_harmless_or_reported_and_nothing_is_cut_silently() {
+async fn every_corrupt_byte_is_harmless_or_reported() {
     let (disk, _) = written_log().await;
     let image = disk.image();
     let mut rotten = 0;
@@ -287,13 +288,13 @@ async fn every_damaged_byte_is_harmless_or_reported_and_nothing_is_cut_silently(
             scope.kill();
         }
     }
-    // There are nine entries of 332 bytes, each with a 64-byte mark. Damage to the last one is a
-    // loss, damage to earlier ones is rot.
+    // There are nine entries of 332 bytes, each with a 64-byte batch header. A flipped bit in the
+    // last batch is reported as a lost tail, and one in an earlier batch as corruption.
     assert!(rotten > 8 * 390 && lost > 390 && harmless > 500, "{rotten} rotten, {lost} lost, {harmless} harmless");
 }
 
 #[tokio::test]
-async fn damage_that_comes_while_the_log_is_open_is_an_error_of_the_read_and_fatal() {
+async fn corruption_while_the_log_is_open_fails_the_read_and_is_fatal() {
     let (disk, _) = written_log().await;
     let fatal_errors = Arc::new(Mutex::new(Vec::new()));
     let fatal = fatal_errors.clone();
@@ -303,12 +304,12 @@ async fn damage_that_comes_while_the_log_is_open_is_an_error_of_the_read_and_fat
     assert!(disk.flip("wal/00000000.seg", 400, 1));
     let error = wal.read(A, 0..9).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    assert_eq!(*fatal_errors.lock(), [error.to_string()], "the next start finds the rot and begins new lives");
+    assert_eq!(*fatal_errors.lock(), [error.to_string()], "corruption found by a read is fatal");
     assert_eq!(wal.read(A, 3..9).await.unwrap(), before[3..]);
 }
 
 #[tokio::test]
-async fn a_missing_segment_is_reported_until_the_log_is_started_over() {
+async fn a_missing_segment_is_reported_until_the_log_is_reset() {
     let (disk, sequence) = written_log().await;
     let segments = disk.list("wal").await.unwrap().into_iter().filter(|name| name.ends_with(".seg")).count();
     for missing in 0..segments as u64 {
@@ -339,7 +340,7 @@ async fn a_missing_segment_is_reported_until_the_log_is_started_over() {
 }
 
 #[tokio::test]
-async fn a_crash_while_a_lost_log_is_started_over_is_never_silent() {
+async fn a_crash_during_a_reset_never_hides_the_data_loss() {
     let (disk, _) = written_log().await;
     for damage in ["wal/00000000.seg", "wal/mark.0"] {
         let disk = MemoryDisk::from_image(disk.image());
@@ -360,7 +361,7 @@ async fn a_crash_while_a_lost_log_is_started_over_is_never_silent() {
 }
 
 #[tokio::test]
-async fn a_log_of_a_newer_release_is_refused_rather_than_called_damaged() {
+async fn a_log_from_a_newer_release_is_refused_and_not_reported_as_corrupt() {
     let disk = MemoryDisk::new();
     let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;

@@ -1,8 +1,9 @@
-//! The log's only writing task. It takes the queued changes as one batch, syncs once and runs the
-//! callbacks.
+//! The single task that writes to the log. It takes the queued changes as one batch, writes and
+//! syncs the batch, and runs the callbacks.
 //!
-//! The next batch gathers while the current one is written, so batches grow with load and no timer
-//! is needed. A failed write or sync ends the log without a retry, because the pages may be lost.
+//! The next batch accumulates while the current one is written, so batches grow with load and no
+//! timer is needed. A failed write or fsync is fatal and is not retried, because the kernel may
+//! have dropped the dirty pages.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,29 +26,29 @@ use super::record::{BatchMark, FLAG_ALL, FLAG_HEAD, Header, Kind, Seed, SegmentH
 use super::recover::{End, Heads};
 use super::segment::Pool;
 
-/// Segment that is being written.
+/// The segment that is currently being written.
 pub(super) struct Current {
     pub(super) epoch: u64,
     pub(super) seed: Seed,
     pub(super) file: Arc<dyn File>,
-    /// Position of the next batch.
+    /// Byte offset at which the next batch will be written.
     pub(super) end: u64,
 }
 
-/// State of the writer. No other task shares it.
+/// The writer task's private state.
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) pool: Pool,
     pub(super) current: Option<Current>,
     pub(super) heads: BTreeMap<GroupId, Heads>,
-    /// End of the last batch. Sequence number 0 before the first batch.
+    /// Where the last batch ended. The sequence number is 0 until the first batch is written.
     pub(super) end: End,
     pub(super) highest_epoch: u64,
-    /// Oldest segment still needed after the last batch. The next batch records it, and only
-    /// segments before a recorded one are recycled. After any crash, the last valid batch therefore
-    /// refers to no recycled segment.
+    /// Epoch of the oldest segment that is still needed after the last batch. The next batch
+    /// records this epoch on disk, and only segments older than a recorded epoch are recycled.
+    /// After any crash, the last valid batch therefore never refers to a recycled segment.
     pub(super) floor: u64,
-    /// Last batch reported to the high-water mark.
+    /// The last batch that was passed to the high-water mark task.
     pub(super) marked: End,
     pub(super) mark: Arc<Wanted>,
     pub(super) rng: ChaCha12Rng,
@@ -58,13 +59,13 @@ pub(super) struct Writer {
 /// An encoded batch.
 struct Encoded {
     bytes: Bytes,
-    /// Position in the segment.
+    /// Byte offset of the batch in the segment.
     at: u64,
     placed: Vec<Placed>,
 }
 
 impl Writer {
-    /// Writes until the scope ends or the disk fails.
+    /// Writes batches until the node's scope is killed or the disk fails.
     pub(super) async fn run(mut self) {
         loop {
             let Some(taken) = self.shared.take(&self.space()) else {
@@ -101,7 +102,7 @@ impl Writer {
         let current = self.current.as_ref();
         let current_bytes = current.map(|current| segment_bytes.saturating_sub(current.end) as usize);
         let batch_bytes_max = self.options.batch_bytes_max;
-        // A segment without space for a batch's mark counts as full, even for an empty batch.
+        // A segment with no room for a batch header is treated as full, even for an empty batch.
         let current_bytes = current_bytes.and_then(|bytes| bytes.checked_sub(BatchMark::BYTES));
         Space {
             current_bytes: current_bytes.map(|bytes| bytes.min(batch_bytes_max)),
@@ -132,7 +133,7 @@ impl Writer {
     }
 
     async fn write(&mut self, encoded: Encoded) -> io::Result<Vec<Placed>> {
-        let current = self.current.as_mut().ok_or_else(|| io::Error::other("a batch needs a segment"))?;
+        let current = self.current.as_mut().ok_or_else(|| io::Error::other("no log segment is open"))?;
         let bytes = encoded.bytes.len() as u64;
         nethical_env::pass(&*self.options.clock, "wal.sync.before").await;
         match probe::planted("acknowledge-before-sync") {
@@ -175,7 +176,7 @@ impl Writer {
         ops: &[Op],
         lazy_commits: Vec<(GroupId, Bytes)>,
     ) -> io::Result<Encoded> {
-        let current = self.current.as_ref().ok_or_else(|| io::Error::other("a batch needs a segment"))?;
+        let current = self.current.as_ref().ok_or_else(|| io::Error::other("no log segment is open"))?;
         let at = current.end;
         let epoch = current.epoch;
         let seed = current.seed;
@@ -201,7 +202,7 @@ impl Writer {
         let mut out = body.out;
         let placed = body.placed;
         if at + out.len() as u64 > self.options.segment_bytes {
-            let message = "the partitions' votes and positions leave no space in a log segment";
+            let message = "the partitions' votes and positions do not fit into a write-ahead log segment";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         let content = &out[mark_at + BatchMark::BYTES..];
@@ -219,7 +220,8 @@ impl Writer {
         Ok(Encoded { bytes: out.freeze(), at, placed })
     }
 
-    /// Runs the callbacks of a durable batch, then cleans up.
+    /// Runs the callbacks of a durable batch, frees unneeded segments and advances the high-water
+    /// mark when it is due.
     fn finish(&mut self, ops: Vec<Op>, placed: &[Placed], floor: Option<u64>) {
         {
             let mut state = self.shared.state.lock();
@@ -242,7 +244,8 @@ impl Writer {
         }
     }
 
-    /// Frees the segments that the last batch recorded as unneeded. Prepares a new one in time.
+    /// Frees the segments that the last batch recorded as unneeded. Once the current segment is
+    /// half full, also makes sure that a file will be ready for the next one.
     fn reclaim(&mut self) {
         let freed = self.pool.reclaim(self.end.oldest_epoch);
         if self.end.position > self.options.segment_bytes / 2 {
@@ -266,7 +269,7 @@ fn heads_bytes(heads: &Heads) -> usize {
     values.map(|value| record_bytes(value.len())).sum::<usize>() + purged
 }
 
-/// Updates the state that the next segment must begin with.
+/// Applies a change to the per-group state that is repeated at the start of each segment.
 fn note(all: &mut BTreeMap<GroupId, Heads>, op: &Op) {
     match &op.change {
         Change::Vote(vote) => all.entry(op.group).or_default().vote = Some(vote.clone()),
@@ -283,7 +286,7 @@ fn note(all: &mut BTreeMap<GroupId, Heads>, op: &Op) {
 /// Records of a batch that is being encoded.
 struct Body {
     out: BytesMut,
-    /// Position of `out` in the segment.
+    /// Byte offset of `out` in the segment.
     at: u64,
     epoch: u64,
     seed: Seed,
