@@ -1,5 +1,5 @@
-//! Faults of a simulated disk other than crashes: slow or stalled syncs, and damaged or misplaced
-//! durable bytes.
+//! Injects disk faults other than crashes: slow or stalled syncs, corruption of durable data, and
+//! misdirected writes.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ impl MemoryDisk {
         self.inner.lock().sync_delay = delay;
     }
 
-    /// Stalls all syncs from now on, or releases them.
+    /// Stalls all syncs while `stalled` is `true`. Passing `false` lets them complete.
     pub fn stall_syncs(&self, stalled: bool) {
         self.inner.lock().stalled = stalled;
     }
 
-    /// Durable files with their lengths, sorted.
+    /// Returns the path and length of each durable file, sorted by path.
     pub fn durable_files(&self) -> Vec<(String, u64)> {
         let inner = self.inner.lock();
         let store = &inner.store;
@@ -27,14 +27,15 @@ impl MemoryDisk {
         store.durable_names.iter().map(|(path, inode)| (path.clone(), length(inode))).collect()
     }
 
-    /// Flips one durable bit in the written part of a file. Returns false if nothing is written
-    /// there.
+    /// Simulates bit rot by flipping one random durable bit in the written part of a file. Returns
+    /// `false` if no written data is found.
     pub fn rot(&self, path: &str, rng: &mut impl Rng) -> bool {
         let Some(at) = self.written_byte(path, rng) else { return false };
         self.flip(path, at, 1 << rng.random_range(0..8))
     }
 
-    /// Copies one sector of a file over another. Returns false if nothing is written there.
+    /// Simulates a misdirected write by copying one random sector of a file over another. Returns
+    /// `false` if no written data is found or the same sector was chosen twice.
     pub fn misdirect(&self, path: &str, rng: &mut impl Rng) -> bool {
         let (Some(from), Some(to)) = (self.written_byte(path, rng), self.written_byte(path, rng)) else {
             return false;
@@ -54,7 +55,7 @@ impl MemoryDisk {
         from != to
     }
 
-    /// Removes a file. Returns false if there is none.
+    /// Removes a file immediately and durably. Returns `false` if the file did not durably exist.
     pub fn vanish(&self, path: &str) -> bool {
         let mut inner = self.inner.lock();
         let store = &mut inner.store;
@@ -62,7 +63,7 @@ impl MemoryDisk {
         store.durable_names.remove(path).is_some()
     }
 
-    /// Cuts a file at a random position. Returns false if the file is empty.
+    /// Truncates a file at a random offset. Returns `false` if the file is missing or empty.
     pub fn shorten(&self, path: &str, rng: &mut impl Rng) -> bool {
         let mut inner = self.inner.lock();
         let store = &mut inner.store;
@@ -73,7 +74,8 @@ impl MemoryDisk {
         true
     }
 
-    /// Position of a durable byte that is not zero. In a zero-filled file, such a byte was written.
+    /// Returns the offset of a random nonzero durable byte. In a file that was preallocated with
+    /// zeros, such a byte must be written data.
     fn written_byte(&self, path: &str, rng: &mut impl Rng) -> Option<u64> {
         const TRIES: u32 = 64;
         let inner = self.inner.lock();
@@ -81,7 +83,8 @@ impl MemoryDisk {
         let length = inode.durable.len();
         let mut byte = [0];
         (0..TRIES).filter(|_| length > 0).find_map(|_| {
-            // Files are written from their beginning, so half of the tries look there.
+            // Files are filled from the start, so half of the attempts sample only the first
+            // sixteenth.
             let reach = if rng.random_bool(0.5) { length } else { length.div_ceil(16) };
             let at = rng.random_range(0..reach);
             inode.durable.read(at, &mut byte);

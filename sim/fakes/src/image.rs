@@ -1,22 +1,27 @@
-//! A disk at one instant, and every disk that a crash at that instant may leave.
+//! Point-in-time images of a simulated disk, and the states in which a crash could leave such an
+//! image.
 
 use bytes::Bytes;
 
 use super::store::{Change, Store, Unit};
 
-/// Maximum number of un-synced units for which every subset is tried: 2^10 disks.
+/// Maximum number of unsynced changes for which all subsets are enumerated. Ten changes produce
+/// 2^10 disk images.
 const EXHAUSTIVE_UNITS_MAX: usize = 10;
 
-/// A copy of a disk, page cache included.
+/// A point-in-time copy of a disk, including its page cache.
 #[derive(Clone)]
 pub struct DiskImage {
     pub(super) store: Store,
 }
 
 impl DiskImage {
-    /// Every disk that a crash may leave: all subsets of the un-synced sectors and names, and each
-    /// sector as garbage. With more than ten units: all beginnings, all ends, each unit alone and
-    /// each one missing.
+    /// Returns the disk images that a crash at this point could leave behind.
+    ///
+    /// The result has one image for each subset of the unsynced sector writes and directory
+    /// changes, and one for each written sector in which that sector contains garbage. With more
+    /// than ten unsynced changes, the subsets are limited to every prefix, every suffix, each
+    /// change on its own, and all changes except one.
     pub fn crashes(&self) -> Vec<DiskImage> {
         let units = self.store.units();
         let mut kept: Vec<Vec<Unit>> = if units.len() <= EXHAUSTIVE_UNITS_MAX {
@@ -38,7 +43,8 @@ fn select(units: &[Unit], keep: impl Fn(usize) -> bool) -> Vec<Unit> {
     units.iter().enumerate().filter(|(number, _)| keep(*number)).map(|(_, unit)| unit.clone()).collect()
 }
 
-/// All units, with the bytes of one inverted.
+/// Returns a copy of `units` in which the bytes of unit `number` are inverted, or `None` if that
+/// unit is not a write.
 fn with_garbage(units: &[Unit], number: usize) -> Option<Vec<Unit>> {
     let mut units = units.to_vec();
     match &mut units[number] {

@@ -1,10 +1,10 @@
-//! A disk and a map in memory with simulated crashes. The simulator and the tests run nodes on
-//! them.
+//! An in-memory disk and key-value store that can simulate crashes. The simulator and the tests run
+//! nodes on them.
 //!
-//! The disk separates what a running process sees (the page cache) from what is durable. In a
-//! crash, each write without a sync is lost, kept, torn at 512 bytes, reordered or turned to
-//! garbage. Each name without a sync is kept or lost. Seeded random numbers decide, so the same
-//! seed gives the same crash.
+//! The disk distinguishes the data that a running process sees (the page cache) from the data that
+//! is durable. In a crash, each unsynced write is lost, kept, torn at a 512-byte sector boundary,
+//! reordered or replaced with garbage. Each unsynced directory change is kept or lost. A seeded
+//! random number generator makes these choices, so the same seed reproduces the same crash.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,8 +28,8 @@ mod store;
 pub use image::DiskImage;
 use store::{Change, DirectoryChange, Pending, Store};
 
-/// Duration of disk operations. Drawn from separate random numbers, so timing never changes a
-/// crash.
+/// Latency ranges of disk operations. Latencies are drawn from a separate random number generator,
+/// so that they do not affect the random choices made in a crash.
 #[derive(Clone)]
 pub struct DiskLatency {
     /// Duration of one read or write.
@@ -38,13 +38,14 @@ pub struct DiskLatency {
     pub sync: Range<Duration>,
 }
 
-/// Called after every change with an image of the disk.
+/// A callback that receives an image of the disk after every change.
 type Watcher = Arc<dyn Fn(DiskImage) + Send + Sync>;
 
 #[derive(Default)]
 struct Inner {
     store: Store,
-    /// Current incarnation. Handles of any other are dead.
+    /// Identifies the current simulated process. Operations on handles from any other incarnation
+    /// fail.
     incarnation: u64,
     failing_syncs: bool,
     lying_syncs: bool,
@@ -57,7 +58,7 @@ struct Inner {
     watcher: Option<Watcher>,
 }
 
-/// A disk in memory. A clone is the same disk and the same incarnation.
+/// An in-memory disk. A clone refers to the same disk and belongs to the same simulated process.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     inner: Arc<Mutex<Inner>>,
@@ -67,30 +68,30 @@ pub struct MemoryDisk {
 /// Counts of disk operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskCounts {
-    /// Syncs of files that succeeded.
+    /// Number of successful file syncs.
     pub syncs: u64,
-    /// Bytes handed to writes.
+    /// Number of bytes passed to write operations.
     pub written_bytes: u64,
 }
 
 impl MemoryDisk {
-    /// An empty disk without latency.
+    /// Creates an empty disk without latency.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A disk as it was when the image was taken.
+    /// Creates a disk with the state that was captured in `image`.
     pub fn from_image(image: DiskImage) -> Self {
         let inner = Inner { store: image.store, ..Inner::default() };
         Self { inner: Arc::new(Mutex::new(inner)), incarnation: 0 }
     }
 
-    /// A copy of the disk as it is now.
+    /// Captures the current state of the disk.
     pub fn image(&self) -> DiskImage {
         DiskImage { store: self.inner.lock().store.clone() }
     }
 
-    /// Makes operations take time on `clock` from now on.
+    /// Adds simulated latency to subsequent operations by sleeping on `clock`.
     pub fn set_latency(&self, clock: Arc<dyn Clock>, latency: DiskLatency, seed: u64) {
         self.inner.lock().timing = Some((clock, latency, ChaCha12Rng::seed_from_u64(seed)));
     }
@@ -105,44 +106,47 @@ impl MemoryDisk {
         self.inner.lock().watcher = None;
     }
 
-    /// Simulates the death of the process, not of the machine. Written data stays; all earlier
-    /// handles are dead.
+    /// Simulates a process restart without a power failure, and returns the handle for the new
+    /// process. Unsynced writes are preserved, and all earlier handles become invalid.
     pub fn reincarnate(&self) -> MemoryDisk {
         let mut inner = self.inner.lock();
         inner.incarnation += 1;
         MemoryDisk { inner: self.inner.clone(), incarnation: inner.incarnation }
     }
 
-    /// Simulates a power failure. Every handle is dead until [`MemoryDisk::reincarnate`].
+    /// Simulates a power failure, which invalidates all handles. Call [`MemoryDisk::reincarnate`]
+    /// to get a new handle.
     pub fn crash(&self, rng: &mut impl Rng) {
         let mut inner = self.inner.lock();
         inner.incarnation += 1;
         inner.store.crash(rng);
     }
 
-    /// Simulates a power failure that keeps exactly the synced data.
+    /// Simulates a power failure in which all synced data survives and all unsynced data is lost.
     pub fn power_off(&self) {
         let mut inner = self.inner.lock();
         inner.incarnation += 1;
         inner.store.lose_unsynced();
     }
 
-    /// Makes syncs fail with EIO, or work again. Data of a failed sync is lost at the next crash.
+    /// Makes syncs fail with `EIO` while `failing` is `true`. No later sync can make the data of a
+    /// failed sync durable.
     pub fn fail_syncs(&self, failing: bool) {
         self.inner.lock().failing_syncs = failing;
     }
 
-    /// Makes syncs report success without making anything durable, or work again.
+    /// Makes syncs report success without persisting anything while `lying` is `true`.
     pub fn ignore_syncs(&self, lying: bool) {
         self.inner.lock().lying_syncs = lying;
     }
 
-    /// Sets the capacity in bytes. A full disk refuses writes.
+    /// Sets the disk capacity in bytes. Writes that would exceed it fail with `ENOSPC`.
     pub fn set_bytes_max(&self, bytes: Option<u64>) {
         self.inner.lock().bytes_max = bytes;
     }
 
-    /// Inverts bits of a durable byte. Returns false if there is no such byte.
+    /// Flips the bits selected by `mask` in the durable byte at offset `at`. Returns `false` if
+    /// that byte does not exist.
     pub fn flip(&self, path: &str, at: u64, mask: u8) -> bool {
         let mut inner = self.inner.lock();
         let store = &mut inner.store;
@@ -158,13 +162,13 @@ impl MemoryDisk {
         true
     }
 
-    /// Operations counted so far.
+    /// Returns the operation counts so far.
     pub fn counts(&self) -> DiskCounts {
         let inner = self.inner.lock();
         DiskCounts { syncs: inner.syncs, written_bytes: inner.written_bytes }
     }
 
-    /// Runs `work` if this handle's process is still alive.
+    /// Runs `work`, or fails if this handle belongs to a simulated process that has exited.
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
         let mut inner = self.inner.lock();
         if inner.incarnation != self.incarnation {
@@ -186,7 +190,8 @@ impl MemoryDisk {
         Ok(value)
     }
 
-    /// Waits for the duration of a sync. A stalled sync checks every 25 ms whether it may end.
+    /// Sleeps for the simulated duration of a sync. While syncs are stalled, this polls every 25 ms
+    /// until they are released.
     async fn wait_for_sync(&self) {
         const POLL_INTERVAL: Duration = Duration::from_millis(25);
         self.wait(|latency| latency.sync.clone()).await;
@@ -291,10 +296,11 @@ impl Disk for MemoryDisk {
 }
 
 fn eio() -> io::Error {
-    io::Error::other("EIO: the simulated disk fails its syncs")
+    io::Error::other("EIO: simulated sync failure")
 }
 
-/// An open file. Like on Unix, it lives as long as a handle to it, even if its names are removed.
+/// An open file. As on Unix, the file remains accessible through the handle after it has been
+/// unlinked.
 struct MemoryFile {
     disk: MemoryDisk,
     inode: u64,
@@ -320,7 +326,7 @@ impl MemoryFile {
         })
     }
 
-    /// Makes durable only what was written before the sync began.
+    /// Syncs a file. Only the writes that were made before the sync began become durable.
     async fn flush(disk: MemoryDisk, inode: u64) -> io::Result<()> {
         let count = disk.with(|inner| Ok(inner.store.inodes.get(&inode).map_or(0, |inode| inode.pending.len())))?;
         disk.wait_for_sync().await;
@@ -385,10 +391,10 @@ impl File for MemoryFile {
     }
 }
 
-/// Number of latest changes of a [`MemoryKv`] that a crash may undo.
+/// Maximum number of recent changes to a [`MemoryKv`] that a crash can roll back.
 const KV_RECENT_MAX: usize = 1_024;
 
-/// A map in memory. Like sled's, it may lose its latest changes in a crash.
+/// An in-memory key-value store. Like sled, it can lose its most recent changes in a crash.
 #[derive(Default)]
 pub struct MemoryKv {
     inner: Mutex<KvInner>,
@@ -397,17 +403,18 @@ pub struct MemoryKv {
 #[derive(Default)]
 struct KvInner {
     map: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Key and previous value of the latest changes.
+    /// Undo log with the key and previous value of each recent change.
     recent: std::collections::VecDeque<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl MemoryKv {
-    /// An empty map.
+    /// Creates an empty store.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Undoes some of the latest changes. Once in eight times, forgets everything.
+    /// Simulates a crash by rolling back a random number of the most recent changes. With a
+    /// probability of 1 in 8, all data is lost instead.
     pub fn crash(&self, rng: &mut impl Rng) {
         let mut inner = self.inner.lock();
         if rng.random_ratio(1, 8) {
@@ -425,7 +432,7 @@ impl MemoryKv {
         inner.recent.clear();
     }
 
-    /// Forgets everything, as if an operator had removed the directory.
+    /// Deletes all data, as if an operator had removed the store's directory.
     pub fn clear(&self) {
         *self.inner.lock() = KvInner::default();
     }

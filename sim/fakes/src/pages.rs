@@ -1,7 +1,8 @@
-//! Sparse bytes: a page of zeros takes no memory, and copies share their pages.
+//! Sparse, copy-on-write storage for file contents. Pages of zeros take no memory, and clones share
+//! their pages.
 //!
-//! Many simulated nodes with zero-filled log segments would not fit in memory otherwise. Crash
-//! tests also copy the disk after every write.
+//! Without this, many simulated nodes with zero-filled log segments would not fit in memory. Cheap
+//! clones also matter because crash tests copy the disk after every write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +18,13 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Length in bytes.
+    /// Returns the length in bytes.
     pub(super) fn len(&self) -> u64 {
         self.length
     }
 
-    /// Copies the bytes at `at` into `buffer`. Reads zeros past the end.
+    /// Copies the bytes at offset `at` into `buffer`. Bytes past the end of the file are read as
+    /// zeros.
     pub(super) fn read(&self, at: u64, buffer: &mut [u8]) {
         for (page, within, part) in spans(at, buffer.len()) {
             let source = self.pages.get(&page).map_or(&ZEROS, |page| page.as_ref());
@@ -31,7 +33,7 @@ impl Pages {
         }
     }
 
-    /// Reads like [`Pages::read`], into a new buffer.
+    /// Works like [`Pages::read`], but returns a new buffer.
     pub(super) fn copy(&self, at: u64, length: usize) -> Vec<u8> {
         let mut buffer = Vec::with_capacity(length);
         for (page, within, part) in spans(at, length) {
@@ -41,7 +43,7 @@ impl Pages {
         buffer
     }
 
-    /// Writes `data` at `at`. Grows the file if needed.
+    /// Writes `data` at offset `at`, extending the file if necessary.
     pub(super) fn write(&mut self, at: u64, data: &[u8]) {
         for (page, within, part) in spans(at, data.len()) {
             let data = &data[part];
@@ -54,7 +56,7 @@ impl Pages {
         self.length = self.length.max(at + data.len() as u64);
     }
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file or extends it with zeros.
     pub(super) fn set_len(&mut self, length: u64) {
         if length < self.length {
             let kept = (length % PAGE as u64) as usize;
@@ -70,8 +72,8 @@ impl Pages {
     }
 }
 
-/// Splits a range of `length` bytes at `at` by page. Yields page number, offset within the page and
-/// range within the buffer.
+/// Splits the `length` bytes at offset `at` on page boundaries. Each item consists of the page
+/// number, the offset within that page, and the corresponding range in the caller's buffer.
 fn spans(at: u64, length: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

@@ -1,9 +1,9 @@
-//! State of a simulated disk: durable bytes, writes that are not durable yet, and the same for
-//! names.
+//! The state of a simulated disk: durable file contents and directory entries, and the unsynced
+//! changes to both.
 //!
-//! A crash decides separately about every un-synced write and name. This is harsher than a
-//! journaling file system, which keeps some order. Code that survives this survives such a file
-//! system.
+//! In a crash, each unsynced write and directory change is kept or lost independently. This is
+//! stricter than a journaling file system, which preserves some ordering, so code that tolerates
+//! this model also tolerates such a file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,27 +15,28 @@ use rand::{Rng, RngExt};
 
 use super::pages::Pages;
 
-/// Bytes that a disk writes completely or not at all.
+/// Sector size in bytes. A sector is the largest unit that a disk writes atomically.
 pub(super) const SECTOR: u64 = 512;
 
-/// A change of a file that is only in the page cache.
+/// A change to a file that exists only in the page cache.
 #[derive(Clone)]
 pub(super) enum Change {
-    /// Bytes at a position.
+    /// A write of `data` at offset `at`.
     Write { at: u64, data: Bytes },
-    /// A new length.
+    /// A change of the file length.
     SetLen(u64),
 }
 
-/// A change, and whether a failed sync has dropped it. A dropped change stays visible until the
-/// crash, but no later sync can make it durable. Linux treats dirty pages this way after an error.
+/// An unsynced change, and whether a failed sync has dropped it. A dropped change remains visible
+/// until the next successful sync or crash, and never becomes durable through a sync. This models
+/// how Linux treats dirty pages after an fsync error.
 #[derive(Clone)]
 pub(super) struct Pending {
     pub(super) change: Change,
     pub(super) dropped: bool,
 }
 
-/// A file without its names.
+/// The contents of a file, independent of the paths that refer to it.
 #[derive(Clone, Default)]
 pub(super) struct Inode {
     pub(super) durable: Pages,
@@ -50,7 +51,8 @@ impl Inode {
         })
     }
 
-    /// Content as a running process sees it: the durable bytes with the pending changes applied.
+    /// Reads the contents as a running process sees them, with the pending changes applied on top
+    /// of the durable bytes.
     pub(super) fn read(&self, at: u64, length: usize) -> Bytes {
         let length = length.min(usize::try_from(self.len().saturating_sub(at)).unwrap_or(usize::MAX));
         let mut buffer = self.durable.copy(at, length);
@@ -74,7 +76,8 @@ impl Inode {
         buffer.into()
     }
 
-    /// Makes the first `count` pending changes durable, except those that a failed sync dropped.
+    /// Makes the first `count` pending changes durable, skipping any change that a failed sync has
+    /// dropped.
     pub(super) fn settle(&mut self, count: usize) {
         let count = count.min(self.pending.len());
         let later = self.pending.split_off(count);
@@ -92,7 +95,8 @@ impl Inode {
         }
     }
 
-    /// Decides what becomes of each pending change in a crash.
+    /// Simulates a crash by randomly losing, keeping or tearing each pending change, sometimes in a
+    /// different order.
     fn crash(&mut self, rng: &mut impl Rng) {
         let mut pending = std::mem::take(&mut self.pending);
         if rng.random_ratio(1, 4) {
@@ -108,8 +112,8 @@ impl Inode {
         }
     }
 
-    /// Keeps some sectors of a write: the first ones, or a random selection. With `garbage`, a few
-    /// contain noise.
+    /// Simulates a torn write by persisting either a prefix or a random subset of its sectors. If
+    /// `garbage` is set, some sectors are filled with random bytes.
     fn tear(&mut self, at: u64, data: &Bytes, garbage: bool, rng: &mut impl Rng) {
         let parts = sectors(at, data);
         let beginning = rng.random_bool(0.5).then(|| rng.random_range(0..=parts.len()));
@@ -125,7 +129,7 @@ impl Inode {
     }
 }
 
-/// Sectors of a write. Each reaches the disk independently.
+/// Splits a write on sector boundaries. Each piece can reach the disk independently of the others.
 pub(super) fn sectors(at: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
     let mut parts = Vec::new();
     let mut done = 0;
@@ -138,14 +142,14 @@ pub(super) fn sectors(at: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
     parts
 }
 
-/// A change of names that is not durable yet.
+/// A change to a directory entry that is not yet durable.
 #[derive(Clone)]
 pub(super) enum DirectoryChange {
-    /// A new file got this name.
+    /// A file was created at `path`.
     Created { path: String, inode: u64 },
-    /// A file got a new name and replaced any file of that name.
+    /// A file was renamed, replacing any existing file at `to`.
     Renamed { from: String, to: String, inode: u64 },
-    /// A name was removed.
+    /// The directory entry at `path` was removed.
     Removed { path: String },
 }
 
@@ -175,12 +179,12 @@ impl DirectoryChange {
     }
 }
 
-/// The directory part of a path; empty for the root.
+/// Returns the parent directory of a path. The root directory is the empty string.
 pub(super) fn directory(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-/// Everything on one disk.
+/// The complete state of one disk.
 #[derive(Clone, Default)]
 pub(super) struct Store {
     pub(super) inodes: BTreeMap<u64, Inode>,
@@ -217,7 +221,8 @@ impl Store {
         inside.map(|path| path.rsplit('/').next().unwrap_or(path).to_owned()).collect()
     }
 
-    /// Directories are durable at once, as the trait requires.
+    /// Creates a directory and its parents. They are durable immediately, as the `Disk` trait
+    /// requires.
     pub(super) fn create_dir(&mut self, dir: &str) {
         let mut path = dir;
         while !path.is_empty() {
@@ -233,12 +238,12 @@ impl Store {
         synced.iter().for_each(|naming| naming.apply(&mut self.durable_names));
     }
 
-    /// Bytes in files, as a running process sees them.
+    /// Returns the combined size of all files in bytes, including unsynced changes.
     pub(super) fn used_bytes(&self) -> u64 {
         self.names.values().filter_map(|inode| self.inodes.get(inode)).map(Inode::len).sum()
     }
 
-    /// Simulates a power failure: each un-synced change is lost, kept or damaged at random.
+    /// Simulates a power failure in which each unsynced change is randomly lost, kept or corrupted.
     pub(super) fn crash(&mut self, rng: &mut impl Rng) {
         for naming in std::mem::take(&mut self.namings) {
             if rng.random_bool(0.5) {
@@ -249,22 +254,23 @@ impl Store {
         self.restart();
     }
 
-    /// Simulates a power failure that loses exactly the un-synced changes.
+    /// Simulates a power failure in which all unsynced changes are lost.
     pub(super) fn lose_unsynced(&mut self) {
         self.namings.clear();
         self.inodes.values_mut().for_each(|inode| inode.pending.clear());
         self.restart();
     }
 
-    /// Restores the state after a crash: only durable names remain, and files without a name are
-    /// gone.
+    /// Resets the directory entries to their durable state after a crash, and deletes the files
+    /// that no entry refers to.
     pub(super) fn restart(&mut self) {
         self.names = self.durable_names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         self.inodes.retain(|inode, _| named.contains(inode));
     }
 
-    /// The disk after a crash that keeps exactly the chosen changes.
+    /// Returns the state of the disk after a crash in which only the unsynced changes in `kept`
+    /// survive.
     pub(super) fn resolved(&self, kept: &[Unit]) -> Store {
         let mut store = self.clone();
         store.namings.clear();
@@ -283,14 +289,15 @@ impl Store {
         store
     }
 
-    /// Un-synced changes in order, split into units that a crash may keep or lose separately.
+    /// Returns the unsynced changes in order, split into units that a crash can keep or lose
+    /// independently.
     pub(super) fn units(&self) -> Vec<Unit> {
         let mut units: Vec<Unit> = self.namings.iter().cloned().map(|naming| Unit::Name(Arc::new(naming))).collect();
         for (inode, file) in &self.inodes {
             for pending in &file.pending {
                 match &pending.change {
-                    // A write of zeros (a file being prepared) is one unit, since its sectors do
-                    // not differ.
+                    // Split a write into sectors unless it is all zeros (file preallocation). A
+                    // write of zeros is treated as one unit, because its sectors are identical.
                     Change::Write { at, data } if data.iter().any(|byte| *byte != 0) => {
                         let parts = sectors(*at, data).into_iter();
                         units.extend(
@@ -305,11 +312,11 @@ impl Store {
     }
 }
 
-/// The smallest change that a crash keeps or loses.
+/// The smallest change that a crash can keep or lose independently.
 #[derive(Clone)]
 pub(super) enum Unit {
-    /// Change of a name.
+    /// A change to a directory entry.
     Name(Arc<DirectoryChange>),
-    /// One sector of a write, or a new length.
+    /// One sector of a write, or a change of the file length.
     Data { inode: u64, change: Change },
 }

@@ -13,7 +13,7 @@ fn rng(seed: u64) -> ChaCha12Rng {
 }
 
 #[tokio::test]
-async fn what_was_synced_survives_every_crash_and_the_rest_may_not() {
+async fn synced_data_survives_every_crash_and_unsynced_data_may_be_lost() {
     let mut lost = 0;
     let mut kept = 0;
     let mut torn = 0;
@@ -52,7 +52,7 @@ async fn a_name_is_durable_only_after_its_directory_is_synced() {
 }
 
 #[tokio::test]
-async fn replacing_a_file_leaves_the_old_or_the_new_whole() {
+async fn a_crash_while_replacing_a_file_leaves_the_old_or_new_version_intact() {
     let images = Arc::new(Mutex::new(Vec::new()));
     let disk = MemoryDisk::new();
     disk.create_dir("d").await.unwrap();
@@ -71,7 +71,7 @@ async fn replacing_a_file_leaves_the_old_or_the_new_whole() {
 }
 
 #[tokio::test]
-async fn the_same_seed_makes_the_same_crash() {
+async fn the_same_seed_reproduces_the_same_crash() {
     let run = |seed| async move {
         let disk = MemoryDisk::new();
         let one = file(&disk, "one").await;
@@ -100,7 +100,7 @@ async fn a_failed_sync_loses_its_writes_even_if_a_later_one_succeeds() {
 }
 
 #[tokio::test]
-async fn a_full_disk_and_a_lying_disk_can_be_played() {
+async fn a_full_disk_and_ignored_syncs_can_be_simulated() {
     let disk = MemoryDisk::new();
     let one = file(&disk, "one").await;
     disk.sync_dir("").await.unwrap();
@@ -118,7 +118,7 @@ async fn a_full_disk_and_a_lying_disk_can_be_played() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sync_takes_its_time_and_covers_what_came_before_it() {
+async fn a_sync_has_latency_and_persists_only_earlier_writes() {
     let disk = MemoryDisk::new();
     let clock = Arc::new(RealClock::new());
     let one = file(&disk, "one").await;
