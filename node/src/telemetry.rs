@@ -74,6 +74,8 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use nethical_os::quic::TransportCounts;
+    use nethical_protocol::decision::Verdict;
+    use nethical_protocol::request::Mode;
 
     use super::*;
 
@@ -81,7 +83,7 @@ mod tests {
     fn every_promised_name_is_rendered() {
         start_metrics("test").expect("one recorder a process");
         start_metrics("test").expect("again changes nothing");
-        metrics::Batch::start("test").finish(std::iter::empty());
+        metrics::Batch::start("test").finish(std::iter::once((Mode::Enforce, Ok(Verdict::Allow))));
         metrics::touch();
         process::watch_storage(std::env::temp_dir());
         ::metrics::counter!(TransportCounts::METRICS[0].0).increment(1);
