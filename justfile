@@ -1,4 +1,4 @@
-# Common commands. `just` alone lists them. CI runs .ci/run.
+# Common development commands. Run `just` to list them. CI runs .ci/run instead.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
@@ -6,7 +6,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
 default:
     @just --list
 
-# Check formatting, lints, documentation and the quick tests; change nothing.
+# Check formatting, lints and documentation, and run the quick tests, without modifying any source files.
 verify:
     sdk/test
     cargo fmt --all --check
@@ -23,7 +23,7 @@ docs: commands
     npm ci --silent --ignore-scripts --no-audit --no-fund --prefix node/console
     npm run --silent docs --prefix node/console
 
-# Build the binary for shipping, into target/dist.
+# Build the binary for distribution in target/dist.
 dist: commands
     NETHICAL_REQUIRE_CONSOLE=1 cargo build --profile dist --locked --no-default-features
 
@@ -31,24 +31,24 @@ dist: commands
 coverage:
     .ci/coverage
 
-# Rewrite what tools can rewrite.
+# Apply automatic lint fixes and format the code.
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# Check licences, bans and advisories of dependencies (needs cargo-deny and its network access).
+# Check dependencies for licences, banned crates and advisories (requires cargo-deny and network access).
 deny:
     cargo deny check
 
-# Write what the program is made of to sbom.json, as CycloneDX (needs syft).
+# Write a CycloneDX software bill of materials to sbom.json (requires syft).
 sbom:
     syft scan file:Cargo.lock --output cyclonedx-json=sbom.json
 
-# Test the SDKs for Python and TypeScript. `just sdk frameworks` tests the adapters in the frameworks' own runtimes as well.
+# Test the Python and TypeScript SDKs. `just sdk frameworks` also tests the agent framework adapters.
 sdk *args:
     sdk/test {{args}}
 
-# Build a wheel and an npm package, both with the `nethical` binary, into target/packages. Publishes nothing.
+# Build a wheel and an npm package with the `nethical` binary in target/packages, without publishing them.
 packages binary='target/dist/nethical':
     sdk/packages {{binary}}
 
@@ -56,29 +56,30 @@ packages binary='target/dist/nethical':
 fuzz *args:
     tests/fuzz/run {{args}}
 
-# Send hostile inputs to all ports of a cluster on this machine. Needs tests/hostile/requirements.txt.
+# Send malicious input to all ports of a local cluster (requires tests/hostile/requirements.txt).
 hostile inputs='1000000':
     cargo build --release --locked
     python3 tests/hostile/run.py target/release/nethical --inputs {{inputs}}
 
-# Measure what one tenant can do to a node and to its neighbours. Needs the same, and a quiet machine.
+# Measure one tenant's impact on a node and on other tenants (requires the packages for `hostile` and an idle host).
 isolation:
     cargo build --release --locked
     python3 tests/hostile/memory.py target/release/nethical
     python3 tests/hostile/floods.py target/release/nethical
 
-# A three-region cluster on this machine, until Ctrl-C.
+# Run a local three-region cluster until Ctrl-C is pressed.
 dev *args:
     cargo run -- dev {{args}}
 
-# See it work: verdicts, a hijack, an approval, a budget, a killed leader, a verified proof.
+# Run the demo: verdicts, a prompt injection, an approval, a budget, a leader failover and an audit proof.
 demo *args:
     cargo run -- demo {{args}}
 
-# `bench` measures what the README states, with its conditions; about five minutes (bench 20 for a short run). `bench audit [RECORDS]`
-# measures the audit trail on a million records, `bench audit-10m` on ten million; they say how much of the disk they want.
-# `bench evaluation` measures detectors, policy and the ledger without a cluster.
-# Measure a cluster, or one of: audit, audit-10m, evaluation.
+# `bench` reproduces the measurements in the README and prints their conditions. It takes about five
+# minutes; use `bench 20` for a short run. `bench audit [RECORDS]` benchmarks the audit trail with a million
+# records by default, and `bench audit-10m` with ten million. Both print how much disk space they need.
+# `bench evaluation` benchmarks the detectors, policy evaluation and the ledger without a cluster.
+# Benchmark a cluster, or run one of these benchmarks: audit, audit-10m, evaluation, sums.
 bench what='' *args:
     case '{{what}}' in \
       audit) cargo bench --locked -p nethical-cluster --bench audit -- {{ if args == '' { '1000000' } else { args } }} ;; \
@@ -88,11 +89,11 @@ bench what='' *args:
       *) cargo run --release --quiet -p nethical-tests --bin bench -- {{what}} {{args}} ;; \
     esac
 
-# Run the cluster's code in a fake world (sim/README.md).
+# Run the deterministic simulator (see sim/README.md).
 sim *args:
     cargo run --quiet --locked --config .config/sim.toml --package nethical-sim --features probes -- {{args}}
 
-# Test a cluster by faults (chaos/README.md): just chaos run --plan kill-leaders --minutes 5
+# Inject faults into a real cluster (see chaos/README.md): just chaos run --plan kill-leaders --minutes 5
 chaos *args:
     cargo build --quiet --release --locked -p nethical -p nethical-chaos
     target/release/nethical-chaos {{args}}
