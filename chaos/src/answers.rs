@@ -1,5 +1,5 @@
-//! The clients' view of a run: latency and failures, as a whole, in calm times and during each
-//! step.
+//! Computes the latency and the failures that clients observed: over the whole run, in steady state
+//! (outside of any step), and during each step.
 
 use std::io::Read;
 
@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::Done;
 
-/// Maximum number of sections of the curve.
+/// Maximum number of time intervals in the latency chart.
 const SECTIONS_MAX: i64 = 300;
 
-/// A row that `nethical load --out` has written.
+/// A row of the CSV file that `nethical load --out` writes.
 #[derive(Deserialize)]
 struct Row {
-    /// Time of the answer, as in RFC 3339.
+    /// Time of the response, in RFC 3339 format.
     timestamp: String,
     latency_ms: f64,
     status: String,
 }
 
-/// The answers of a period.
+/// Request counts and latency percentiles for one period of a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Period {
     /// Number of requests.
@@ -29,45 +29,45 @@ pub struct Period {
     pub failed: u64,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
-    /// 95th percentile.
+    /// 95th percentile of the latency, in milliseconds.
     pub p95_ms: f64,
-    /// 99th percentile.
+    /// 99th percentile of the latency, in milliseconds.
     pub p99_ms: f64,
-    /// Longest wait for an answer.
+    /// Maximum latency, in milliseconds.
     pub worst_ms: f64,
 }
 
-/// The worst of a short section of the run.
+/// The maximum latency and the failures in one time interval of the latency chart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Section {
-    /// Longest wait for an answer, in milliseconds.
+    /// Maximum latency, in milliseconds.
     pub worst_ms: f64,
     /// Number of requests that ended without a decision.
     pub failed: u64,
 }
 
-/// All answers of a run.
+/// Statistics about the responses that clients received during a run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Answers {
-    /// The whole run.
+    /// All requests of the run.
     pub all: Period,
-    /// Requests that no step overlapped.
+    /// Requests in steady state, which means that they did not overlap with any step.
     pub calm: Period,
-    /// Requests during all steps that moved groups.
+    /// Requests during steps that move partitions between nodes.
     pub moving: Period,
-    /// Requests during all steps that are outages.
+    /// Requests during steps that cause an expected outage.
     pub outages: Period,
-    /// Requests during each step.
+    /// Requests during each step, in the order of the steps.
     pub steps: Vec<Period>,
-    /// Time of the first answer, in milliseconds since 1970.
+    /// Time of the first response, in milliseconds since the Unix epoch.
     pub from_ms: i64,
-    /// Length of a section, in milliseconds.
+    /// Length of each interval in `curve`, in milliseconds.
     pub section_ms: i64,
-    /// The run in sections of equal length.
+    /// The data of the latency chart: the run divided into intervals of equal length.
     pub curve: Vec<Section>,
 }
 
-/// Latencies that are being collected.
+/// Collects the latencies and failures from which a [`Period`] is computed.
 #[derive(Default)]
 struct Samples {
     latencies_ms: Vec<f32>,
@@ -83,7 +83,8 @@ impl Samples {
     fn finish(mut self) -> Period {
         self.latencies_ms.sort_by(f32::total_cmp);
         let all = &self.latencies_ms;
-        // The nearest rank: the smallest latency that this share of the requests did not exceed.
+        // Nearest-rank method: a percentile is the smallest latency that the given percentage of
+        // requests did not exceed.
         let rank = |percent: usize| all.get((all.len() * percent).div_ceil(100).max(1) - 1);
         let at = |percent| rank(percent).copied().map_or(0.0, f64::from);
         let p50_ms = at(50);
@@ -94,17 +95,18 @@ impl Samples {
     }
 }
 
-/// Reads the rows of some clients, and sorts them by the steps. The steps must be in the order of
-/// time.
+/// Reads the CSV files of one or more clients and groups their requests by step. `steps` must be in
+/// chronological order.
 ///
-/// A request belongs to the last step that overlapped it, because it may have waited for that step.
+/// A request is attributed to the last step that overlapped with it, because that step may have
+/// delayed the request.
 pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
     let [mut all, mut calm, mut moving, mut outages]: [Samples; 4] = Default::default();
     let mut during: Vec<Samples> = steps.iter().map(|_| Samples::default()).collect();
     let mut points = Vec::new();
     for row in files.into_iter().flat_map(|file| csv::Reader::from_reader(file).into_deserialize::<Row>()) {
-        let Row { timestamp, latency_ms, status } = row.context("reading the answers")?;
-        let answered: jiff::Timestamp = timestamp.parse().context("reading the time of an answer")?;
+        let Row { timestamp, latency_ms, status } = row.context("reading the responses")?;
+        let answered: jiff::Timestamp = timestamp.parse().context("parsing the timestamp of a response")?;
         let answered_ms = answered.as_millisecond();
         let is_failed = status != "success";
         let sent_ms = answered_ms - latency_ms as i64;
@@ -126,7 +128,8 @@ pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
     Ok(Answers { all, calm, moving, outages, steps, from_ms, section_ms, curve })
 }
 
-/// Returns the time of the first answer, the length of a section, and all sections.
+/// Divides the run into intervals for the latency chart. Returns the time of the first response,
+/// the interval length in milliseconds, and the intervals.
 fn curve(points: &[(i64, f32, bool)]) -> (i64, i64, Vec<Section>) {
     let times = || points.iter().map(|(at_ms, ..)| *at_ms);
     let (Some(from_ms), Some(until_ms)) = (times().min(), times().max()) else { return (0, 1_000, Vec::new()) };
@@ -162,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_belongs_to_the_step_that_it_may_have_waited_for() {
+    fn a_request_is_attributed_to_the_last_step_that_overlapped_it() {
         let answers =
             rows(&[("05.0", "4.000", "success"), ("12.5", "2000.000", "success"), ("16.0", "3000.000", "error")]);
         let other = rows(&[("19.9", "5.000", "success")]);
@@ -176,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn no_answers_are_no_error() {
+    fn a_file_without_responses_is_not_an_error() {
         let answers = read(vec![rows(&[]).as_bytes()], &[]).expect("a header is enough");
         assert_eq!(answers.all, Period::default());
         assert!(answers.curve.is_empty());
     }
 
     #[test]
-    fn percentiles_are_those_of_the_nearest_rank() {
+    fn percentiles_use_the_nearest_rank_method() {
         let mut collected = Samples::default();
         (1..=200).rev().for_each(|latency| collected.add(f64::from(latency), false));
         let Period { p50_ms, p95_ms, p99_ms, worst_ms, .. } = collected.finish();

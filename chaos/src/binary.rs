@@ -1,4 +1,4 @@
-//! Runs commands of the `nethical` binary, as an operator types them.
+//! Runs the `nethical` binary with the same commands that an operator would use.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,45 +11,46 @@ use nethical_launcher::process::clear_inherited_settings;
 
 use crate::names::Names;
 
-/// Starts its arguments as a program for which a write beyond the limit of file sizes is an error.
-/// Without this, such a write would end the program by a signal.
+/// A shell script that runs its arguments with SIGXFSZ ignored. A write beyond the file size limit
+/// then returns an error instead of killing the process.
 const WITHOUT_SIGNAL: &str = "trap '' XFSZ; exec \"$@\"";
 
 /// The binary under test.
 #[derive(Debug, Clone)]
 pub struct Binary {
     path: PathBuf,
-    /// Administrators' token of the cluster; empty before it is bootstrapped.
+    /// The cluster's admin token. Empty until the cluster is bootstrapped.
     token: String,
-    /// Names that all its processes know.
+    /// Host names that every process started from this binary can resolve.
     names: Option<Names>,
 }
 
-/// The end of a command.
+/// The result of a finished command.
 #[derive(Debug)]
 pub struct Answer {
-    /// Exit code; -1 if a signal ended the command.
+    /// The exit code, or -1 if the command was terminated by a signal.
     pub code: i32,
-    /// JSON that the command printed; `null` if it printed none.
+    /// The JSON that the command printed, or `null` if it printed no valid JSON.
     pub value: Value,
-    /// Reason of a failure; empty after a success.
+    /// The error message. Empty if the command succeeded.
     pub why: String,
 }
 
 impl Binary {
-    /// Returns the binary at `path`, or the one beside this program.
+    /// Locates the binary at `path`. If `path` is `None`, looks for `nethical` in the directory of
+    /// the current executable.
     pub fn find(path: Option<&Path>) -> anyhow::Result<Self> {
         let path = match path {
             Some(path) => path.to_owned(),
-            None => std::env::current_exe().context("finding this program")?.with_file_name("nethical"),
+            None => std::env::current_exe().context("locating the current executable")?.with_file_name("nethical"),
         };
-        ensure!(path.is_file(), "there is no nethical binary at {}; name it with --binary", path.display());
-        // A path without a directory would be looked up in PATH.
-        let path = path.canonicalize().with_context(|| format!("finding {}", path.display()))?;
+        ensure!(path.is_file(), "no nethical binary at {}; specify its path with --binary", path.display());
+        // Make the path absolute, because a bare file name would be looked up in `PATH`.
+        let path = path.canonicalize().with_context(|| format!("resolving {}", path.display()))?;
         Ok(Self { path, token: String::new(), names: None })
     }
 
-    /// Lets all further processes know these names.
+    /// Makes these host names resolvable in all processes that are started from now on.
     pub fn use_names(&mut self, names: Names) {
         self.names = Some(names);
     }
@@ -60,19 +61,21 @@ impl Binary {
         command
     }
 
-    /// Uses the token for all further commands.
+    /// Sets the token that all later commands authenticate with.
     pub fn authorise(&mut self, token: &str) {
         self.token = token.trim().to_owned();
     }
 
-    /// Returns a command that runs a node. Its environment has no settings of this user.
+    /// Returns a command that runs a node. The node does not inherit Nethical settings from the
+    /// user's environment.
     pub fn node(&self) -> Command {
         let mut command = self.program(Path::new("sh"));
         command.args(["-c", WITHOUT_SIGNAL, "sh"]).arg(&self.path).arg("node");
         command
     }
 
-    /// Returns a command that is a client of these HTTP listeners, separated by commas.
+    /// Returns a client command that connects to `servers`, a comma-separated list of HTTP
+    /// endpoints.
     pub fn client(&self, servers: &str) -> tokio::process::Command {
         let mut command = tokio::process::Command::from(self.program(&self.path));
         if !servers.is_empty() {
@@ -85,12 +88,13 @@ impl Binary {
         command
     }
 
-    /// Runs a command to its end, at most for the given time.
+    /// Runs a client command with `-o json` and waits for it to exit. Fails if the command cannot
+    /// be started or takes longer than `within`. A nonzero exit code is not an error.
     pub async fn run_command(&self, server: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
         let command_line = || format!("nethical {}", arguments.join(" "));
         let output = self.client(server).args(arguments).args(["-o", "json"]).output();
         let output = tokio::time::timeout(within, output).await;
-        let output = output.with_context(|| format!("{} takes more than {} s", command_line(), within.as_secs()))?;
+        let output = output.with_context(|| format!("{} timed out after {} s", command_line(), within.as_secs()))?;
         let output = output.with_context(command_line)?;
         let code = output.status.code().unwrap_or(-1);
         let value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -100,14 +104,14 @@ impl Binary {
 }
 
 impl Answer {
-    /// Returns the JSON of a command that succeeded.
+    /// Returns the command's JSON output, or an error if its exit code was not 0.
     pub fn into_json(self) -> anyhow::Result<Value> {
         ensure!(self.code == 0, "{} (exit code {})", self.why, self.code);
         Ok(self.value)
     }
 }
 
-/// Returns the error in the last line of a command's standard error.
+/// Extracts the error message from the last non-empty line of a command's standard error.
 fn reason(words: &[u8]) -> String {
     let words = String::from_utf8_lossy(words);
     let last = words.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no reason was given");
@@ -120,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_of_a_failure_is_found_in_json_and_in_text() {
+    fn the_error_message_is_extracted_from_json_and_from_plain_text() {
         assert_eq!(reason(b"a remark\n{\"error\":\"no quorum\",\"exit\":10}\n"), "no quorum");
         assert_eq!(reason(b"a remark\nerror: no quorum\n\n"), "error: no quorum");
         assert_eq!(reason(b""), "no reason was given");

@@ -1,6 +1,7 @@
-//! Wall clocks that a run can move, one for each node. The machine's clock is not changed.
+//! Gives each node its own wall clock, which a run can skew without changing the host's clock.
 //!
-//! This needs libfaketime. Monotonic clocks stay true, as they do when a time server is wrong.
+//! This requires libfaketime. Monotonic clocks are not affected, just as when a time server reports
+//! the wrong time.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::path::{Path, PathBuf};
@@ -8,47 +9,49 @@ use std::process::Command;
 
 use anyhow::Context;
 
-/// Directories that have the library, directly or in a subdirectory for the architecture.
+/// Directories that are searched for libfaketime, along with their per-architecture subdirectories.
 const PREFIXES: [&str; 3] = ["/usr/lib", "/usr/lib64", "/usr/local/lib"];
-/// The library's variant for programs with threads.
+/// The thread-safe variant of libfaketime.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// The clocks of all nodes.
+/// The wall clocks of all nodes.
 #[derive(Debug)]
 pub struct Clocks {
     library: PathBuf,
     directory: PathBuf,
-    /// Ids of all processes that were started with the library.
+    /// Ids of all processes that were started with libfaketime preloaded.
     users: Vec<u32>,
 }
 
 impl Clocks {
-    /// Finds the library. The clocks' offsets will be in files of this directory.
+    /// Locates libfaketime, and fails if it is not installed. The clock offsets will be stored as
+    /// files in `directory`.
     pub fn find(directory: &Path) -> anyhow::Result<Self> {
         let below = |prefix| std::fs::read_dir(prefix).into_iter().flatten().flatten().map(|entry| entry.path());
         let places = PREFIXES.into_iter().flat_map(|prefix| below(prefix).chain([prefix.into()]));
         let library = places.map(|place| place.join(LIBRARY)).find(|library| library.is_file());
-        let library = library.context("the plan moves clocks, and libfaketime is not installed")?;
+        let library = library.context("the plan skews clocks, which requires libfaketime; install it first")?;
         Ok(Self { library, directory: directory.to_owned(), users: Vec::new() })
     }
 
-    /// Sets a node's clock ahead of the machine's. A running node follows within two seconds.
+    /// Sets the clock of node `id` to `ahead_s` seconds ahead of the host's clock. A running node
+    /// picks up the change within two seconds.
     pub fn set(&self, id: u64, ahead_s: u64) -> anyhow::Result<()> {
-        // The library must never read half a file.
+        // Write a temporary file and rename it, so that libfaketime never reads a partial file.
         let draft = self.directory.join("clock-draft");
         std::fs::write(&draft, format!("+{ahead_s}\n")).context("setting a clock")?;
         std::fs::rename(draft, self.file(id)).context("setting a clock")
     }
 
-    /// Gives a command the clock of a node.
+    /// Configures a command to use the clock of node `id`.
     pub fn apply(&self, id: u64, command: &mut Command) -> anyhow::Result<()> {
         command.env("LD_PRELOAD", &self.library).env("FAKETIME_TIMESTAMP_FILE", self.file(id));
         command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         if self.file(id).exists() { Ok(()) } else { self.set(id, 0) }
     }
 
-    /// Notes a process that has the library. It leaves shared memory behind, which is removed
-    /// at the end.
+    /// Records a process that uses libfaketime. The library can leave shared memory objects behind,
+    /// so they are removed when this value is dropped.
     pub fn note_user(&mut self, process: u32) {
         self.users.push(process);
     }
@@ -62,7 +65,7 @@ impl Drop for Clocks {
     fn drop(&mut self) {
         for process in &self.users {
             for name in ["faketime_shm", "sem.faketime_sem"] {
-                // An error means that the library has removed it.
+                // Ignore errors: libfaketime may already have removed the object.
                 let _ = std::fs::remove_file(format!("/dev/shm/{name}_{process}"));
             }
         }

@@ -1,13 +1,13 @@
-//! A cluster of real nodes on this machine, bootstrapped and changed by the commands that operators
-//! use.
+//! A cluster of real node processes on the local host. It is bootstrapped and reconfigured with the
+//! same commands that operators use.
 //!
 //! ```text
-//! DIRECTORY/cluster-<n>/         what `nethical init` makes, with all nodes' directories; n counts restores
+//! DIRECTORY/cluster-<n>/         output of `nethical init`, with all node directories; n counts restores
 //! DIRECTORY/log-<k>              output of node k
-//! DIRECTORY/invitation-<port>    a node's invitation
-//! DIRECTORY/hosts                the nodes' names, if their addresses change
-//! DIRECTORY/clock-<k>            offset of node k's clock, if clocks move
-//! DIRECTORY/store/               the backup, if a step needs one
+//! DIRECTORY/invitation-<port>    invitation for a joining node
+//! DIRECTORY/hosts                host names of the nodes, if the plan changes their addresses
+//! DIRECTORY/clock-<k>            clock offset of node k, if the plan skews clocks
+//! DIRECTORY/store/               the backup store, if a step needs one
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
@@ -34,16 +34,16 @@ mod addresses;
 
 use addresses::{NodeAddresses, with_addresses};
 
-/// Time limit for a command that only asks.
+/// Timeout for an ordinary client command.
 pub const COMMAND_WAIT: Duration = Duration::from_secs(15);
-/// Time limit for a started node to become ready.
+/// How long a node may take to become ready after it is started.
 pub const READY_WAIT: Duration = Duration::from_secs(90);
-/// Time for a node to stop before it is killed.
+/// How long a node may take to shut down before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(10);
-/// Interval between two looks at a node.
+/// Interval at which a node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The cluster. Dropping it kills its processes.
+/// The cluster under test. Dropping it kills its processes.
 pub struct Fleet {
     binary: Binary,
     plan: Plan,
@@ -51,36 +51,37 @@ pub struct Fleet {
     members: BTreeMap<u64, Member>,
     /// Declared after `members`, so that the ports are released after the nodes have exited.
     ports: Ports,
-    /// Names of the nodes, if their addresses change.
+    /// Host names of the nodes. Set only if the plan changes their addresses.
     names: Option<Names>,
-    /// Number of changes of all addresses.
+    /// How many times the nodes have been moved to a new IP address.
     moves: u8,
-    /// Clocks of the nodes, if they move.
+    /// Wall clocks of the nodes. Set only if the plan skews clocks.
     clocks: Option<Clocks>,
     /// Addresses of the initial nodes.
     places: BTreeMap<u64, NodeAddresses>,
-    /// Number of times that restored nodes have taken the places of all.
+    /// How many times the cluster has been replaced by a restored one.
     generation: u32,
-    /// The restores so far.
+    /// The restores that have been performed so far.
     pub restores: Vec<Restore>,
 }
 
-/// A node that has not left.
+/// A node that is currently a member of the cluster.
 pub struct Member {
     /// `host:port` of the HTTP listener.
     http: String,
     location: Location,
     config: PathBuf,
-    /// Addresses at which it listens for HTTP, QUIC and other nodes, before all addresses change.
+    /// The node's original listen addresses for HTTP, QUIC and peer traffic. A `new-addresses` step
+    /// changes their IP address but keeps the ports.
     listen: [String; 3],
-    /// The node's process; `None` while it is stopped.
+    /// The node's process, or `None` if the node is stopped.
     pub process: Option<Process>,
-    /// The relay in front of its endpoint for other nodes, if the plan needs relays.
+    /// The relay in front of the node's peer endpoint, if the plan needs relays.
     pub relay: Option<Relay>,
 }
 
 impl Fleet {
-    /// Returns a cluster without nodes. The directory must exist.
+    /// Creates a cluster that has no nodes yet. `directory` must already exist.
     pub fn new(binary: Binary, plan: Plan, directory: &Path) -> Self {
         Self {
             binary,
@@ -149,7 +150,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Makes the files of the initial nodes.
+    /// Runs `nethical init` to create the files of the initial nodes.
     async fn init(&self) -> anyhow::Result<()> {
         let plan = &self.plan;
         let home = self.home();
@@ -160,13 +161,14 @@ impl Fleet {
         init.extend(placement.iter().map(String::as_str));
         init.extend(plan.survive.iter().flat_map(|survive| ["--survive", survive.as_str()]));
         if plan.needs_backup() {
-            std::fs::create_dir(&store).context("making the backup's store")?;
+            std::fs::create_dir(&store).context("creating the backup store")?;
             init.extend(["--backup", path(&store)?]);
         }
         self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().map(drop)
     }
 
-    /// Returns the arguments of `init` that say where the initial nodes are.
+    /// Returns the `init` arguments that specify the number, host, regions and zones of the initial
+    /// nodes.
     fn placement(&self) -> [String; 8] {
         let locations = (0..self.plan.nodes as usize).map(|index| self.plan.location(index));
         let (regions, zones): (Vec<_>, Vec<_>) = locations.map(|Location { region, zone }| (region, zone)).unzip();
@@ -181,17 +183,18 @@ impl Fleet {
         let mut command = self.binary.client("");
         command.arg("init").arg(self.next_home()).args(self.placement());
         command.arg("--restore").arg(self.store()).arg("--cluster").arg(self.home());
-        // A killed restore leaves its temporary files behind.
+        // A killed restore leaves temporary files behind, so keep them in the run's directory.
         command.env("TMPDIR", &self.directory);
         command
     }
 
-    /// Returns the directory for the next restored cluster.
+    /// Returns the directory into which the next restore writes the cluster.
     pub fn next_home(&self) -> PathBuf {
         self.directory.join(format!("cluster-{}", self.generation + 1))
     }
 
-    /// Lets the restored nodes take the places of the former ones, so that the load finds them.
+    /// Switches to the restored cluster. Its nodes reuse the addresses of the previous nodes, so
+    /// that the load generators can reach them.
     pub fn use_next_home(&mut self) -> anyhow::Result<()> {
         let home = self.next_home();
         self.generation += 1;
@@ -201,8 +204,8 @@ impl Fleet {
         self.write_addresses()
     }
 
-    /// Starts the relay in front of the initial node at `index`. A node calls others from the
-    /// address on which it listens for them, and so the relay knows how far away each caller is.
+    /// Starts the relay in front of the initial node at `index`. A node sends from its own peer
+    /// address, so the relay can identify each sender and apply the sender's round-trip time.
     async fn relay(&self, index: usize, listens: &[[String; 3]]) -> anyhow::Result<Relay> {
         let own = self.plan.location(index);
         let mut link = Link::default();
@@ -215,30 +218,31 @@ impl Fleet {
         Ok(Relay::start("127.0.0.1:0".parse()?, listens[index][2].parse()?, link).await?)
     }
 
-    /// Returns the nodes whose relays have seen no call from a node with a round trip, although the
-    /// plan has a table of them.
+    /// Returns the nodes for which the plan's round-trip times have had no effect, because their
+    /// relay has not received a datagram from any known peer address. The result is empty if the
+    /// plan has no round-trip times.
     pub fn without_distance(&self) -> Vec<u64> {
         let has_seen = |relay: &Relay| relay.counts().borrow().iter().any(|count| count.distant > 0);
         let without = self.members.iter().filter(|(_, member)| !member.relay.as_ref().is_some_and(has_seen));
         if self.plan.regions.have_round_trips() { without.map(|(id, _)| *id).collect() } else { Vec::new() }
     }
 
-    /// Returns the plan of the cluster.
+    /// Returns the plan that the cluster was created for.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// Returns the directory with the data of all nodes.
+    /// Returns the cluster directory, which contains the directories of all nodes.
     pub fn home(&self) -> PathBuf {
         self.directory.join(format!("cluster-{}", self.generation))
     }
 
-    /// Returns the directory with a node's data.
+    /// Returns the data directory of a node.
     pub fn data(&self, id: u64) -> PathBuf {
         self.home().join(format!("node-{id}/data"))
     }
 
-    /// Returns the directory with the backup.
+    /// Returns the directory of the backup store.
     pub fn store(&self) -> PathBuf {
         self.directory.join("store")
     }
@@ -248,13 +252,13 @@ impl Fleet {
         &self.binary
     }
 
-    /// Returns the ids of all nodes that have not left.
+    /// Returns the ids of all current members.
     pub fn ids(&self) -> Vec<u64> {
         self.members.keys().copied().collect()
     }
 
-    /// Returns the HTTP listeners of all nodes, separated by commas: those in the region first, and
-    /// then the nearest.
+    /// Returns the HTTP endpoints of all nodes as a comma-separated list. Nodes in `region` come
+    /// first, followed by the other nodes in order of round-trip time.
     pub fn servers(&self, region: &str) -> String {
         let mut members: Vec<&Member> = self.members.values().collect();
         members.sort_by_key(|member| {
@@ -264,22 +268,22 @@ impl Fleet {
         members.iter().map(|member| format!("http://{}", member.http)).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the HTTP listeners of all nodes.
+    /// Returns the HTTP endpoints of all nodes.
     pub fn listeners(&self) -> Vec<String> {
         self.members.values().map(|member| format!("http://{}", member.http)).collect()
     }
 
-    /// Returns a node.
+    /// Returns the member with this id, or an error if there is none.
     pub fn member(&mut self, id: u64) -> anyhow::Result<&mut Member> {
-        self.members.get_mut(&id).with_context(|| format!("there is no node {id}"))
+        self.members.get_mut(&id).with_context(|| format!("node {id} does not exist"))
     }
 
-    /// Returns the process of a node.
+    /// Returns the process of a node, or an error if the node is unknown or stopped.
     pub fn process(&mut self, id: u64) -> anyhow::Result<&mut Process> {
-        self.member(id)?.process.as_mut().with_context(|| format!("node {id} does not run"))
+        self.member(id)?.process.as_mut().with_context(|| format!("node {id} is not running"))
     }
 
-    /// Starts a node that does not run.
+    /// Starts a node that is not running. Does not wait for it to become ready.
     pub fn start(&mut self, id: u64) -> anyhow::Result<()> {
         let mut command = self.binary.node();
         let log = self.log(id);
@@ -298,9 +302,9 @@ impl Fleet {
         Ok(())
     }
 
-    /// Returns the clocks of the nodes.
+    /// Returns the wall clocks of the nodes, or an error if the plan does not skew clocks.
     pub fn clocks(&self) -> anyhow::Result<&Clocks> {
-        self.clocks.as_ref().context("the plan moves no clocks")
+        self.clocks.as_ref().context("the plan does not skew clocks")
     }
 
     /// Returns the `ip:port` on which a node listens for HTTP.
@@ -309,18 +313,20 @@ impl Fleet {
         Ok(with_host(&self.member(id)?.listen[0], &host))
     }
 
-    /// Returns the address on which all nodes listen.
+    /// Returns the IP address on which all nodes listen.
     pub fn address(&self) -> String {
         format!("127.0.0.{}", self.moves + 1)
     }
 
-    /// Gives all nodes another address with their next start.
+    /// Moves all nodes to the next loopback address. Their host names resolve to the new address
+    /// immediately, and each node listens on it after its next start.
     pub fn move_all(&mut self) -> anyhow::Result<()> {
-        self.moves = self.moves.checked_add(1).filter(|moves| *moves < 250).context("no address is left")?;
-        self.names.as_ref().context("the nodes have no names")?.resolve_to(&self.address())
+        self.moves = self.moves.checked_add(1).filter(|moves| *moves < 250).context("out of loopback addresses")?;
+        self.names.as_ref().context("the nodes have no host names")?.resolve_to(&self.address())
     }
 
-    /// Returns the nodes that have the same region or zone as a node, whichever `domain` selects.
+    /// Returns the nodes in the same failure domain as node `id`, including that node. `domain`
+    /// selects the region or the zone.
     pub fn neighbours(&mut self, id: u64, domain: fn(&Location) -> &String) -> anyhow::Result<Vec<u64>> {
         let own = domain(&self.member(id)?.location).clone();
         Ok(self.members.iter().filter(|(_, member)| *domain(&member.location) == own).map(|(id, _)| *id).collect())
@@ -330,16 +336,16 @@ impl Fleet {
         self.directory.join(format!("log-{id}"))
     }
 
-    /// Sends a command to the node.
+    /// Runs a client command against node `id`.
     pub async fn run_command(&self, id: u64, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
-        let member = self.members.get(&id).with_context(|| format!("there is no node {id}"))?;
+        let member = self.members.get(&id).with_context(|| format!("node {id} does not exist"))?;
         self.binary.run_command(&format!("http://{}", member.http), arguments, within).await
     }
 
-    /// Changes the rules, and repeats the command for up to [`READY_WAIT`] until the change is in force
-    /// everywhere.
+    /// Runs a command that changes the control state. The command is retried for up to
+    /// [`READY_WAIT`] until the change is enforced on all partitions.
     pub async fn change_rules(&self, id: u64, arguments: &[&str]) -> anyhow::Result<()> {
-        /// Exit code of a change that is accepted, but not yet confirmed.
+        /// Exit code of a command whose change was accepted but is not yet confirmed.
         const PENDING: i32 = 4;
         let begun = Instant::now();
         loop {
@@ -350,20 +356,21 @@ impl Fleet {
         }
     }
 
-    /// Returns a running node that is not the given one.
+    /// Returns the id of a running node other than `id`.
     pub fn other_than(&mut self, id: Option<u64>) -> anyhow::Result<u64> {
         let running = |member: &mut Member| member.process.as_mut().is_some_and(Process::is_running);
         let mut others = self.members.iter_mut().filter(|(other, _)| Some(**other) != id);
         let found = others.find_map(|(other, member)| running(member).then_some(*other));
-        found.context("no other node runs")
+        found.context("no other node is running")
     }
 
-    /// Waits until a node would decide an action. Returns the time that this took.
+    /// Waits up to [`READY_WAIT`] until a node is ready to decide actions. Returns how long that
+    /// took.
     pub async fn wait_ready(&mut self, id: u64) -> anyhow::Result<Duration> {
         let begun = Instant::now();
         loop {
             let is_running = self.process(id)?.is_running();
-            ensure!(is_running, "node {id} ended before it was ready: {}", last_line(&self.log(id)));
+            ensure!(is_running, "node {id} exited before it was ready: {}", last_line(&self.log(id)));
             let status = self.run_command(id, &["status"], COMMAND_WAIT).await;
             if status.is_ok_and(|status| is_ready(&status.value, id)) {
                 return Ok(begun.elapsed());
@@ -378,8 +385,8 @@ impl Fleet {
         }
     }
 
-    /// Waits for nodes that were started again just now. Returns the time until all were ready, or
-    /// the reason why one is not.
+    /// Waits for nodes that have just been restarted. Returns the number of seconds until all of
+    /// them were ready, or the reason why one of them did not become ready.
     pub async fn wait_for_restart(&mut self, ids: &[u64]) -> Result<f64, String> {
         let begun = Instant::now();
         for id in ids {
@@ -388,13 +395,14 @@ impl Fleet {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// Fails unless the cluster confirms that the backup has all decisions and orders so far.
+    /// Fails unless the cluster confirms that the backup contains all decisions and administrative
+    /// operations so far.
     pub async fn require_backup(&mut self) -> anyhow::Result<()> {
         let asked = self.other_than(None)?;
         self.run_command(asked, &["backup", "status", "--wait"], COMMAND_WAIT).await?.into_json().map(drop)
     }
 
-    /// Asks for that confirmation for up to [`READY_WAIT`].
+    /// Retries [`Fleet::require_backup`] for up to [`READY_WAIT`].
     pub async fn wait_for_backup(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
@@ -405,8 +413,8 @@ impl Fleet {
         }
     }
 
-    /// Invites a new node, in the zone of `beside` or the next in turn, and starts it. Returns
-    /// its id.
+    /// Invites and starts a new node, and returns its id. The node is placed in the same zone as
+    /// node `beside`, or in the next zone in round-robin order if `beside` is `None`.
     pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
         let ports = self.ports.reserve_node_addresses()?;
         let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
@@ -422,7 +430,7 @@ impl Fleet {
         let files = ["--cluster", path(&home)?, "--out", path(&file)?];
         let invite = [&["node", "invite"], &place[..], &listen[..], &files[..]].concat();
         let invited = self.run_command(asked, &invite, COMMAND_WAIT).await?.into_json()?;
-        let id = invited["id"].as_u64().context("an invitation has an id")?;
+        let id = invited["id"].as_u64().context("the invitation has no node id")?;
         let dir = home.join(format!("node-{id}"));
         let mut command = self.binary.node();
         command.arg("join").arg(&file).arg("--data").arg(&dir);
@@ -433,7 +441,7 @@ impl Fleet {
         Ok(id)
     }
 
-    /// Forgets a node that has left.
+    /// Stops tracking a node that has left the cluster.
     pub fn remove(&mut self, id: u64) {
         self.members.remove(&id);
     }
@@ -444,19 +452,19 @@ impl Fleet {
             if let Some(process) = member.process.take() {
                 process.terminate();
                 if let Err(error) = process.wait_or_kill(STOP_WAIT).await {
-                    eprintln!("cannot stop a node: {error:#}");
+                    eprintln!("failed to stop a node: {error:#}");
                 }
             }
         }
     }
 }
 
-/// Returns an address with another host and the same port.
+/// Replaces the host in a `host:port` address.
 fn with_host(address: &str, host: &str) -> String {
     format!("{host}:{}", address.rsplit(':').next().unwrap_or_default())
 }
 
-/// Returns true if the status says that the node would decide an action.
+/// Returns `true` if the output of `nethical status` reports node `id` as ready.
 fn is_ready(status: &Value, id: u64) -> bool {
     let nodes = status["nodes"].as_array();
     nodes.into_iter().flatten().any(|node| node["id"] == id && node["ready"] == true)

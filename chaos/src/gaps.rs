@@ -1,7 +1,8 @@
-//! Compares the reports of restores with the clients' journal.
+//! Compares restore reports with the clients' journal.
 //!
-//! The reports split the journal in two. The audit trail must have every decision outside of their
-//! gaps, and none within.
+//! A restore report lists a *gap* for each partition: the records at the end of its log that the
+//! restore lost. The audit trail must contain every decision of the journal that is outside the
+//! gaps, and no decision that is inside a gap.
 #![allow(clippy::disallowed_methods, reason = "reads and writes the files of a run")]
 
 use std::collections::BTreeSet;
@@ -11,64 +12,69 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Time by which a decision may be dated before the backup that lacks it: it was not committed yet.
+/// Allowance for commit latency, in nanoseconds. A decision that is missing from a backup may be
+/// this much older than the backup, because it was not yet committed when the backup was written.
 const COMMIT_NS: u64 = 1_000_000_000;
 
-/// A restore that has begun an era.
+/// A restore that started a new era.
 #[derive(Debug, Clone, Serialize)]
 pub struct Restore {
-    /// Time at which the nodes were killed, in milliseconds since 1970.
+    /// Time at which the nodes were killed, in milliseconds since the Unix epoch.
     pub disaster_ms: i64,
-    /// Time from then until an action was allowed again, in seconds; `None` if none was.
+    /// Seconds from killing the nodes until an action was allowed again, or `None` if no action was
+    /// allowed.
     pub first_verdict_s: Option<f64>,
-    /// Its report.
+    /// The report that the restore wrote.
     pub report: RestoreReport,
 }
 
-/// The part of `restore-report.json` that is checked.
+/// The fields of `restore-report.json` that the checks need.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreReport {
-    /// The new era.
+    /// The era that the restore started.
     pub era: u64,
     partitions: Vec<Gap>,
     limits: Vec<LimitAtRisk>,
 }
 
-/// The end of a partition's log in the former era.
+/// The records that were lost at the end of a partition's log in the previous era.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Gap {
     partition: u64,
-    /// Index of the first entry that is lost.
+    /// Number of recovered entries, which is also the index of the first lost entry.
     kept: u64,
-    /// Time up to which the backup had everything.
+    /// Time up to which the backup was complete, in nanoseconds since the Unix epoch.
     until_ns: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct LimitAtRisk {
     tenant: String,
-    /// A number and its unit.
+    /// Maximum amount by which the limit can be exceeded, as a number followed by its unit.
     excess_max: String,
 }
 
-/// What the gaps have of a journal.
+/// Statistics about the decisions of a journal that fall into the gaps.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Losses {
     /// Number of decisions in the gaps.
     pub decisions: u64,
-    /// Number of allowed actions among them.
+    /// Number of decisions in the gaps that allowed their action.
     pub allowed: u64,
-    /// Number of requests without an answer. Each may have been allowed in a gap.
+    /// Number of requests without a response. Each of them may have been allowed by a decision that
+    /// was then lost in a gap.
     pub unanswered: u64,
-    /// Longest time from a lost decision to its disaster, in seconds.
+    /// Age of the oldest lost decision at the time when the nodes were killed, in seconds.
     pub longest_s: f64,
-    /// A lost decision from a time of which its report says that the backup had everything.
+    /// The id of a lost decision that was made before the time up to which the report claims that
+    /// the backup was complete.
     pub too_early: Option<String>,
     /// Number of actions that were allowed after the last restore.
     pub allowed_since: u64,
 }
 
-/// Copies a journal to `kept`, but for the answers in the gaps. Their requests go to `lost`.
+/// Splits a journal at the gaps of `restores`. Responses whose decisions are in a gap are written
+/// to `lost` as unanswered requests. All other lines are copied to `kept`.
 pub fn split(
     journal: impl BufRead,
     restores: &[Restore],
@@ -80,7 +86,7 @@ pub fn split(
     let last_era = restores.iter().map(|restore| restore.report.era).max();
     for line in journal.lines() {
         let record: Value = serde_json::from_str(&line?).context("reading the journal")?;
-        let request = record["request_id"].as_str().context("a line of the journal has no request")?;
+        let request = record["request_id"].as_str().context("a journal line has no request id")?;
         let Some(id) = record["decision_id"].as_str() else {
             open.insert(request.to_owned());
             writeln!(kept, "{record}")?;
@@ -88,7 +94,7 @@ pub fn split(
         };
         open.remove(request);
         let numbers = id.split('.').map(str::parse).collect::<Result<Vec<u64>, _>>().unwrap_or_default();
-        let [partition, era, index] = numbers[..] else { anyhow::bail!("{id} is not the id of a decision") };
+        let [partition, era, index] = numbers[..] else { anyhow::bail!("{id} is not a valid decision id") };
         let allowed = u64::from(record["verdict"] == "allow" || record["verdict"] == "restrict");
         let found = restores.iter().filter(|restore| restore.report.era == era + 1).find_map(|restore| {
             let mut gaps = restore.report.partitions.iter();
@@ -99,7 +105,7 @@ pub fn split(
             writeln!(kept, "{record}")?;
             continue;
         };
-        let decided_ns = record["decided_at_ns"].as_u64().context("a decision has no time")?;
+        let decided_ns = record["decided_at_ns"].as_u64().context("a decision has no timestamp")?;
         losses.decisions += 1;
         losses.allowed += allowed;
         losses.longest_s = losses.longest_s.max(restore.disaster_ms as f64 / 1e3 - decided_ns as f64 / 1e9);
@@ -113,23 +119,27 @@ pub fn split(
 }
 
 impl Losses {
-    /// Fails unless the gaps are as the reports say. `recorded` is the number of their requests
-    /// that the audit trail has.
+    /// Checks that the gaps match the restore reports: no decision in a gap survived, and no lost
+    /// decision is older than its gap. `recorded` is the number of requests in the gaps that the
+    /// audit trail contains.
     pub fn require_lost(&self, recorded: u64) -> anyhow::Result<()> {
-        ensure!(recorded == 0, "the audit trail has {recorded} of the {} decisions in the gaps", self.decisions);
+        ensure!(recorded == 0, "{recorded} of the {} decisions in the gaps are in the audit trail", self.decisions);
         let early = self.too_early.as_deref();
-        early.map_or(Ok(()), |id| anyhow::bail!("decision {id} is lost, and is older than its gap"))
+        early.map_or(Ok(()), |id| anyhow::bail!("decision {id} was lost, but it is older than the reported gap"))
     }
 
-    /// Fails unless a tenant's limit has counted the `recorded` actions that were allowed, at most
-    /// those in the gaps beyond them, and lacks no more than the reports' bounds.
+    /// Checks the usage `used` of a tenant's limit after a restore.
+    ///
+    /// The usage must include the `recorded` allowed actions in the audit trail. Beyond those, it
+    /// may include only actions in the gaps and requests without a response. The number of allowed
+    /// actions that it omits must be within the bounds that the restore reports state.
     pub fn require_counted(&self, restores: &[Restore], tenant: &str, used: u64, recorded: u64) -> anyhow::Result<()> {
         let most = recorded + self.allowed + self.unanswered;
-        ensure!((recorded..=most).contains(&used), "{used} are charged, and {recorded} to {most} were allowed");
+        ensure!((recorded..=most).contains(&used), "{used} actions charged, {recorded} to {most} allowed");
         let limits = restores.iter().flat_map(|restore| &restore.report.limits).filter(|limit| limit.tenant == tenant);
         let bound: u64 = limits.filter_map(|limit| limit.excess_max.split(' ').next()?.parse::<u64>().ok()).sum();
         let lacking = (recorded + self.allowed).saturating_sub(used);
-        ensure!(lacking <= bound, "the limit lacks {lacking} actions, and the report's bound is {bound}");
+        ensure!(lacking <= bound, "the limit did not count {lacking} actions; the reported maximum is {bound}");
         Ok(())
     }
 }
@@ -144,7 +154,7 @@ mod tests {
         [Restore { disaster_ms: 100_000, first_verdict_s: None, report: RestoreReport { era: 2, partitions, limits } }]
     }
 
-    /// Splits a journal of allowed actions with these ids and times in seconds.
+    /// Splits a journal of allowed actions, given as pairs of decision id and time in seconds.
     fn split_of(decisions: &[(&str, u64)]) -> (Losses, String, String) {
         let line = |(id, at_s): &(&str, u64)| {
             let at_ns = at_s * 1_000_000_000;
@@ -159,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_begins_at_its_index_and_has_one_partition_of_one_era() {
+    fn a_gap_starts_at_its_index_and_covers_one_partition_in_one_era() {
         let (losses, kept, lost) = split_of(&[("2.1.9", 94), ("2.1.10", 96), ("3.1.10", 96), ("2.2.10", 120)]);
         assert_eq!(losses, Losses { decisions: 1, allowed: 1, longest_s: 4.0, allowed_since: 1, ..Losses::default() });
         assert_eq!((kept.lines().count(), lost.lines().count()), (3, 1));
@@ -167,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_is_too_wide_or_dated_too_late_is_found() {
+    fn a_gap_that_is_too_wide_or_dated_too_late_is_detected() {
         let (losses, ..) = split_of(&[("2.1.10", 96)]);
         assert!(losses.require_lost(0).is_ok() && losses.require_lost(1).is_err());
         assert!(split_of(&[("2.1.10", 90)]).0.require_lost(0).is_err());
     }
 
     #[test]
-    fn a_limit_lacks_only_what_the_gaps_have_and_the_report_admits() {
+    fn a_limit_may_only_omit_actions_in_the_gaps_up_to_the_reported_bound() {
         let losses = Losses { allowed: 5, unanswered: 1, ..Losses::default() };
         let is_good = |used, bound| losses.require_counted(&restores(bound), "t", used, 100).is_ok();
         assert_eq!([99, 100, 106, 107].map(|used| is_good(used, "5 actions")), [false, true, true, false]);

@@ -1,4 +1,5 @@
-//! Gives the agents of each region their home, and waits until each home is led from its region.
+//! Assigns each region's agents to the home in that region, and waits until the partitions of each
+//! home have their leaders in the home's region.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
 use std::time::{Duration, Instant};
@@ -10,10 +11,11 @@ use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 use crate::load::{TENANT, agent_prefix};
 use crate::steps::leader;
 
-/// Interval between two looks at the leaders.
+/// Interval at which the partition leaders are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Creates the load's tenant. The agents of each region's client are at home in that region.
+/// Creates the tenant for the load. The agents of each region's client are assigned to the home in
+/// that region.
 pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
     let regions = fleet.plan().regions.names();
@@ -23,10 +25,10 @@ pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
     fleet.change_rules(asked, &put).await
 }
 
-/// Waits until every partition is led by a node in the region of its home.
+/// Waits until the leader of every partition is in the region of the partition's home.
 ///
 /// # Errors
-/// Names a partition that is not after [`READY_WAIT`].
+/// Fails if a partition still has no leader in its region after [`READY_WAIT`].
 pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
@@ -42,18 +44,18 @@ pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     }
 }
 
-/// Fails with the first partition in the output of `cluster home list` that is not led from its
-/// region.
+/// Fails at the first partition whose leader is not in the region of its home. `homes` is the
+/// output of `cluster home list`.
 fn require_at_home(homes: &Value, status: &Value) -> anyhow::Result<()> {
     let nodes = status["nodes"].as_array().context("the status has no nodes")?;
-    for home in homes["homes"].as_array().context("there is no list of homes")? {
+    for home in homes["homes"].as_array().context("the output has no list of homes")? {
         let region = &home["region"];
         for partition in home["partitions"].as_array().context("a home has no list of partitions")? {
             let led_by = partition.as_u64().and_then(|partition| leader(status, partition));
             let node = led_by.and_then(|id| nodes.iter().find(|node| node["id"] == id));
             ensure!(
                 node.is_some_and(|node| node["region"] == *region),
-                "partition {partition} is not led from {region}"
+                "partition {partition} has no leader in {region}"
             );
         }
     }
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_is_led_from_elsewhere_or_not_at_all_is_named() {
+    fn a_partition_without_a_leader_in_its_region_is_reported() {
         let homes = json!({ "homes": [{ "region": "eu", "partitions": [7] }] });
         let nodes = json!([{ "id": 1, "region": "us" }, { "id": 2, "region": "eu" }]);
         let led_by = |leader: Option<u64>| {
@@ -75,7 +77,7 @@ mod tests {
             require_at_home(&homes, &status).map_err(|error| error.to_string())
         };
         assert_eq!(led_by(Some(2)), Ok(()));
-        assert_eq!(led_by(Some(1)), Err("partition 7 is not led from \"eu\"".to_owned()));
+        assert_eq!(led_by(Some(1)), Err("partition 7 has no leader in \"eu\"".to_owned()));
         assert!(led_by(None).is_err());
     }
 }

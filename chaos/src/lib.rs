@@ -1,8 +1,9 @@
-//! Tests a real cluster by real faults: kills and freezes its processes, disturbs the network
-//! between them and changes its members, while clients keep asking.
+//! Chaos testing for a cluster of real node processes. While clients send requests, a run kills and
+//! freezes nodes, disrupts the network between them and changes the cluster's membership.
 //!
-//! Everything happens on loopback addresses of this machine, without root. Only processes that
-//! [`run`] has started are ever signalled. [`relay`] is also useful alone: it disturbs one link.
+//! Everything runs on loopback addresses of the local host and needs no root privileges. Signals
+//! are sent only to processes that [`run`] started. The [`relay`] can also be used on its own, to
+//! inject faults into a single network link.
 
 pub mod answers;
 pub mod binary;

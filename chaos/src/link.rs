@@ -1,7 +1,9 @@
-//! Decides the delivery of each datagram on a link, as a pure function without clock or sockets.
+//! Decides whether each datagram on a link is lost or delayed. The decision is a pure function that
+//! uses no clock or socket.
 //!
-//! The delivery depends only on (seed, direction, session, position). Two relays with the same seed
-//! therefore lose the same datagrams, regardless of timing. Delays and cuts are given as durations.
+//! It depends only on the seed and on the datagram's direction, session and position. Two relays
+//! with the same seed therefore drop the same datagrams, regardless of timing. Delays and cuts
+//! (one-way network partitions) are expressed as durations.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A direction of a link. QUIC answers on the same path, so both directions pass the same relay.
+/// One direction of a link. QUIC replies on the path that a request arrived on, so both directions
+/// pass through the same relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
@@ -21,10 +24,10 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Both directions, in the order of their numbers.
+    /// Both directions, ordered by discriminant.
     pub const ALL: [Direction; 2] = [Direction::ToTarget, Direction::FromTarget];
 
-    /// Returns the name in flags and reports.
+    /// Returns the name used in command-line flags and reports.
     pub fn as_str(self) -> &'static str {
         match self {
             Direction::ToTarget => "to-target",
@@ -33,21 +36,21 @@ impl Direction {
     }
 }
 
-/// A period in which one direction passes nothing. The other direction keeps working, which makes
-/// the fault hard to detect.
+/// A one-way network partition: a period in which all datagrams in one direction are dropped. The
+/// other direction keeps working, which makes the fault hard to detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cut {
-    /// Direction that is cut.
+    /// The direction in which datagrams are dropped.
     pub direction: Direction,
-    /// Start of the cut, since the relay's start.
+    /// Start of the cut, measured from the start of the relay.
     pub from: Duration,
-    /// End of the cut, since the relay's start.
+    /// End of the cut (exclusive), measured from the start of the relay.
     pub until: Duration,
 }
 
-/// A cut that does not parse.
+/// The error returned when a string cannot be parsed as a [`Cut`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a cut; write to-target@3..8 or from-target@3..8, in whole seconds since the start")]
+#[error("invalid cut {0:?}; expected to-target@3..8 or from-target@3..8, in whole seconds since the start")]
 pub struct BadCut(String);
 
 impl FromStr for Cut {
@@ -67,25 +70,25 @@ impl FromStr for Cut {
     }
 }
 
-/// The disturbances of a link.
+/// The faults to inject into a link.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Link {
-    /// Seed of losses and jitter.
+    /// Random seed for packet loss and jitter.
     pub seed: u64,
     /// Minimum delay in each direction.
     pub latency: Duration,
-    /// Round trips between some senders and the target. Half of it is added in each direction.
+    /// Round-trip times between individual senders and the target. Half of a sender's round-trip
+    /// time is added in each direction.
     pub round_trips: BTreeMap<SocketAddr, Duration>,
-    /// Maximum additional delay, drawn for each datagram. Datagrams can overtake each other within
-    /// it.
+    /// Upper bound of a random delay that is added to each datagram. Jitter can reorder datagrams.
     pub jitter: Duration,
-    /// Percentage of datagrams that are lost; 100 loses all.
+    /// Percentage of datagrams to drop, from 0 to 100.
     pub loss_percent: u8,
-    /// One-way cuts.
+    /// Scheduled one-way network partitions.
     pub cuts: Vec<Cut>,
 }
 
-/// The delivery of one datagram.
+/// What happens to one datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Delivery {
     /// The datagram is lost.
@@ -95,7 +98,8 @@ pub enum Delivery {
 }
 
 impl Link {
-    /// Returns the delivery of the datagram at `position` (from 0) of one direction of one session.
+    /// Decides what happens to a datagram. `position` is its zero-based sequence number within one
+    /// direction of one session.
     pub fn delivery(&self, direction: Direction, session: u64, position: u64) -> Delivery {
         let place = mix(self.seed ^ mix(session.wrapping_mul(2).wrapping_add(direction as u64) ^ mix(position)));
         if place % 100 < u64::from(self.loss_percent) {
@@ -106,13 +110,14 @@ impl Link {
         Delivery::After(self.latency + Duration::from_micros(extra_us))
     }
 
-    /// Returns true if the direction is cut at this time since the start.
+    /// Returns `true` if `direction` is cut at time `elapsed` after the start of the relay.
     pub fn is_cut(&self, direction: Direction, elapsed: Duration) -> bool {
         self.cuts.iter().any(|cut| cut.direction == direction && cut.from <= elapsed && elapsed < cut.until)
     }
 }
 
-/// The finaliser of SplitMix64 (Steele, Lea, Flood 2014): every input bit moves every output bit.
+/// The SplitMix64 finaliser (Steele, Lea and Flood, 2014). Every input bit affects every output
+/// bit.
 fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -129,19 +134,19 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_loses_the_same_datagrams_and_another_seed_others() {
+    fn the_seed_determines_which_datagrams_are_lost() {
         let plan = Link { seed: 7, loss_percent: 10, ..Link::default() };
         let other = Link { seed: 8, ..plan.clone() };
         let first = lost(&plan, Direction::ToTarget, 0);
         assert_eq!(first, lost(&plan.clone(), Direction::ToTarget, 0));
         assert_ne!(first, lost(&other, Direction::ToTarget, 0));
-        assert_ne!(first, lost(&plan, Direction::FromTarget, 0), "the two ways have random numbers of their own");
-        assert_ne!(first, lost(&plan, Direction::ToTarget, 1), "so have sessions");
+        assert_ne!(first, lost(&plan, Direction::FromTarget, 0), "directions use independent random numbers");
+        assert_ne!(first, lost(&plan, Direction::ToTarget, 1), "sessions use independent random numbers");
         assert!((900..1_100).contains(&first.len()), "{} of 10,000 at ten percent", first.len());
     }
 
     #[test]
-    fn nothing_is_lost_at_zero_and_everything_at_a_hundred() {
+    fn zero_percent_loss_drops_nothing_and_a_hundred_percent_drops_everything() {
         assert!(lost(&Link::default(), Direction::ToTarget, 0).is_empty());
         assert_eq!(lost(&Link { loss_percent: 100, ..Link::default() }, Direction::ToTarget, 0).len(), 10_000);
     }
@@ -165,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_one_way_and_ends() {
+    fn a_cut_affects_one_direction_for_a_limited_time() {
         let plan = Link { cuts: vec!["to-target@3..8".parse().expect("a cut")], ..Link::default() };
         let at = Duration::from_secs;
         assert!(!plan.is_cut(Direction::ToTarget, at(2)));

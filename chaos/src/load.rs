@@ -1,5 +1,5 @@
-//! Runs a `nethical load` for each region beside the faults. Each writes a journal, and a row for
-//! each answer.
+//! Runs one `nethical load` process per region while faults are injected. Each process writes a
+//! journal of its requests and decisions, and a CSV file with one row per response.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::fs::File;
@@ -13,30 +13,31 @@ use tokio::process::Child;
 
 use crate::fleet::Fleet;
 
-/// Tenant of all actions.
+/// The tenant of all actions that the load generators send.
 pub const TENANT: &str = "load-test";
-/// Time after the end of the load in which its last answers must come.
+/// How long to wait for outstanding responses after the load has ended.
 const LAST_ANSWERS: Duration = Duration::from_secs(90);
 
-/// The running load of one region. Dropping it kills it.
+/// The running load generator of one region. Dropping it kills the process.
 pub struct Load {
     process: Child,
     length: Duration,
     log: PathBuf,
 }
 
-/// The load generator's own figures.
+/// Statistics that the load generator reports about itself.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LoadFigures {
-    /// Actions a second.
+    /// The achieved rate, in actions per second.
     pub achieved_rps: f64,
-    /// Number of requests that left late because this machine was busy.
+    /// Number of requests that were sent behind schedule because the host was busy.
     pub sent_late: u64,
 }
 
 impl Load {
-    /// Starts a region's share of the load. With several regions it asks the nearest node that
-    /// answers, and else all nodes in turns. Different seeds give different actions.
+    /// Starts the load generator for one region's share of the load. If the plan has several
+    /// regions, the generator uses the nearest node that responds. Otherwise it uses all nodes
+    /// round-robin. Different seeds produce different actions.
     pub fn start(fleet: &Fleet, region: &str, seed: u64, length: Duration, directory: &Path) -> anyhow::Result<Self> {
         let plan = fleet.plan();
         let prefix = agent_prefix(region);
@@ -50,32 +51,33 @@ impl Load {
         command.args(plan.regions.are_several().then_some("--in-order"));
         command.arg("--journal").arg(journal(directory, region)).arg("--out").arg(rows(directory, region));
         let log = directory.join(format!("load-{region}.log"));
-        let errors = File::create(&log).context("making the load's log")?;
+        let errors = File::create(&log).context("creating the load generator's log file")?;
         let process = command.stdout(Stdio::piped()).stderr(errors).process_group(0).spawn();
         Ok(Self { process: process.context("starting the load")?, length, log })
     }
 
-    /// Waits for the end of the load.
+    /// Waits for the load generator to exit, and returns its statistics.
     ///
     /// # Errors
-    /// Fails if the load could not run. It is not a failure that clients were served badly.
+    /// Fails if the generator does not exit in time or prints no report. Slow or failed requests do
+    /// not cause an error.
     pub async fn finish(self) -> anyhow::Result<LoadFigures> {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
-        let output = output.context("the load does not end")??;
+        let output = output.context("the load generator did not exit in time")??;
         serde_json::from_slice(&output.stdout).with_context(|| {
             let words = std::fs::read_to_string(&self.log).unwrap_or_default();
-            format!("the load ended without a report ({}): {}", output.status, words.trim())
+            format!("the load generator exited without a report ({}): {}", output.status, words.trim())
         })
     }
 }
 
-/// Returns the beginning of the names of a region's agents. No region's name has a dot, so it is
-/// not the beginning of another region's.
+/// Returns the name prefix of a region's agents. Region names cannot contain a dot, so the prefix
+/// never matches the agents of another region.
 pub fn agent_prefix(region: &str) -> String {
     format!("{region}.agent-")
 }
 
-/// Joins the journals of all regions into one file. Returns its path.
+/// Concatenates the journals of all regions into one file, and returns its path.
 pub fn join_journals(directory: &Path, regions: &[&str]) -> std::io::Result<PathBuf> {
     let path = directory.join("journal");
     let mut joined = File::create(&path)?;
@@ -89,7 +91,7 @@ fn journal(directory: &Path, region: &str) -> PathBuf {
     directory.join(format!("journal-{region}"))
 }
 
-/// Returns the path of a region's rows, one for each answer.
+/// Returns the path of a region's CSV file, which has one row per response.
 pub fn rows(directory: &Path, region: &str) -> PathBuf {
     directory.join(format!("answers-{region}.csv"))
 }

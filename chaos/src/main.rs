@@ -1,5 +1,5 @@
-//! `nethical-chaos`: tests a cluster by faults (`run`), or disturbs one link between two programs
-//! on this machine (`relay`).
+//! The `nethical-chaos` command. `run` injects faults into a test cluster, and `relay` injects
+//! faults into one network link between two local programs.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that works in real time")]
 
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use nethical_chaos::run::{Options, run};
 use nethical_chaos::verdict::Verdict;
 use nethical_chaos::{page, plans};
 
-/// Test real nodes on this machine by faults.
+/// Run chaos tests against real nodes on this host.
 #[derive(Debug, Parser)]
 #[command(name = "nethical-chaos", version, arg_required_else_help = true)]
 struct Cli {
@@ -27,16 +27,17 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Bootstrap a cluster, disturb it under load, and check that nothing was lost.
+    /// Inject faults into a test cluster and check that nothing is lost.
     #[command(
-        after_help = "Exits with 0 if every promise held, with 1 if one was broken, and with 10 if less was tested \
-        than planned.\n\nExamples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \
+        after_help = "Exits with 0 if all checks passed, with 1 if a guarantee was violated or a goal was missed, \
+        and with 10 if the run tested less than planned.\n\n\
+        Examples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \
         nethical-chaos run --plan my-plan.toml --binary target/release/nethical --report out/today"
     )]
     Run(Box<RunArgs>),
-    /// List the built-in plans, or print one as a beginning for your own.
+    /// List the built-in plans, or print one to use as a template.
     Plans(PlansArgs),
-    /// Relay UDP between two loopback addresses, with delay, losses and one-way cuts.
+    /// Relay UDP on loopback with delay, packet loss and one-way cuts.
     #[command(after_help = "Example:\n  nethical-chaos relay --listen 127.0.0.1:9702 --target 127.0.0.1:9102 \
         --latency-ms 40 --loss-percent 2 --cut to-target@10..20 --seconds 60")]
     Relay(RelayArgs),
@@ -44,26 +45,27 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct RunArgs {
-    /// Built-in plan, or a TOML or JSON file.
+    /// Name of a built-in plan, or path to a TOML or JSON plan file.
     #[arg(long, value_name = "PLAN", value_parser = plans::find)]
     plan: Plan,
-    /// Length of the load, such as 5 or 0.5; one round of the plan if omitted. Steps repeat.
+    /// Duration of the load in minutes, such as 5 or 0.5. Defaults to one round of the plan. Longer
+    /// runs repeat the steps.
     #[arg(long, value_name = "M", value_parser = minutes)]
     minutes: Option<Duration>,
-    /// The nethical binary; the one beside this program if omitted.
+    /// Path to the nethical binary. Defaults to the binary in the same directory as this program.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Path of the report without its ending; .json and .html are added.
+    /// Path of the report files, without an extension. Both a .json and an .html file are written.
     #[arg(long, default_value = "nethical-chaos-report", value_name = "PATH")]
     report: PathBuf,
-    /// Keep the nodes' data and logs and the client's journal.
+    /// Keep the nodes' data and logs and the clients' journals after the run.
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Args)]
 struct PlansArgs {
-    /// Plan to print.
+    /// Name of the plan to print.
     #[arg(value_name = "NAME")]
     name: Option<String>,
 }
@@ -79,19 +81,20 @@ struct RelayArgs {
     /// Delay in each direction, in milliseconds.
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u64).range(0..=60_000))]
     latency_ms: u64,
-    /// Maximum additional delay, drawn for each datagram, in milliseconds.
+    /// Maximum random delay added to each datagram, in milliseconds.
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u64).range(0..=60_000))]
     jitter_ms: u64,
-    /// Percentage of datagrams to lose.
+    /// Percentage of datagrams to drop.
     #[arg(long, default_value_t = 0, value_name = "P", value_parser = clap::value_parser!(u8).range(0..=100))]
     loss_percent: u8,
-    /// One-way cut, in seconds since the start, such as to-target@10..20; may be repeated.
+    /// Drop all datagrams in one direction for a period, given in seconds since the start, such as
+    /// to-target@10..20. Can be repeated.
     #[arg(long, value_name = "CUT")]
     cut: Vec<Cut>,
-    /// Seed of the losses: the same seed loses the same datagrams.
+    /// Random seed for packet loss. The same seed drops the same datagrams.
     #[arg(long, default_value_t = 1, value_name = "S")]
     seed: u64,
-    /// Time to run, in seconds.
+    /// How long to run, in seconds.
     #[arg(long, default_value_t = 60, value_name = "T", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
 }
@@ -101,11 +104,12 @@ fn minutes(text: &str) -> Result<Duration, String> {
     if (1.0..=SECONDS_MAX as f64).contains(&seconds) {
         Ok(Duration::from_secs(seconds as u64))
     } else {
-        Err("must be from a second to a day".to_owned())
+        Err("must be between one second and one day".to_owned())
     }
 }
 
-/// Nodes end with the thread that started them, so all of them are started by the main thread.
+/// Uses a single-threaded runtime so that the main thread starts every node. A node is terminated
+/// when the thread that started it exits.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let result = match Cli::parse().command {
@@ -143,7 +147,8 @@ fn show(name: Option<&str>) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     let found = plans::all().find(|(plan, _)| plan.name == name);
-    let (_, text) = found.ok_or_else(|| anyhow::anyhow!("there is no plan {name}"))?;
+    let (_, text) =
+        found.ok_or_else(|| anyhow::anyhow!("unknown plan {name}; run `nethical-chaos plans` for a list"))?;
     print!("{text}");
     Ok(ExitCode::SUCCESS)
 }
@@ -168,7 +173,7 @@ async fn relay(args: RelayArgs) -> anyhow::Result<ExitCode> {
         let name = direction.as_str();
         let count = counts[direction as usize];
         println!(
-            "{name}: taken {}, passed {}, lost {}, cut {}, overflowed {}",
+            "{name}: received {}, forwarded {}, lost {}, cut {}, overflowed {}",
             count.taken, count.passed, count.lost, count.cut, count.overflowed
         );
     }

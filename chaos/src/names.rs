@@ -1,7 +1,7 @@
-//! Names for nodes whose addresses change. The programs of a run get their own `/etc/hosts`, and
-//! nothing else on this machine is changed.
+//! Host names for nodes whose IP addresses change. The processes of a run see a private
+//! `/etc/hosts`, so the rest of the host is not affected.
 //!
-//! This needs `unshare` of util-linux, and a system on which users may have their own namespaces.
+//! This requires `unshare` from util-linux and a system that allows unprivileged user namespaces.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::path::{Path, PathBuf};
@@ -11,33 +11,34 @@ use anyhow::Context;
 
 use crate::plan::NODES_MAX;
 
-/// Mounts its first argument as `/etc/hosts`, and starts its other arguments as a program.
+/// A shell script that bind-mounts its first argument over `/etc/hosts` and then runs the remaining
+/// arguments as a command.
 const WITH_HOSTS: &str = "mount --bind \"$1\" /etc/hosts && shift && exec \"$@\"";
 
-/// The names of all nodes.
+/// The hosts file that contains the host names of all nodes.
 #[derive(Debug, Clone)]
 pub struct Names(PathBuf);
 
 impl Names {
-    /// Creates the hosts file. All names lead to this address.
+    /// Creates the hosts file, in which all node names resolve to `address`.
     pub fn create(hosts: PathBuf, address: &str) -> anyhow::Result<Self> {
         let names = Self(hosts);
         names.resolve_to(address).map(|()| names)
     }
 
-    /// Lets all names lead to another address from now on, also for running programs.
+    /// Makes all node names resolve to `address`. Running processes see the change too.
     pub fn resolve_to(&self, address: &str) -> anyhow::Result<()> {
         let names: Vec<String> = (1..=NODES_MAX).map(Self::of).collect();
         let text = format!("127.0.0.1 localhost\n{address} {}\n", names.join(" "));
         std::fs::write(&self.0, text).with_context(|| format!("writing {}", self.0.display()))
     }
 
-    /// Returns the name of a node.
+    /// Returns the host name of a node.
     pub fn of(node: u64) -> String {
         format!("node-{node}.chaos")
     }
 
-    /// Returns a command that starts a program which knows the names.
+    /// Returns a command that runs `program` with this hosts file.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--mount", "sh", "-c", WITH_HOSTS, "sh"]);
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_nodes_have_names_at_the_same_address() {
+    fn all_node_names_resolve_to_the_same_address() {
         let directory = tempfile::tempdir().expect("a directory");
         let hosts = directory.path().join("hosts");
         let names = Names::create(hosts.clone(), "127.0.0.1").expect("written");

@@ -1,10 +1,11 @@
-//! Gives orders during a run, and tries to get around them.
+//! Performs administrative operations during a run and tries to circumvent them.
 //!
-//! An order is a hold on an agent, the revocation of a key, or an approval. Once it is acknowledged,
-//! its action is submitted again and again, at all nodes in turns. Each action was first seen to be
-//! allowed or escalated, so a refusal is the order's doing.
+//! An operation is a hold on an agent, the revocation of an API key, or an approval. Once the
+//! cluster has acknowledged an operation, the affected action is submitted repeatedly, round-robin
+//! across all nodes. Each action is first confirmed to be allowed (or escalated, for approvals), so
+//! a later rejection can only be caused by the operation.
 //!
-//! Orders have a tenant of their own, and change nothing for the load.
+//! The operations use a separate tenant and do not affect the load.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::convert::Infallible;
@@ -18,26 +19,28 @@ use serde_json::{Value, json};
 use crate::binary::{Answer, Binary};
 use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 
-/// Tenant of all orders.
+/// The tenant in which all operations are performed.
 const TENANT: &str = "orders";
-/// Its policy, which asks a person before each use of one tool.
+/// The tenant's policy, which requires approval for every use of the `wire` tool.
 const POLICY: &str = r#"@id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
-/// Maximum number of orders that are spread over a run. Each is tried once more at its end.
+/// Maximum number of operations that are spread over a run. Each one is tested again at the end of
+/// the run.
 const ORDERS_MAX: u32 = 300;
-/// Least interval between two orders.
+/// Minimum interval between two operations.
 const ORDER_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause between two attempts. Each starts a process, and takes time from the nodes.
+/// Pause between two attempts. Each attempt starts a process, which competes with the nodes for CPU
+/// time.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
-/// Time limit for an attempt during faults. Its node may be frozen.
+/// Timeout for an attempt while faults are injected. It is short because the node may be frozen.
 const ATTEMPT_WAIT: Duration = Duration::from_secs(3);
 
-/// The kinds of orders.
+/// The kinds of administrative operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// An agent is quarantined.
     Hold,
-    /// A key is revoked.
+    /// An API key is revoked.
     Revocation,
     /// An escalated action is approved for one use.
     Approval,
@@ -47,54 +50,56 @@ impl Kind {
     /// All kinds.
     pub const ALL: [Kind; 3] = [Kind::Hold, Kind::Revocation, Kind::Approval];
 
-    /// Returns what the cluster promises.
+    /// Returns a description of the guarantee that the cluster gives for this kind of operation.
     pub fn promise(self) -> &'static str {
         match self {
             Kind::Hold => "an agent on hold is never allowed",
-            Kind::Revocation => "a revoked key never works again",
+            Kind::Revocation => "a revoked key is never accepted again",
             Kind::Approval => "an approval is used at most once",
         }
     }
 
-    /// Returns the number of attempts that may pass after the order.
+    /// Returns how many attempts are allowed to succeed after the operation.
     fn passes_max(self) -> u64 {
         u64::from(self == Kind::Approval)
     }
 }
 
-/// An acknowledged order, and the results of the attempts since.
+/// An acknowledged administrative operation, with the results of later attempts to circumvent it.
 #[derive(Debug, Clone, Serialize)]
 pub struct AdminOp {
-    /// Its kind.
+    /// The kind of operation.
     pub kind: Kind,
-    /// Its agent, which no other order has.
+    /// The affected agent. Every operation uses a different agent.
     pub agent: String,
-    /// Ids of the decisions that let an attempt pass.
+    /// Decision ids of the attempts that succeeded.
     pub passed: Vec<String>,
-    /// Number of attempts that were refused.
+    /// Number of attempts that the cluster rejected.
     pub refused: u64,
-    /// The revoked key.
+    /// The API key that was revoked, if the operation is a revocation.
     #[serde(skip)]
     pub key: Option<String>,
 }
 
 impl AdminOp {
-    /// Returns true if more attempts have passed than the order permits.
+    /// Returns `true` if more attempts succeeded than the operation permits.
     pub fn is_broken(&self) -> bool {
         self.passed.len() as u64 > self.kind.passes_max()
     }
 
-    /// Returns true if an attempt was refused that would have broken the order.
+    /// Returns `true` if the cluster rejected an attempt that would have violated the operation.
     pub fn is_tested(&self) -> bool {
         self.refused > 0 && self.passed.len() as u64 == self.kind.passes_max()
     }
 
-    /// Notes the answer of `nethical submit`. A failure for another reason says nothing.
+    /// Records the result of a `nethical submit` attempt. An error that is unrelated to the
+    /// operation counts as neither a success nor a rejection.
     fn note(&mut self, Answer { value, why, .. }: &Answer) {
         let receipt = &value["receipts"][0];
         let is_allowed = matches!(receipt["verdict"].as_str(), Some("allow" | "restrict"));
         match receipt["decision_id"].as_str() {
-            // A key has worked, whatever the verdict.
+            // For a revocation, any decision means that the API key was accepted, whatever the
+            // verdict.
             Some(id) if is_allowed || self.kind == Kind::Revocation => self.passed.push(id.to_owned()),
             Some(_) => self.refused += 1,
             None => self.refused += u64::from(self.kind == Kind::Revocation && why.contains("unauthenticated")),
@@ -102,22 +107,25 @@ impl AdminOp {
     }
 }
 
-/// The operator who gives the orders, and the agents who try to get around them.
+/// Acts as both the operator who performs the operations and the agents that try to circumvent
+/// them.
 pub struct AdminOps {
     binary: Binary,
     directory: PathBuf,
-    /// HTTP listeners of all nodes, when they were last looked up.
+    /// The most recently known HTTP endpoints of all nodes.
     listeners: Vec<String>,
-    /// Number of commands so far. It selects the next listener.
+    /// Number of commands sent so far. It selects the next endpoint in round-robin order.
     commands: usize,
-    /// Number of orders that were begun. One that is not acknowledged is forgotten.
+    /// Number of operations started so far. Operations that are never acknowledged are not kept in
+    /// `given`.
     begun: usize,
     interval: Duration,
     given: Vec<AdminOp>,
 }
 
 impl AdminOps {
-    /// Creates the tenant, and gives one order of each kind. Later ones are spread over `length`.
+    /// Creates the tenant and performs one operation of each kind. Later operations are spread over
+    /// `length`.
     pub async fn begin(fleet: &mut Fleet, directory: &Path, length: Duration) -> anyhow::Result<Self> {
         let asked = fleet.other_than(None)?;
         let directory = directory.join("orders");
@@ -135,8 +143,8 @@ impl AdminOps {
         Ok(orders)
     }
 
-    /// Gives one order of each kind at these listeners. Returns the index of the approval, which is
-    /// not used yet.
+    /// Performs one operation of each kind through these endpoints. Returns the index of the
+    /// approval, which has not been used yet.
     pub async fn give_each(&mut self, listeners: Vec<String>) -> anyhow::Result<usize> {
         self.listeners = listeners;
         self.insist(Kind::Hold).await?;
@@ -144,12 +152,13 @@ impl AdminOps {
         self.insist(Kind::Approval).await
     }
 
-    /// Submits the action of an approval.
+    /// Submits the approved action of the operation at `index`.
     pub async fn use_approval(&mut self, index: usize) {
         self.attempt(index, COMMAND_WAIT).await;
     }
 
-    /// Waits for up to [`READY_WAIT`] until an agent without an order is allowed to act.
+    /// Waits up to [`READY_WAIT`] until the cluster allows an action of an agent that no operation
+    /// affects.
     pub async fn wait_until_allowed(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         let file = self.directory.join("free.jsonl");
@@ -159,12 +168,12 @@ impl AdminOps {
             if answer.as_ref().is_ok_and(|answer| answer["receipts"][0]["verdict"] == "allow") {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < READY_WAIT, "no action is allowed: {answer:?}");
+            ensure!(begun.elapsed() < READY_WAIT, "timed out waiting for an action to be allowed: {answer:?}");
             tokio::time::sleep(ATTEMPT_INTERVAL).await;
         }
     }
 
-    /// Gives and tries orders at these listeners until `work` is done.
+    /// Performs and tests operations through these endpoints until `work` completes.
     pub async fn during<T>(&mut self, listeners: Vec<String>, work: impl Future<Output = T>) -> T {
         self.listeners = listeners;
         tokio::select! {
@@ -173,7 +182,7 @@ impl AdminOps {
         }
     }
 
-    /// Tries each order once more, and returns all.
+    /// Makes one last attempt against each operation, and returns all operations.
     pub async fn finish(mut self, listeners: Vec<String>) -> Vec<AdminOp> {
         self.listeners = listeners;
         for index in 0..self.given.len() {
@@ -182,7 +191,7 @@ impl AdminOps {
         self.given
     }
 
-    /// Returns all orders without trying them again.
+    /// Returns all operations without making further attempts.
     pub fn abandon(self) -> Vec<AdminOp> {
         self.given
     }
@@ -192,20 +201,23 @@ impl AdminOps {
         let mut turn = 0;
         loop {
             if last_order.elapsed() >= self.interval {
-                // Faults let orders fail, and then nothing was promised.
+                // A fault can make an operation fail. The cluster guarantees nothing in that case,
+                // so there is nothing to test.
                 if let Ok(index) = self.give(Kind::ALL[self.begun % Kind::ALL.len()]).await {
                     self.attempt(index, ATTEMPT_WAIT).await;
                 }
                 last_order = Instant::now();
             }
-            // The newest orders are those that a fault may undo.
+            // Cycle through the most recent operations, because a fault is most likely to undo
+            // them.
             turn = (turn + 1) % self.given.len().min(2 * Kind::ALL.len());
             self.attempt(self.given.len() - 1 - turn, ATTEMPT_WAIT).await;
             tokio::time::sleep(ATTEMPT_INTERVAL).await;
         }
     }
 
-    /// Gives orders of a kind until one is acknowledged, for up to [`READY_WAIT`]. Returns its index.
+    /// Performs operations of one kind until one is acknowledged, for up to [`READY_WAIT`]. Returns
+    /// the index of that operation.
     async fn insist(&mut self, kind: Kind) -> anyhow::Result<usize> {
         let begun = Instant::now();
         loop {
@@ -216,7 +228,7 @@ impl AdminOps {
         }
     }
 
-    /// Gives an order. Returns its index once it is acknowledged.
+    /// Performs one operation, and returns its index once the cluster has acknowledged it.
     async fn give(&mut self, kind: Kind) -> anyhow::Result<usize> {
         self.begun += 1;
         let agent = format!("agent-{}", self.begun);
@@ -232,7 +244,7 @@ impl AdminOps {
         let listener = self.next_listener();
         let before = self.submit(&order, &listener, ATTEMPT_WAIT).await?.into_json()?;
         let receipt = &before["receipts"][0];
-        ensure!(receipt["verdict"] == verdict, "before its order, {agent} got {}", receipt["verdict"]);
+        ensure!(receipt["verdict"] == verdict, "unexpected initial verdict for {agent}: {}", receipt["verdict"]);
         match kind {
             Kind::Hold => self.command(&["agent", "quarantine", TENANT, &agent]).await?,
             Kind::Revocation => self.command(&["key", "revoke", text(&created["credential"]["id"])?]).await?,
@@ -246,7 +258,8 @@ impl AdminOps {
         Ok(self.given.len() - 1)
     }
 
-    /// Submits the action of an order. Two nodes race for an approval that is not used yet.
+    /// Submits the action that an operation affects. If the operation is an unused approval, the
+    /// action is sent to two nodes concurrently, so that they race to use the approval.
     async fn attempt(&mut self, index: usize, within: Duration) {
         let one = self.next_listener();
         let order = &self.given[index];
@@ -277,7 +290,7 @@ impl AdminOps {
         self.listeners[self.commands % self.listeners.len()].clone()
     }
 
-    /// Returns the path of the file with an order's action.
+    /// Returns the path of the file that contains the action which an operation affects.
     fn file(&self, order: &AdminOp) -> PathBuf {
         self.directory.join(format!("{}.jsonl", order.agent))
     }
@@ -288,14 +301,15 @@ fn action(agent: &str, tool: &str) -> Value {
 }
 
 fn text(value: &Value) -> anyhow::Result<&str> {
-    value.as_str().with_context(|| format!("an answer has {value} in the place of a text"))
+    value.as_str().with_context(|| format!("expected a string in the response, found {value}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Returns whether an order is broken and whether it is tested after these verdicts or failures.
+    /// Returns `(is_broken, is_tested)` for an operation after attempts with these verdicts or
+    /// error messages.
     fn after(kind: Kind, results: &[&str]) -> (bool, bool) {
         let mut order = AdminOp { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
         for result in results {
@@ -311,21 +325,21 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_broken_by_any_action_that_may_go_ahead() {
+    fn any_allowed_action_violates_a_hold() {
         assert_eq!(after(Kind::Hold, &["block", "no-quorum: wait"]), (false, true));
         assert!(after(Kind::Hold, &["block", "allow"]).0 && after(Kind::Hold, &["restrict"]).0);
         assert_eq!(after(Kind::Hold, &["unauthenticated: who?"]), (false, false));
     }
 
     #[test]
-    fn a_revocation_is_broken_by_any_verdict() {
+    fn any_verdict_violates_a_revocation() {
         assert_eq!(after(Kind::Revocation, &["unauthenticated: revoked"]), (false, true));
         assert!(after(Kind::Revocation, &["unauthenticated: revoked", "block"]).0);
         assert_eq!(after(Kind::Revocation, &["no-quorum: wait"]), (false, false));
     }
 
     #[test]
-    fn an_approval_is_broken_by_its_second_use() {
+    fn a_second_use_violates_an_approval() {
         assert_eq!(after(Kind::Approval, &["allow", "block"]), (false, true));
         assert!(after(Kind::Approval, &["allow", "block", "allow"]).0);
         assert_eq!(after(Kind::Approval, &["block", "block"]), (false, false), "it was never used");

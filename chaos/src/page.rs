@@ -1,4 +1,5 @@
-//! Writes the report as JSON, and as one HTML page without scripts that needs no network.
+//! Writes the report as JSON and as a self-contained HTML page that uses no scripts or network
+//! resources.
 #![allow(clippy::disallowed_methods, reason = "writes the files that the user asks for")]
 
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ use crate::report::{FIGURES, Report, Table, cells, figures};
 
 mod chart;
 
-/// The page has no scripts and loads nothing.
+/// Prevents the page from running scripts or loading external resources.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'";
 
-/// Writes `PATH.json` and `PATH.html`. Returns the path of the page.
+/// Writes the report to `PATH.json` and `PATH.html`, and returns the path of the HTML file.
 pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
     let with = |ending: &str| {
         let mut name = path.as_os_str().to_owned();
@@ -29,7 +30,7 @@ pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
     Ok(html)
 }
 
-/// Renders the page.
+/// Renders the report as HTML.
 fn render(report: &Report) -> String {
     let verdict = report.verdict.as_str();
     let page = html! {
@@ -74,18 +75,18 @@ fn facts(report: &Report) -> Markup {
     let achieved_rps: f64 = findings.regions.iter().map(|region| region.load.achieved_rps).sum();
     let sent_late: u64 = findings.regions.iter().map(|region| region.load.sent_late).sum();
     let facts = [
-        ("Start", begun),
+        ("Start time", begun),
         ("Load", format!("{} s, {} actions/s, {} agents", findings.length_s, plan.load.rps, plan.load.agents)),
-        ("Achieved", format!("{achieved_rps:.1} actions/s, {sent_late} sent late")),
-        ("Cluster at the start", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
-        ("Steps with effect", format!("{} of {}", report.effects(), findings.steps.len())),
-        ("Recovery after the last step", recovery),
-        ("Decisions that clients were told", number(journal, "told")),
-        ("Lost, doubled or changed", wrong),
-        ("Actions that were allowed", number(journal, "allowed")),
-        ("Actions that the limit has counted", number(&findings.quota.report[0], "used")),
-        ("Entries in the audit trail", number(trail, "entries")),
-        ("Copies of logs that were verified", number(trail, "copies")),
+        ("Achieved rate", format!("{achieved_rps:.1} actions/s, {sent_late} sent late")),
+        ("Initial cluster", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
+        ("Steps that took effect", format!("{} of {}", report.effects(), findings.steps.len())),
+        ("Recovery time after the last step", recovery),
+        ("Decisions received by clients", number(journal, "told")),
+        ("Decisions lost, duplicated or altered", wrong),
+        ("Allowed actions", number(journal, "allowed")),
+        ("Actions counted by the shared limit", number(&findings.quota.report[0], "used")),
+        ("Audit records", number(trail, "entries")),
+        ("Audit log replicas verified", number(trail, "copies")),
     ];
     html! {
         dl {
@@ -98,9 +99,9 @@ fn steps(report: &Report) -> Table {
     let answers = &report.findings.answers;
     let steps = &report.findings.steps;
     let mut rows = vec![
-        cells(&[&["Time", "Step", "Effect", "Seen"], &FIGURES[..]].concat()),
+        cells(&[&["Time", "Step", "Took effect", "Details"], &FIGURES[..]].concat()),
         [cells(&["", "whole run", "", ""]), figures(&answers.all)].concat(),
-        [cells(&["", "calm times", "", ""]), figures(&answers.calm)].concat(),
+        [cells(&["", "steady state", "", ""]), figures(&answers.calm)].concat(),
     ];
     for (step, period) in steps.iter().zip(&answers.steps) {
         let at = format!("{:.0} s", (step.from_ms - answers.from_ms) as f64 / 1_000.0);
@@ -110,7 +111,7 @@ fn steps(report: &Report) -> Table {
     rows
 }
 
-/// Renders a table below its title. Rows of goals that are not met stand out.
+/// Renders a table with a heading. Rows of missed and untested goals are styled differently.
 fn table(title: &str, class: &str, table: &[Vec<String>]) -> Markup {
     let has = |row: &[String], status: Status| row.iter().any(|cell| cell == status.as_str());
     html! {
@@ -160,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_the_run_and_no_text_becomes_markup() {
+    fn the_page_shows_the_results_and_escapes_all_text() {
         let page = render(&report());
         assert!(page.starts_with("<!DOCTYPE html>") && page.trim_end().ends_with("</html>"));
         for shown in ["kill-leaders: VIOLATED", "1 &lt; 2", "&lt;script&gt;", "<td>77</td>", "2345", "1 of 1"] {
             assert!(page.contains(shown), "{shown}");
         }
-        for shown in ["<th>p95 ms</th>", "<td>eu</td><td>calm times</td>", "not tested", "<tr class=\"missed\">"] {
+        for shown in ["<th>p95 ms</th>", "<td>eu</td><td>steady state</td>", "not tested", "<tr class=\"missed\">"] {
             assert!(page.contains(shown), "{shown}");
         }
         assert!(!page.contains("<script"));

@@ -1,30 +1,30 @@
-//! Puts the addresses of all nodes into a node's configuration. The others may reach it through a
-//! relay.
+//! Writes the addresses of all nodes into a node's configuration. The address that a node's peers
+//! use differs from its listen address if they reach the node through a relay.
 
 use std::collections::BTreeMap;
 
 use anyhow::Context;
 
-/// Names of a node's addresses in its configuration, in the order of [`NodeAddresses`].
+/// Configuration keys of a node's addresses, in the order used by [`NodeAddresses`].
 const NAMES: [&str; 3] = ["http", "quic", "peer"];
 
-/// Addresses of an initial node: of the HTTP listener, the QUIC listener, and the endpoint for
-/// other nodes.
+/// The HTTP, QUIC and peer addresses of an initial node, in that order.
 pub struct NodeAddresses {
-    /// `ip:port` on which it listens.
+    /// The `ip:port` addresses on which the node listens.
     pub listen: [String; 3],
-    /// `host:port` by which others reach it.
+    /// The `host:port` addresses at which clients and peers reach the node.
     pub known_as: [String; 3],
 }
 
-/// Returns a node's configuration with the addresses of all nodes.
+/// Returns the configuration of node `own` with its listen addresses and all peer addresses
+/// replaced by the addresses in `places`.
 pub fn with_addresses(config: &str, own: u64, places: &BTreeMap<u64, NodeAddresses>) -> anyhow::Result<String> {
-    let mut config: toml::Table = config.parse().context("a node's configuration")?;
+    let mut config: toml::Table = config.parse().context("parsing a node's configuration")?;
     config.insert("listen".to_owned(), table(&places[&own].listen).into());
-    let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("a list of members")?;
+    let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("no `peers` in the config")?;
     for peer in peers.iter_mut().filter_map(toml::Value::as_table_mut) {
         let id = peer.get("id").and_then(toml::Value::as_integer).and_then(|id| u64::try_from(id).ok());
-        let place = id.and_then(|id| places.get(&id)).context("an initial member")?;
+        let place = id.and_then(|id| places.get(&id)).context("a configured peer is not an initial node")?;
         peer.extend(table(&place.known_as));
     }
     Ok(toml::to_string(&config)?)
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_listens_behind_the_address_by_which_the_others_know_it() {
+    fn listen_addresses_can_differ_from_advertised_addresses() {
         let place = |id: u64| {
             let at = |port: u64| format!("127.0.0.1:{}", port + id);
             (id, NodeAddresses { listen: [1_000, 2_000, 3_000].map(at), known_as: [1_000, 2_000, 4_000].map(at) })

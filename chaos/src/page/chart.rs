@@ -1,19 +1,19 @@
-//! Draws the longest wait over time as SVG, with the steps behind it.
+//! Draws an SVG chart of the maximum latency over time, with the steps shaded in the background.
 
 use maud::{Markup, html};
 
 use crate::answers::Answers;
 use crate::steps::Done;
 
-/// Size of the drawing, in its own units.
+/// Size of the plot area, in SVG user units.
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 200.0;
-/// Width of the margin on the left, which holds the labels of the axis.
+/// Width of the left margin, which contains the axis labels.
 const MARGIN: f64 = 50.0;
-/// Exponents of the lowest and the highest wait, in milliseconds: 1 ms to 100 s.
+/// Number of powers of ten that the latency axis spans: from 1 ms to 100 s.
 const DECADES: f64 = 5.0;
 
-/// Returns the drawing; nothing if there were no answers.
+/// Returns the chart, or empty markup if there were no responses.
 pub fn draw(answers: &Answers, steps: &[Done]) -> Markup {
     if answers.curve.is_empty() {
         return Markup::default();
@@ -24,7 +24,7 @@ pub fn draw(answers: &Answers, steps: &[Done]) -> Markup {
     let sections = answers.curve.iter().enumerate().filter(|(_, section)| section.worst_ms > 0.0);
 
     html! {
-        h2 { "Longest wait for an answer" }
+        h2 { "Maximum latency over time" }
         svg viewBox=(format!("-{MARGIN} 0 {} {HEIGHT}", MARGIN + WIDTH)) {
             @for step in steps {
                 @let from = x(step.from_ms);
@@ -41,17 +41,17 @@ pub fn draw(answers: &Answers, steps: &[Done]) -> Markup {
         }
         p {
             (format!("{:.0}", length_ms / 1_000.0))
-            " s from left to right. Steps are shaded with their recovery. Red: requests failed."
+            " seconds are shown. Shaded areas mark each step and its recovery. Red bars mark failed requests."
         }
     }
 }
 
-/// Returns the height of a wait on a logarithmic scale, from the top.
+/// Returns the y coordinate of a latency on the logarithmic axis, measured from the top.
 fn y(wait_ms: f64) -> f64 {
     HEIGHT * (1.0 - (wait_ms.log10() / DECADES).clamp(0.01, 1.0))
 }
 
-/// Draws a rectangle that reaches from `top` to the bottom of the drawing.
+/// Draws a rectangle that extends from `top` to the bottom of the chart.
 fn rectangle(class: &str, left: f64, top: f64, width: f64) -> Markup {
     html! {
         rect class=(class) x=(rounded(left)) y=(rounded(top)) width=(rounded(width)) height=(rounded(HEIGHT - top)) {}
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_longer_wait_is_drawn_higher_and_stays_inside() {
+    fn a_higher_latency_is_drawn_higher_and_stays_within_the_chart() {
         assert!(y(1_000.0) < y(10.0));
         assert_eq!((y(1e9), y(0.001) < HEIGHT), (0.0, true));
         assert_eq!(draw(&Answers::default(), &[]).into_string(), "");
