@@ -1,7 +1,7 @@
-//! A run as data: the cluster, its load, the faults with their times, and the goals.
+//! A plan describes a chaos run: the cluster, the load, the schedule of faults, and the goals.
 //!
-//! Steps follow each other and never overlap. A run that is longer than the plan's round repeats
-//! them.
+//! Steps run one after another and never overlap. One pass through the steps is a *round*. A run
+//! that is longer than one round repeats the steps.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ mod step;
 pub use regions::{Location, Region, Regions, Survive};
 pub use step::{Part, Stage, Step, StepKind};
 
-/// Maximum number of steps of a plan.
+/// Maximum number of steps in a plan.
 const STEPS_MAX: usize = 100;
-/// Maximum length of a round and of a run, in seconds: a day.
+/// Maximum duration of a round or a run, in seconds (one day).
 pub const SECONDS_MAX: u64 = 86_400;
 /// Maximum number of initial nodes.
 pub const NODES_MAX: u64 = 10;
@@ -26,87 +26,91 @@ pub const NODES_MAX: u64 = 10;
 pub struct Plan {
     /// Name of the plan.
     pub name: String,
-    /// Its purpose, for the reader of a report.
+    /// A description of the plan's purpose, which is shown in reports.
     pub about: String,
     /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
-    /// Regions, which the nodes take in turns. Each has a home, and a client whose agents are at
-    /// home there.
+    /// The regions to which nodes are assigned round-robin. Each region has a home, and a client
+    /// whose agents belong to that home.
     #[serde(default)]
     pub regions: Regions,
     /// Number of zones in each region.
     #[serde(default = "three")]
     pub zones: u64,
-    /// The failure that the homes survive; the cluster's default if absent.
+    /// The survival goal of the homes. If absent, the cluster's default is used.
     pub survive: Option<Survive>,
-    /// Number of initial partitions, in all homes together.
+    /// Total number of initial partitions across all homes.
     #[serde(default = "twelve")]
     pub partitions: u32,
-    /// Length of a round, in seconds.
+    /// Duration of one round, in seconds.
     pub round_s: u64,
-    /// Load during the whole run.
+    /// The load that is applied throughout the run.
     pub load: Rate,
-    /// Bounds of what clients may notice.
+    /// The goals that the run must meet.
     #[serde(default)]
     pub goals: Goals,
-    /// Faults and planned changes, in the order of their times.
+    /// The faults and planned changes, in chronological order.
     #[serde(default, rename = "step")]
     pub steps: Vec<Step>,
 }
 
-/// The load of a plan. The regions have equal shares of it.
+/// The load of a plan. It is divided equally among the regions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rate {
-    /// Actions a second.
+    /// Actions per second.
     pub rps: u64,
     /// Number of agents.
     pub agents: u64,
 }
 
-/// The goals of a run. Bounds hold for the client of each region. An absent one is not checked.
+/// The goals of a run. Failure, latency and rate goals apply separately to each region's client. An
+/// optional goal is not checked if it is absent, unless it has a default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goals {
-    /// Percentage of requests that may end without a decision.
+    /// Maximum percentage of requests that may end without a decision.
     #[serde(default)]
     pub failed_percent_max: f64,
-    /// Longest wait for an answer, in milliseconds.
+    /// Maximum latency of any request, in milliseconds.
     pub worst_ms_max: Option<f64>,
-    /// 95th percentile of the latency in calm times, in milliseconds.
+    /// Maximum 95th percentile of the steady-state latency, in milliseconds.
     pub p95_ms_max: Option<f64>,
-    /// 99th percentile of the latency in calm times, in milliseconds.
+    /// Maximum 99th percentile of the steady-state latency, in milliseconds.
     pub p99_ms_max: Option<f64>,
-    /// 99th percentile while groups move, as a multiple of that in calm times.
+    /// Maximum 99th percentile of the latency during partition moves, as a multiple of the
+    /// steady-state 99th percentile.
     pub p99_in_moves_times_max: Option<f64>,
-    /// Longest time until all is as before a step, in seconds; 30 if absent. It begins when the
-    /// nodes that were down are started again.
+    /// Maximum time for the cluster to return to normal after a step, in seconds. It is measured
+    /// from the restart of the nodes that were down. Defaults to 30.
     pub back_s_max: Option<f64>,
-    /// Percentage by which the rate may miss its target.
+    /// Maximum percentage by which the achieved rate may differ from the target rate.
     pub rate_off_percent_max: Option<f64>,
-    /// True if every node must, at the end, lead a partition that has decided something.
+    /// If true, every node must finish the run as the leader of a partition that has made a
+    /// decision.
     #[serde(default)]
     pub all_nodes_decide: bool,
-    /// Sizes of load at which the bounds must hold. A smaller run does not test them.
+    /// Load sizes at which the per-region goals must be met. If a run is smaller than one of these
+    /// sizes, that size is reported as not tested.
     #[serde(default)]
     pub capacity: Vec<Capacity>,
-    /// Goals in words that no run measures. Reports list them as not tested.
+    /// Descriptions of goals that no run measures. Reports list them as not tested.
     #[serde(default)]
     pub unmeasured: Vec<String>,
 }
 
-/// The least size of a run, over all regions. A number that is absent or 0 demands nothing.
+/// The minimum size of a run, summed over all regions. A field that is absent or 0 sets no minimum.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Capacity {
-    /// Actions a second.
+    /// Actions per second.
     pub rps: u64,
-    /// Number of agents that ask.
+    /// Number of agents that send actions.
     pub agents: u64,
     /// Number of actions.
     pub actions: u64,
-    /// Length of the load, in seconds.
+    /// Duration of the load, in seconds.
     pub for_s: u64,
 }
 
@@ -119,7 +123,8 @@ fn twelve() -> u32 {
 }
 
 impl Plan {
-    /// Reads a plan as TOML, or as JSON if the text begins with a brace. Names the first fault.
+    /// Parses and validates a plan. The text is parsed as JSON if it starts with `{`, and as TOML
+    /// otherwise. The error describes the first problem found.
     pub fn parse(text: &str) -> Result<Self, String> {
         let plan: Self = match text.trim_start().starts_with('{') {
             true => serde_json::from_str(text).map_err(|error| error.to_string())?,
@@ -131,7 +136,7 @@ impl Plan {
     fn check(&self) -> Result<(), String> {
         let within = |what: &str, value: u64, from: u64, to: u64| match (from..=to).contains(&value) {
             true => Ok(()),
-            false => Err(format!("{what} is {value}, and must be from {from} to {to}")),
+            false => Err(format!("{what} is {value}, but must be between {from} and {to}")),
         };
         within("nodes", self.nodes, 1, NODES_MAX)?;
         let regions = self.regions.names().len() as u64;
@@ -148,33 +153,33 @@ impl Plan {
             let place = format!("the step at {} s", step.at_s);
             within(&format!("for_s of {place}"), step.for_s, 1, SECONDS_MAX)?;
             if step.at_s < free_from_s {
-                return Err(format!("{place} begins before the last one ends, at {free_from_s} s"));
+                return Err(format!("{place} starts before the previous step ends at {free_from_s} s"));
             }
             free_from_s = step.end_s();
             if free_from_s > self.round_s {
-                return Err(format!("{place} ends after the round of {} s", self.round_s));
+                return Err(format!("{place} ends after the round, which lasts {} s", self.round_s));
             }
             step.check().map_err(|why| format!("{place}: {why}"))?;
         }
         let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, StepKind::Join | StepKind::Replace));
         if self.needs_names() && (self.needs_relays() || adds_nodes) {
-            return Err("new-addresses goes with neither round trips, cut, slow, replace nor join".to_owned());
+            return Err("new-addresses cannot be combined with round_trips_ms, cut, slow, replace or join".to_owned());
         }
         if self.regions.have_round_trips() && adds_nodes {
-            return Err("round trips go with neither replace nor join: a new node has no relay".to_owned());
+            return Err("round_trips_ms cannot be combined with replace or join: new nodes have no relay".to_owned());
         }
         let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.deed));
         if has(StepKind::restores) && (has(StepKind::moves_groups) || self.needs_names()) {
-            return Err("a restore needs the initial nodes at their first addresses".to_owned());
+            return Err("a restore requires the initial nodes at their original addresses".to_owned());
         }
         if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == StepKind::KillRegion) {
-            return Err("kill-region needs several regions".to_owned());
+            return Err("kill-region requires several regions".to_owned());
         }
         Ok(())
     }
 
-    /// Returns the steps of a run of this length with their times, round after round. Leaves out
-    /// those that would end after it.
+    /// Returns the steps of a run of duration `length` with their start times, repeating them for
+    /// each round. Steps that would end after the run are omitted.
     pub fn schedule(&self, length: Duration) -> Vec<(Duration, &Step)> {
         let length_s = length.as_secs();
         let starts = (0..=length_s / self.round_s).map(|round| round * self.round_s);
@@ -183,32 +188,32 @@ impl Plan {
         fitting.map(|(start, step)| (Duration::from_secs(start + step.at_s), step)).collect()
     }
 
-    /// Returns the location of the node at `index`, from 0.
+    /// Returns the region and zone of the node at the zero-based `index`.
     pub fn location(&self, index: usize) -> Location {
         self.regions.location(index, self.zones as usize)
     }
 
-    /// Returns the actions a second of each region's client.
+    /// Returns the target rate of each region's client, in actions per second.
     pub fn region_rps(&self) -> f64 {
         self.load.rps as f64 / self.regions.names().len() as f64
     }
 
-    /// Returns true if the nodes need relays between them.
+    /// Returns `true` if traffic between nodes must pass through relays.
     pub fn needs_relays(&self) -> bool {
         self.regions.have_round_trips() || self.steps.iter().any(|step| step.deed.is_on_link())
     }
 
-    /// Returns true if a step moves clocks.
+    /// Returns `true` if any step skews clocks.
     pub fn moves_clocks(&self) -> bool {
         self.steps.iter().any(|step| step.deed.moves_clocks())
     }
 
-    /// Returns true if the cluster needs a backup.
+    /// Returns `true` if any step requires the cluster to have a backup.
     pub fn needs_backup(&self) -> bool {
         self.steps.iter().any(|step| step.deed.needs_backup())
     }
 
-    /// Returns true if the nodes need names, because their addresses change.
+    /// Returns `true` if the nodes need host names because a step changes their IP addresses.
     pub fn needs_names(&self) -> bool {
         self.steps.iter().any(|step| step.deed == StepKind::NewAddresses)
     }
@@ -233,25 +238,25 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_plan_is_refused_with_its_reason() {
+    fn an_invalid_plan_is_rejected_with_a_reason() {
         for (steps, reason) in [
             ("[[step]]\nat_s = 3\ndo = \"dance\"\n", "dance"),
             ("[[step]]\nat_s = 3\ndo = \"kill\"\nnod = 2\n", "nod"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\nnode = 4\n", "the cluster chooses"),
-            ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "a way"),
+            ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "requires `way`"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
             ("[[step]]\nat_s = 3\ndo = \"clock-jump\"\n", "ahead_s"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"restore\"\n", "the initial nodes"),
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
-            ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "add kill"),
-            ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),
+            ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "requires `kill`"),
+            ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "or join"),
             ("[[step]]\nat_s = 3\ndo = \"kill-region\"\n", "several regions"),
             ("nodes = 1\nregions = [{ name = \"a\" }, { name = \"b\" }]\n", "the number of regions is 2"),
             ("regions = [{ name = \"a\", round_trips_ms = [1] }]\n[[step]]\nat_s = 3\ndo = \"join\"\n", "no relay"),
             ("[[step]]\nat_s = 18\ndo = \"kill\"\n", "after the round"),
             (
                 "[[step]]\nat_s = 3\ndo = \"kill\"\n[[step]]\nat_s = 7\ndo = \"kill\"\n",
-                "before the last one ends, at 8 s",
+                "before the previous step ends at 8 s",
             ),
         ] {
             let message = with(steps).expect_err("a bad plan");
@@ -260,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_run_repeats_the_steps_and_a_short_one_leaves_out_what_does_not_fit() {
+    fn a_long_run_repeats_steps_and_a_short_run_omits_steps_that_do_not_fit() {
         let plan = with("[[step]]\nat_s = 2\ndo = \"kill\"\n[[step]]\nat_s = 10\ndo = \"freeze\"\n").expect("good");
         let times = |length_s| -> Vec<u64> {
             plan.schedule(Duration::from_secs(length_s)).iter().map(|(at, _)| at.as_secs()).collect()

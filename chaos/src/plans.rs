@@ -1,8 +1,8 @@
-//! The built-in plans, and plans in files.
+//! Loads the built-in plans and plan files.
 
 use crate::plan::Plan;
 
-/// The built-in plans.
+/// The TOML source of each built-in plan.
 const PLANS: [&str; 24] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
@@ -30,19 +30,20 @@ const PLANS: [&str; 24] = [
     include_str!("../plans/kills-in-restore.toml"),
 ];
 
-/// Returns all built-in plans with their texts.
+/// Returns each built-in plan together with its TOML source.
 pub fn all() -> impl Iterator<Item = (Plan, &'static str)> {
     PLANS.into_iter().map(|text| (Plan::parse(text).expect("a test parses the built-in plans"), text))
 }
 
-/// Returns the built-in plan of this name, or reads the file at this path.
+/// Returns the built-in plan called `name`. If there is none, treats `name` as the path of a plan
+/// file.
 pub fn find(name: &str) -> Result<Plan, String> {
     if let Some((plan, _)) = all().find(|(plan, _)| plan.name == name) {
         return Ok(plan);
     }
     let text = std::fs::read_to_string(name).map_err(|error| {
         let names: Vec<String> = all().map(|(plan, _)| plan.name).collect();
-        format!("neither a file ({error}) nor one of {}", names.join(", "))
+        format!("not a readable file ({error}) or a built-in plan; the built-in plans are {}", names.join(", "))
     })?;
     Plan::parse(&text)
 }
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_built_in_plans_are_good_and_found_by_their_names() {
+    fn the_built_in_plans_are_valid_and_can_be_found_by_name() {
         let names: Vec<String> = all().map(|(plan, _)| plan.name).collect();
         for name in &names {
             assert_eq!(find(name).map(|plan| plan.name).as_ref(), Ok(name));

@@ -8,18 +8,20 @@ use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 
 use nethical_launcher::process::{Process, state};
 
-/// Interval between two looks at a process.
+/// Interval at which the state of a process is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Makes all file writes of a process fail, or lets them succeed again.
+/// Makes all file writes of a process fail by setting its file size limit to zero. If `is_refused`
+/// is false, restores the original limit.
 pub fn refuse_writes(process: &Process, is_refused: bool) -> anyhow::Result<()> {
-    // The process has inherited the limit of this one.
+    // The child inherited its original limit from this process.
     let own = getrlimit(Resource::Fsize);
     let limit = if is_refused { Rlimit { current: Some(0), ..own } } else { own };
-    prlimit(Some(process.pid()?), Resource::Fsize, limit).map(drop).context("limiting the sizes of files")
+    prlimit(Some(process.pid()?), Resource::Fsize, limit).map(drop).context("setting the file size limit")
 }
 
-/// Waits until the system reports the process as stopped. Returns false if it does not.
+/// Waits until the operating system reports the process as stopped. Returns `false` if that does
+/// not happen before `within` has elapsed.
 pub async fn is_frozen(process: &Process, within: Duration) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < within {
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_frozen_process_is_seen_as_such_and_a_killed_one_too() {
+    async fn frozen_and_killed_processes_are_detected() {
         let mut process = Process::spawn(Command::new("sleep").arg("60")).expect("it starts");
         assert!(!is_frozen(&process, Duration::from_millis(50)).await);
         process.signal(Signal::STOP).expect("it runs");
@@ -53,7 +55,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writes_fail_while_they_are_refused() {
+    async fn writes_fail_while_the_file_size_limit_is_zero() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = directory.path().join("log");
         let file = directory.path().join("file");

@@ -1,9 +1,9 @@
-//! Relays one link: forwards datagrams from the listening address to the target, and the answers
-//! back.
+//! A UDP relay that injects faults into one link. It forwards datagrams from its listen address to
+//! the target, and forwards the responses back.
 //!
-//! Each sender gets a session with its own socket, so that the target can tell senders apart. The
-//! numbers of sessions and of datagrams in flight are bounded; excess datagrams are dropped and
-//! counted, as in a real network. Dropping the [`Relay`] ends all of its tasks.
+//! Each sender gets a session with its own socket, so that the target can distinguish senders. The
+//! number of sessions and the number of datagrams in flight are bounded. Excess datagrams are
+//! dropped, as in a real network, and counted. Dropping the [`Relay`] cancels all of its tasks.
 #![allow(clippy::disallowed_methods, reason = "a real network fault needs real sockets and real time")]
 
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::link::{Delivery, Direction, Link};
 
-/// Maximum number of sessions. A new sender replaces the one that was silent longest.
+/// Maximum number of sessions. At the limit, a new sender evicts the least recently used session.
 pub const SESSIONS_MAX: usize = 64;
 /// Maximum number of delayed datagrams in each direction of a session: about 1.5 MB of full-size
 /// QUIC packets.
@@ -28,53 +28,54 @@ pub const IN_FLIGHT_MAX: usize = 1_024;
 /// Maximum size of a UDP payload.
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 
-/// The reasons why a relay cannot start.
+/// The error returned when a relay cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
-    /// The address belongs to another machine, or to all interfaces of this one.
-    #[error("{0} is not a loopback address: a relay only ever disturbs this machine (use 127.0.0.1 or [::1])")]
+    /// The address is not a loopback address. Wildcard addresses are rejected too.
+    #[error("{0} is not a loopback address; the relay only handles local traffic, so use 127.0.0.1 or [::1]")]
     NotLoopback(SocketAddr),
-    /// The relay would forward to itself forever.
-    #[error("{0} is both where to listen and where to send")]
+    /// The listen and target addresses are equal, so the relay would forward to itself forever.
+    #[error("the listen and target addresses must differ, but both are {0}")]
     Circle(SocketAddr),
-    /// The port is taken, or no more sockets are available.
-    #[error("no socket at {address}: {source}")]
+    /// Binding the socket failed, for example because the port is in use or no more sockets are
+    /// available.
+    #[error("failed to bind {address}: {source}")]
     Socket {
-        /// The address to bind.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// The cause.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// Numbers of datagrams in one direction.
+/// Datagram counters for one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// Received by the relay.
+    /// Datagrams that the relay received.
     pub taken: u64,
-    /// Forwarded.
+    /// Datagrams that the relay forwarded.
     pub passed: u64,
-    /// Received in the session of a sender that has a round trip of its own.
+    /// Datagrams received in sessions whose sender has a configured round-trip time.
     pub distant: u64,
-    /// Lost at random.
+    /// Datagrams dropped by random packet loss.
     pub lost: u64,
-    /// Lost in a cut.
+    /// Datagrams dropped because their direction was cut.
     pub cut: u64,
-    /// Dropped because too many were in flight.
+    /// Datagrams dropped because too many were in flight.
     pub overflowed: u64,
 }
 
-/// A running link.
+/// A handle to a running relay.
 pub struct Relay {
     address: SocketAddr,
     shared: Arc<Shared>,
     _tasks: JoinSet<()>,
 }
 
-/// Faults that last until their caller ends them.
+/// Faults that stay active until the caller removes them.
 #[derive(Clone, Copy, Default)]
 struct ActiveFaults {
-    /// Cuts by direction.
+    /// Whether each direction is cut, indexed by [`Direction`].
     cut: [bool; 2],
     /// Additional delay in each direction.
     delay: Duration,
@@ -85,14 +86,14 @@ struct Shared {
     started: Instant,
     listener: UdpSocket,
     target: SocketAddr,
-    /// Faults by hand, in addition to those of the link.
+    /// Faults injected at run time, in addition to the faults configured in `link`.
     held: watch::Sender<ActiveFaults>,
     counts: watch::Sender<[Counts; 2]>,
 }
 
 impl Relay {
-    /// Listens on `listen` (port 0 for any) and forwards to `target`. Both must be loopback
-    /// addresses.
+    /// Starts a relay that listens on `listen` and forwards to `target`. Both must be loopback
+    /// addresses. A listen port of 0 selects any free port.
     pub async fn start(listen: SocketAddr, target: SocketAddr, link: Link) -> Result<Self, RelayError> {
         for address in [listen, target] {
             if !address.ip().is_loopback() {
@@ -118,22 +119,23 @@ impl Relay {
         self.address
     }
 
-    /// Cuts one direction until [`Relay::heal`].
+    /// Drops all datagrams in one direction until [`Relay::heal`] is called.
     pub fn cut(&self, direction: Direction) {
         self.shared.held.send_modify(|held| held.cut[direction as usize] = true);
     }
 
-    /// Ends a manual cut. The link's own cuts remain.
+    /// Ends a cut that [`Relay::cut`] started. Cuts scheduled in the [`Link`] are not affected.
     pub fn heal(&self, direction: Direction) {
         self.shared.held.send_modify(|held| held.cut[direction as usize] = false);
     }
 
-    /// Adds a delay to both directions, in place of the last one. Zero ends it.
+    /// Sets an additional delay for both directions, replacing any previous value. Pass zero to
+    /// remove the delay.
     pub fn slow(&self, delay: Duration) {
         self.shared.held.send_modify(|held| held.delay = delay);
     }
 
-    /// Returns the counts so far, by direction.
+    /// Subscribes to the datagram counters, which are indexed by [`Direction`].
     pub fn counts(&self) -> watch::Receiver<[Counts; 2]> {
         self.shared.counts.subscribe()
     }
@@ -149,21 +151,21 @@ impl Shared {
     }
 }
 
-/// The session of one sender. Dropping it ends its tasks.
+/// The session of one sender. Dropping it cancels its tasks.
 struct Session {
     way_in: Pipe,
     last_used: u64,
     _tasks: JoinSet<()>,
 }
 
-/// Receives datagrams from all senders, until the relay ends.
+/// Receives datagrams from all senders until the relay is dropped.
 async fn listen_on(shared: Arc<Shared>) {
     let mut sessions: BTreeMap<SocketAddr, Session> = BTreeMap::new();
     let mut opened = 0u64;
     let mut clock = 0u64;
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
-        // An error here reports an earlier datagram that was refused; later ones may succeed.
+        // A receive error refers to an earlier datagram that was refused, so keep receiving.
         let Ok((size, sender)) = shared.listener.recv_from(&mut buffer).await else { continue };
         clock += 1;
         if !sessions.contains_key(&sender) {
@@ -200,31 +202,31 @@ async fn open(shared: &Arc<Shared>, sender: SocketAddr, session: u64) -> io::Res
     Ok(Session { way_in, last_used: 0, _tasks: tasks })
 }
 
-/// Receives the target's answers to one sender.
+/// Receives the target's responses to one sender.
 async fn answer_from(upstream: Arc<UdpSocket>, mut way_back: Pipe) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         match upstream.recv(&mut buffer).await {
             Ok(size) => way_back.take(&buffer[..size]),
-            // Nothing listens at the target now, but a restarted node will.
+            // Nothing is listening at the target address right now, but the node may be restarted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Err(_) => return,
         }
     }
 }
 
-/// One direction of one session. It decides on each datagram and hands it to the delay line.
+/// One direction of one session. It drops each datagram or passes it to the delay queue.
 struct Pipe {
     shared: Arc<Shared>,
     direction: Direction,
     session: u64,
-    /// Half of the sender's round trip, if it has one.
+    /// Half of the sender's round-trip time, if one is configured.
     distance: Option<Duration>,
     position: u64,
     line: mpsc::Sender<DelayedDatagram>,
 }
 
-/// A datagram in flight: due time, position and bytes.
+/// A datagram in flight: its delivery time, its sequence number and its payload.
 type DelayedDatagram = (Instant, u64, Vec<u8>);
 
 impl Pipe {
@@ -263,14 +265,14 @@ impl Pipe {
     }
 }
 
-/// The destination of a direction.
+/// Where the datagrams of one direction are sent.
 enum Exit {
     Target(Arc<UdpSocket>),
     Sender(SocketAddr),
 }
 
-/// Holds datagrams until they are due, the earliest first. Both the heap and the channel in front
-/// of it are bounded.
+/// Runs the delay queue, which sends each datagram at its delivery time, earliest first. Both the
+/// heap and the channel that feeds it are bounded.
 async fn deliver(shared: Arc<Shared>, direction: Direction, mut parcels: mpsc::Receiver<DelayedDatagram>, exit: Exit) {
     let mut waiting: BinaryHeap<Reverse<DelayedDatagram>> = BinaryHeap::new();
     loop {

@@ -1,4 +1,4 @@
-//! The report of a run as data, and as text for a terminal.
+//! The report of a run, and its plain-text rendering for the terminal.
 
 use serde::Serialize;
 
@@ -7,26 +7,26 @@ use crate::goals::{Findings, Outcome, Status};
 use crate::plan::Plan;
 use crate::verdict::Verdict;
 
-/// Headings of the [`figures`] of a period.
-pub const FIGURES: [&str; 6] = ["Requests", "Failed", "p50 ms", "p95 ms", "p99 ms", "Longest wait ms"];
+/// Column headings for the cells that [`figures`] returns.
+pub const FIGURES: [&str; 6] = ["Requests", "Failed", "p50 ms", "p95 ms", "p99 ms", "Max ms"];
 
-/// Rows of cells. The first row has the headings.
+/// A table as rows of cells. The first row contains the headings.
 pub type Table = Vec<Vec<String>>;
 
-/// All about a run.
+/// The complete report of a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// The verdict.
+    /// The overall result of the run.
     pub verdict: Verdict,
-    /// Its reasons; empty for a good run.
+    /// The reasons for the verdict. Empty if the verdict is GOOD.
     pub reasons: Vec<String>,
-    /// Each goal beside its result.
+    /// Each goal with its result.
     pub goals: Vec<Outcome>,
-    /// Start of the run, in milliseconds since 1970.
+    /// Start of the run, in milliseconds since the Unix epoch.
     pub from_ms: i64,
-    /// The plan.
+    /// The plan that was run.
     pub plan: Plan,
-    /// All that the run has shown.
+    /// The measurements and check results of the run.
     #[serde(flatten)]
     pub findings: Findings,
 }
@@ -37,19 +37,19 @@ impl Report {
         self.findings.steps.iter().filter(|step| step.took_effect).count()
     }
 
-    /// Returns what the client of each region has seen.
+    /// Returns a table of the request counts and latencies of each region's client.
     pub fn region_table(&self) -> Table {
         let mut rows = vec![cells(&[&["Region", "Period"], &FIGURES[..]].concat())];
         for region in &self.findings.regions {
             rows.push([cells(&[&region.name, "whole run"]), figures(&region.answers.all)].concat());
             if !self.findings.steps.is_empty() {
-                rows.push([cells(&[&region.name, "calm times"]), figures(&region.answers.calm)].concat());
+                rows.push([cells(&[&region.name, "steady state"]), figures(&region.answers.calm)].concat());
             }
         }
         rows
     }
 
-    /// Returns each goal beside its result.
+    /// Returns a table of all goals and their results.
     pub fn goal_table(&self) -> Table {
         let rows = self.goals.iter().map(|Outcome { region, goal, result, status }| {
             cells(&[region.as_deref().unwrap_or("all"), status.as_str(), goal, result])
@@ -57,12 +57,12 @@ impl Report {
         [cells(&["Region", "Status", "Goal", "Result"])].into_iter().chain(rows).collect()
     }
 
-    /// Returns the tables of regions and of goals as text.
+    /// Renders the region table and the goal table as plain text.
     pub fn tables(&self) -> String {
         format!("{}\n{}", aligned(&self.region_table()), aligned(&self.goal_table()))
     }
 
-    /// Returns the result in one line.
+    /// Returns a one-line summary of the run.
     pub fn summary(&self) -> String {
         let verdict = self.verdict.as_str();
         let effects = self.effects();
@@ -72,24 +72,24 @@ impl Report {
         let [met, missed, untested] = [Status::Met, Status::Missed, Status::NotTested].map(count);
         format!(
             "{verdict}: {effects} of {steps} steps took effect; {met} goals met, {missed} missed, \
-             {untested} not tested; {} requests, {} failed, p99 {:.0} ms, longest wait {:.0} ms",
+             {untested} not tested; {} requests, {} failed, p99 {:.0} ms, max {:.0} ms",
             all.requests, all.failed, all.p99_ms, all.worst_ms
         )
     }
 }
 
-/// Returns the cells of a row.
+/// Converts string slices into the cells of a row.
 pub fn cells(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|text| (*text).to_owned()).collect()
 }
 
-/// Returns the cells of a period, in the order of [`FIGURES`].
+/// Formats the statistics of a period as cells, in the order of [`FIGURES`].
 pub fn figures(Period { requests, failed, p50_ms, p95_ms, p99_ms, worst_ms }: &Period) -> Vec<String> {
     let latencies = [p50_ms, p95_ms, p99_ms, worst_ms].map(|latency_ms| format!("{latency_ms:.1}"));
     [requests.to_string(), failed.to_string()].into_iter().chain(latencies).collect()
 }
 
-/// Returns a table as lines with aligned columns.
+/// Renders a table as plain text with aligned columns.
 fn aligned(table: &[Vec<String>]) -> String {
     let width = |column: usize| table.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0);
     let mut text = String::new();

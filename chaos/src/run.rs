@@ -1,4 +1,4 @@
-//! Runs a plan: bootstraps a cluster, puts load on it, disturbs it, and checks it.
+//! Runs a plan: bootstraps a cluster, applies load, injects faults, and checks the results.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time and real files")]
 
 use std::fs::File;
@@ -24,26 +24,30 @@ use crate::verdict::judge;
 /// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The plan.
+    /// The plan to run.
     pub plan: Plan,
-    /// Length of the load; steps that would end later are left out.
+    /// Duration of the load. Steps that would end after it are skipped.
     pub length: Duration,
-    /// The `nethical` binary; `None` for the one beside this program.
+    /// Path to the `nethical` binary. If `None`, the binary in the directory of the current
+    /// executable is used.
     pub binary: Option<PathBuf>,
-    /// True to keep the directory with the nodes' data, logs and the client's journal.
+    /// Whether to keep the directory that contains the nodes' data and logs and the clients'
+    /// journals.
     pub keep: bool,
 }
 
-/// Runs a plan. Tells its progress on standard error. Stops everything once `interrupted` is ready.
+/// Runs a plan and prints its progress to standard error. The run is aborted when `interrupted`
+/// completes.
 ///
 /// # Errors
-/// Fails if the run ends without a verdict. All processes have ended then.
+/// Fails if the run is interrupted or cannot reach a verdict. All processes that it started are
+/// stopped in that case too.
 pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> anyhow::Result<Report> {
     let binary = Binary::find(options.binary.as_deref())?;
-    let mut directory = tempfile::Builder::new().prefix("nethical-chaos-").tempdir().context("making a directory")?;
+    let mut directory = tempfile::Builder::new().prefix("nethical-chaos-").tempdir().context("creating a directory")?;
     directory.disable_cleanup(options.keep);
     if options.keep {
-        eprintln!("logs, data and the journal stay in {}", directory.path().display());
+        eprintln!("keeping logs, data and journals in {}", directory.path().display());
     }
     let mut fleet = Fleet::new(binary, options.plan.clone(), directory.path());
     let from_ms = now_ms();
@@ -62,16 +66,16 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     Ok(Report { verdict, reasons, goals, from_ms, plan: options.plan, findings })
 }
 
-/// Returns all findings that need a running cluster.
+/// Executes the plan, and runs all checks that need a running cluster.
 async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
     prepare(fleet).await?;
     let mut orders = match plan.steps.is_empty() {
         true => None,
-        false => Some(AdminOps::begin(fleet, directory, *length).await.context("giving the first orders")?),
+        false => Some(AdminOps::begin(fleet, directory, *length).await.context("preparing admin operations")?),
     };
-    eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
+    eprintln!("{} nodes are ready; sending {} actions/s for {} s", plan.nodes, plan.load.rps, length.as_secs());
     let names = plan.regions.names();
     let mut loads = Vec::new();
     for (seed, region) in (1..).zip(&names) {
@@ -91,7 +95,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
             load,
         });
     }
-    // A node may have failed since, or there was no step before.
+    // Check again, because a node may have failed since the first check. If the plan has no steps,
+    // the first check ran when the load had only just started.
     let later = check::recovery(fleet).await;
     if later.seconds.is_none() {
         recovery = later;
@@ -101,7 +106,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         orders => orders.map(AdminOps::abandon).unwrap_or_default(),
     };
     let answers = read_answers(directory, &names, &steps)?;
-    let joined = load::join_journals(directory, &names).context("joining the journals")?;
+    let joined = load::join_journals(directory, &names).context("merging the journals")?;
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
     let (journal, quota, restored) = if fleet.restores.is_empty() {
         let journal = check::journal(fleet, &joined).await;
@@ -131,18 +136,18 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     })
 }
 
-/// Bootstraps the cluster, and makes it ready for the load.
+/// Bootstraps the cluster, and creates the tenant and the shared limit for the load.
 async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
     fleet.bootstrap().await?;
     homes::wait_for_leaders(fleet).await?;
     homes::create_tenant(fleet).await.context("creating the tenant")?;
     check::set_quota(fleet).await.context("setting a limit")?;
     let near = fleet.without_distance();
-    ensure!(near.is_empty(), "the round trips have no effect on calls to the nodes {near:?}");
+    ensure!(near.is_empty(), "the plan's round-trip times are not being applied to traffic to nodes {near:?}");
     Ok(())
 }
 
-/// Carries out all steps at their times, and gives orders meanwhile.
+/// Runs all steps at their scheduled times, while performing administrative operations.
 async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, length, .. }: &Options) -> Vec<Done> {
     let begun = Instant::now();
     let begun_ms = now_ms();
@@ -159,23 +164,23 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, le
     steps
 }
 
-/// Carries out a step. With several regions, nodes that were down are back only when all homes are
-/// led from their regions again.
+/// Runs one step. If the plan has several regions, the step's recovery time also includes the time
+/// until every partition has its leader in its home region again.
 async fn take_step(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let mut done = perform(fleet, orders, step, due).await;
     if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
         let begun = Instant::now();
         let found = homes::wait_for_leaders(fleet).await;
         let back_s = back_s + begun.elapsed().as_secs_f64();
-        let seen = found.map_or_else(|why| format!("{why:#}"), |()| "all leaders are at home".to_owned());
+        let seen = found.map_or_else(|why| format!("{why:#}"), |()| "leaders were back in their regions".to_owned());
         let told = format!("{}; {seen} after {back_s:.1} s", done.told);
         done = Done { told, back_s: Some(back_s), until_ms: now_ms(), ..done };
     }
     done
 }
 
-/// Reads the answers to the clients of these regions.
+/// Reads the responses that the clients of these regions received, and computes their statistics.
 fn read_answers(directory: &Path, regions: &[&str], steps: &[Done]) -> anyhow::Result<Answers> {
     let files = regions.iter().map(|region| File::open(load::rows(directory, region)).map(BufReader::new));
-    answers::read(files.collect::<Result<Vec<_>, _>>().context("opening the answers")?, steps)
+    answers::read(files.collect::<Result<Vec<_>, _>>().context("opening the response files")?, steps)
 }

@@ -1,7 +1,7 @@
-//! Carries out the steps of a plan, and proves of each that it took effect.
+//! Executes the steps of a plan, and verifies that each one actually took effect.
 //!
-//! A step does not judge if the cluster recovers: the check after the last one finds nodes that do
-//! not come back.
+//! A step does not fail if the cluster does not recover from it. The health check after the last
+//! step detects nodes that did not come back.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,46 +25,47 @@ mod timed_kill;
 pub use members::is_settled;
 use timed_kill::TimedKill;
 
-/// A step that is over.
+/// The result of a completed step.
 #[derive(Debug, Clone, Serialize)]
 pub struct Done {
-    /// The fault or change.
+    /// The kind of fault or change.
     pub deed: StepKind,
-    /// The node that it was done to, if there was one.
+    /// The target node, if the step had one.
     pub node: Option<u64>,
-    /// Start, in milliseconds since 1970.
+    /// Start of the step, in milliseconds since the Unix epoch.
     pub from_ms: i64,
-    /// End with the recovery that the step waited for, in milliseconds since 1970.
+    /// End of the step, including any recovery that it waited for, in milliseconds since the Unix
+    /// epoch.
     pub until_ms: i64,
-    /// True if the fault or change was seen to happen.
+    /// Whether the fault or change was confirmed to have happened.
     pub took_effect: bool,
-    /// Proof of the effect, or the reason why there was none.
+    /// A description of the observed effect, or the reason why the step had no effect.
     pub told: String,
-    /// Time from the start of the nodes that were down until all was as before, in seconds. `None`
-    /// if no node was down, or if one did not come back.
+    /// Seconds from restarting the nodes that were down until the cluster was back to normal.
+    /// `None` if no node was down, or if a node did not come back.
     pub back_s: Option<f64>,
 }
 
-/// The proof of an effect.
+/// Evidence that a step took effect.
 pub struct Effect {
-    /// The effect that was seen, in words.
+    /// A human-readable description of the observed effect.
     pub told: String,
     /// See [`Done::back_s`].
     pub back_s: Option<f64>,
 }
 
 impl Effect {
-    /// An effect after which nothing had to come back.
+    /// Creates an effect that has no recovery time.
     fn of(told: String) -> Self {
         Self { told, back_s: None }
     }
 }
 
 impl Done {
-    /// A step for which no time was left.
+    /// Returns the result for a step that was skipped because the run had no time left.
     pub fn missed(step: &Step) -> Self {
         let now_ms = now_ms();
-        let told = "no time was left: earlier steps took too long".to_owned();
+        let told = "skipped because earlier steps took too long".to_owned();
         let from_ms = now_ms;
         let until_ms = now_ms;
         let took_effect = false;
@@ -73,18 +74,19 @@ impl Done {
     }
 }
 
-/// Returns the time of the wall clock, which clients' records also have, in milliseconds since
-/// 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch. The clients' records use the
+/// same clock.
 pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-/// Returns the paths in a directory; none if it cannot be read.
+/// Returns the paths of a directory's entries, or an empty list if the directory cannot be read.
 fn files_in(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Waits until something is seen. It looks often, so that a kill can hit a short phase.
+/// Waits until `is_seen` returns `true`. It polls every millisecond, so that a kill can hit even a
+/// short phase.
 #[allow(clippy::disallowed_methods, reason = "watches real processes")]
 async fn until(mut is_seen: impl FnMut() -> bool) {
     while !is_seen() {
@@ -92,8 +94,10 @@ async fn until(mut is_seen: impl FnMut() -> bool) {
     }
 }
 
-/// Carries out a step once it is due. Orders go on meanwhile, so that a fault meets one on its way.
-/// A restore gives its own.
+/// Executes a step once `due` completes.
+///
+/// Administrative operations continue during the step, so that the fault can hit an operation that
+/// is in flight. Restore steps are the exception, because they perform their own operations.
 pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let listeners = fleet.listeners();
     let (from_ms, node, result) = if step.deed.restores() {
@@ -119,7 +123,8 @@ pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due:
     Done { deed: step.deed, node, from_ms, until_ms: now_ms(), took_effect, told, back_s }
 }
 
-/// Returns the node of a step; `None` if it is done to no node that is there already.
+/// Selects the target node of a step. Returns `None` if the step does not target a specific
+/// existing node.
 async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
     match (step.node, step.deed) {
         (_, deed) if !deed.has_node() => Ok(None),
@@ -133,20 +138,20 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
     }
 }
 
-/// Returns the leader of a group.
+/// Returns the leader of a Raft group, according to the output of `nethical status`.
 pub fn leader(status: &Value, group: u64) -> Option<u64> {
     let found = status["partitions"].as_array()?.iter().find(|found| found["id"] == group)?;
     found["leader"].as_u64()
 }
 
-/// Returns the node that leads most groups.
+/// Returns the node that leads the most Raft groups.
 fn busiest(status: &Value) -> Option<u64> {
     let nodes = status["nodes"].as_array()?.iter();
     let led = nodes.map(|node| (node["leader_of"].as_array().map_or(0, Vec::len), node["id"].as_u64()));
     led.filter(|(groups, _)| *groups > 0).max_by_key(|(groups, _)| *groups)?.1
 }
 
-/// Does the deed. Returns the proof of its effect.
+/// Injects the step's fault or makes its change, and returns evidence that it took effect.
 async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Result<Effect> {
     let id = node.unwrap_or_default();
     let lasts = Duration::from_secs(step.for_s);
@@ -174,7 +179,7 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         StepKind::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
         StepKind::StoreAway => backup::store_away(fleet, lasts).await,
         StepKind::KillInBackup => backup::kill_writer(fleet, lasts).await,
-        StepKind::Restore | StepKind::KillsInRestore => unreachable!("a restore needs the orders"),
+        StepKind::Restore | StepKind::KillsInRestore => unreachable!("restores are handled by `perform`"),
         StepKind::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
         StepKind::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }
@@ -187,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_node_leads_most_groups() {
+    fn the_busiest_node_is_the_one_that_leads_the_most_groups() {
         let node = |id, leader_of: &[u32]| json!({ "id": id, "leader_of": leader_of });
         let status = |nodes: Vec<Value>| json!({ "nodes": nodes });
         assert_eq!(busiest(&status(vec![node(1, &[2]), node(2, &[3, 4]), node(3, &[])])), Some(2));

@@ -1,4 +1,4 @@
-//! Judges a run by its findings.
+//! Derives the overall verdict of a run from its results.
 
 use serde::Serialize;
 
@@ -6,15 +6,15 @@ use crate::goals::{Findings, Outcome, Status};
 use crate::orders::Kind;
 use crate::plan::Plan;
 
-/// The result of a run.
+/// The overall result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// All steps took effect, and every promise held.
+    /// Every step took effect, and no guarantee was violated or goal missed.
     Good,
-    /// A promise was broken.
+    /// A guarantee was violated or a goal was missed.
     Violated,
-    /// No promise was seen to break, but less was tested than planned.
+    /// The run is inconclusive: it found no violation, but tested less than planned.
     Void,
 }
 
@@ -28,7 +28,7 @@ impl Verdict {
         }
     }
 
-    /// Returns the word in reports.
+    /// Returns the label that reports show for this verdict.
     pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Good => "GOOD",
@@ -38,7 +38,8 @@ impl Verdict {
     }
 }
 
-/// Returns the verdict and its reasons. A goal that is missed in any region breaks a promise.
+/// Returns the verdict and the reasons for it. A goal that is missed in any one region makes the
+/// verdict [`Verdict::Violated`].
 pub fn judge(plan: &Plan, findings: &Findings, outcomes: &[Outcome]) -> (Verdict, Vec<String>) {
     let missed = outcomes.iter().filter(|outcome| outcome.status == Status::Missed);
     let broken: Vec<String> = missed.map(reason).collect();
@@ -55,25 +56,25 @@ fn reason(Outcome { region, goal, result, .. }: &Outcome) -> String {
     format!("missed{place}: {goal}: {result}")
 }
 
-/// Lists what was planned and not tested.
+/// Lists the parts of the plan that the run did not test.
 fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
     let steps = findings.steps.iter().filter(|step| !step.took_effect);
     let mut missing: Vec<String> =
         steps.map(|step| format!("{} had no effect: {}", step.deed.as_str(), step.told)).collect();
     if !plan.steps.is_empty() && findings.steps.is_empty() {
-        missing.push("no step fits into the run: give it more --minutes".to_owned());
+        missing.push("the run is too short for any step; increase --minutes".to_owned());
     }
     let is_tested = |kind: &Kind| findings.orders.iter().any(|order| order.kind == *kind && order.is_tested());
     let untested = Kind::ALL.into_iter().filter(|kind| !plan.steps.is_empty() && !is_tested(kind));
-    missing.extend(untested.map(|kind| format!("no attempt has shown that {}", kind.promise())));
+    missing.extend(untested.map(|kind| format!("the run did not test that {}", kind.promise())));
     if findings.restored.as_ref().is_some_and(|restored| restored.losses.allowed_since == 0) {
-        missing.push("no action of the load was allowed after the last restore".to_owned());
+        missing.push("no action from the load generator was allowed after the last restore".to_owned());
     }
     if !plan.goals.capacity.is_empty() && findings.length_s < plan.round_s {
         missing.push(format!("the run was shortened to {} of {} s", findings.length_s, plan.round_s));
     }
     if findings.answers.all.requests == findings.answers.all.failed {
-        missing.push("no request was decided".to_owned());
+        missing.push("no request received a decision".to_owned());
     }
     missing
 }
@@ -140,8 +141,8 @@ mod tests {
         };
         let hour = "100 actions/s, 3600 s";
         let mut found = findings(&[true]);
-        assert_eq!([hour, "longest wait"].map(|goal| status(&found, goal)), [Status::NotTested, Status::Met]);
-        assert_eq!(status(&findings(&[false]), "longest wait"), Status::NotTested, "no region was lost");
+        assert_eq!([hour, "highest latency"].map(|goal| status(&found, goal)), [Status::NotTested, Status::Met]);
+        assert_eq!(status(&findings(&[false]), "highest latency"), Status::NotTested, "no region was lost");
         found.length_s = 3_600;
         let statuses = [hour, "500 actions/s", "CPU"].map(|goal| status(&found, goal));
         assert_eq!(statuses, [Status::Met, Status::NotTested, Status::NotTested]);
@@ -158,10 +159,10 @@ mod tests {
         assert_eq!(judged(&Findings { length_s: 60, ..findings(&[true]) }).0, Verdict::Void, "it was shortened");
         let mut silent = findings(&[true]);
         silent.answers.all.requests = 0;
-        assert_eq!(judged(&silent).0, Verdict::Void, "nobody asked");
+        assert_eq!(judged(&silent).0, Verdict::Void, "no requests were sent");
         let mut untried = findings(&[true]);
         untried.orders[1].refused = 0;
-        assert_eq!(judged(&untried).1, "no attempt has shown that a revoked key never works again");
+        assert_eq!(judged(&untried).1, "the run did not test that a revoked key is never accepted again");
     }
 
     #[test]
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_must_lose_little_be_quick_and_see_the_load_go_on() {
+    fn a_restore_must_meet_the_rpo_and_rto_and_resume_serving_the_load() {
         let with = |longest_s, first_verdict_s, is_good, allowed_since| {
             let report = serde_json::from_str(r#"{"era":2,"partitions":[],"limits":[]}"#).expect("a report");
             let restored = Restored {
@@ -194,23 +195,23 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
+    fn a_violation_is_reported_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
         let breaks: [Break; 15] = [
-            (|found| found.steps[0].back_s = Some(31.0), "31.0 s after the start"),
+            (|found| found.steps[0].back_s = Some(31.0), "slowest step: kill, 31.0 s"),
             (|found| found.orders[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
             (|found| found.orders[1].passed.push("2.1.9".to_owned()), "revoked key"),
             (|found| found.orders[2].passed.push("2.1.9".to_owned()), "2.1.7, 2.1.9"),
-            (|found| found.times = Some(Checked::default()), "moved clock"),
-            (|found| found.backup = Some(Checked::default()), "the backup verifies"),
+            (|found| found.times = Some(Checked::default()), "skewed clock"),
+            (|found| found.backup = Some(Checked::default()), "the backup passes verification"),
             (|found| found.journal.is_good = false, "journal"),
             (|found| found.quota.is_good = false, "quota"),
-            (|found| found.trail.is_good = false, "verifies"),
+            (|found| found.trail.is_good = false, "passes verification on every node"),
             (|found| found.recovery.seconds = None, "recover"),
             (|found| found.idle_nodes = Some(vec![19]), "nodes [19]"),
             (|found| found.regions[0].answers.all.failed = 2, "2 of 1000 requests"),
-            (|found| found.regions[0].answers.all.worst_ms = 5_001.0, "longest wait"),
-            (|found| found.regions[1].answers.calm.p95_ms = 201.0, "in eu: p95"),
+            (|found| found.regions[0].answers.all.worst_ms = 5_001.0, "highest latency"),
+            (|found| found.regions[1].answers.calm.p95_ms = 201.0, "in eu: steady-state p95"),
             (|found| found.regions[1].load.achieved_rps = 30.0, "30.0 actions/s"),
         ];
         for (break_it, reason) in breaks {

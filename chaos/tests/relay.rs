@@ -1,7 +1,7 @@
-//! Tests the relay between real sockets: forwarding, one-way cuts, reproducible losses and address
-//! checks.
+//! Tests the relay with real sockets: forwarding, one-way cuts, reproducible packet loss and
+//! address validation.
 //!
-//! Each step waits for the relay's own counts instead of a fixed time.
+//! The tests wait for the relay's counters instead of sleeping for a fixed time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ async fn socket() -> UdpSocket {
     UdpSocket::bind(ANY).await.expect("a loopback socket")
 }
 
-/// Creates a target with a relay in front of it.
+/// Creates a target socket with a relay in front of it.
 async fn link(plan: Link) -> (UdpSocket, Relay) {
     let target = socket().await;
     let relay = Relay::start(address(ANY), target.local_addr().expect("bound"), plan).await.expect("a relay");
@@ -40,7 +40,7 @@ async fn taken(relay: &Relay, direction: Direction, count: u64) {
 }
 
 #[tokio::test]
-async fn bytes_pass_both_ways_and_senders_are_told_apart() {
+async fn datagrams_pass_in_both_directions_and_senders_are_distinguished() {
     let (target, relay) = link(Link::default()).await;
     let first = socket().await;
     let second = socket().await;
@@ -51,7 +51,7 @@ async fn bytes_pass_both_ways_and_senders_are_told_apart() {
     second.send_to(b"two", relay.address()).await.expect("sent");
     let (got, from_second) = next(&target).await;
     assert_eq!(got, b"two");
-    assert_ne!(from_first, from_second, "each sender has its own way");
+    assert_ne!(from_first, from_second, "each sender has its own upstream socket");
     target.send_to(b"for two", from_second).await.expect("sent");
     target.send_to(b"for one", from_first).await.expect("sent");
     assert_eq!(next(&first).await, (b"for one".to_vec(), relay.address()));
@@ -59,7 +59,7 @@ async fn bytes_pass_both_ways_and_senders_are_told_apart() {
 }
 
 #[tokio::test]
-async fn a_cut_stops_one_direction_and_healing_brings_it_back() {
+async fn a_cut_blocks_one_direction_until_it_is_healed() {
     let (target, relay) = link(Link::default()).await;
     let sender = socket().await;
     relay.cut(Direction::FromTarget);
@@ -76,7 +76,7 @@ async fn a_cut_stops_one_direction_and_healing_brings_it_back() {
 }
 
 #[tokio::test]
-async fn a_planned_cut_from_the_start_passes_nothing_that_way() {
+async fn a_cut_scheduled_from_the_start_drops_the_first_datagram() {
     let cuts = vec!["to-target@0..86400".parse().expect("a cut")];
     let (target, relay) = link(Link { cuts, ..Link::default() }).await;
     let sender = socket().await;
@@ -86,7 +86,8 @@ async fn a_planned_cut_from_the_start_passes_nothing_that_way() {
     assert!(target.try_recv(&mut [0; 16]).is_err(), "nothing came");
 }
 
-/// Sends a hundred datagrams one by one. Returns those that arrived.
+/// Sends 100 numbered datagrams one at a time, and returns the numbers of the datagrams that
+/// arrived.
 async fn arrivals(plan: &Link) -> Vec<u8> {
     let (target, relay) = link(plan.clone()).await;
     let sender = socket().await;
@@ -102,7 +103,7 @@ async fn arrivals(plan: &Link) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn one_seed_loses_the_same_datagrams_twice() {
+async fn the_same_seed_drops_the_same_datagrams() {
     let plan = Link { seed: 42, loss_percent: 30, ..Link::default() };
     let expected: Vec<u8> =
         (0..100).filter(|n| plan.delivery(Direction::ToTarget, 0, u64::from(*n)) != Delivery::Lost).collect();
@@ -110,13 +111,13 @@ async fn one_seed_loses_the_same_datagrams_twice() {
     let second = arrivals(&plan).await;
     assert_eq!(first, expected);
     assert_eq!(first, second);
-    assert!(first.len() < 100, "thirty percent of a hundred are some");
+    assert!(first.len() < 100, "30 percent loss must drop some datagrams");
     assert_ne!(arrivals(&Link { seed: 43, ..plan }).await, first);
 }
 
 #[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
-async fn latency_is_at_least_what_was_asked_for() {
+#[allow(clippy::disallowed_methods, reason = "measures a real delay, and asserts only its lower bound")]
+async fn datagrams_are_delayed_by_at_least_the_configured_latency() {
     let latency = Duration::from_millis(30);
     let (target, relay) = link(Link { latency, ..Link::default() }).await;
     let started = tokio::time::Instant::now();
@@ -126,7 +127,7 @@ async fn latency_is_at_least_what_was_asked_for() {
 }
 
 #[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
+#[allow(clippy::disallowed_methods, reason = "measures a real delay, and asserts only its lower bound")]
 async fn a_link_is_slowed_down_while_it_is_in_use_and_recovers() {
     let delay = Duration::from_millis(300);
     let (target, relay) = link(Link::default()).await;
@@ -143,7 +144,7 @@ async fn a_link_is_slowed_down_while_it_is_in_use_and_recovers() {
 }
 
 #[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
+#[allow(clippy::disallowed_methods, reason = "measures a real delay, and asserts only its lower bound")]
 async fn each_sender_has_its_own_round_trip() {
     let far = socket().await;
     let near = socket().await;
@@ -175,7 +176,7 @@ async fn more_senders_than_sessions_still_get_through() {
 }
 
 #[tokio::test]
-async fn addresses_of_other_machines_are_refused() {
+async fn non_loopback_addresses_are_rejected() {
     let refused = async |listen: &str, target: &str| {
         Relay::start(address(listen), address(target), Link::default()).await.err().map(|error| error.to_string())
     };

@@ -1,38 +1,40 @@
-//! The regions and zones of a plan's nodes, and the round trips between them.
+//! The regions and zones of a plan's nodes, and the round-trip times between them.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Name of the only region of a plan that lists none.
+/// Name of the region that is used if a plan lists no regions.
 const ONLY_REGION: &str = "local";
-/// Maximum round trip, in milliseconds.
+/// Maximum round-trip time, in milliseconds.
 const ROUND_TRIP_MS_MAX: u64 = 2_000;
 
-/// A region, with its row in the table of round trips.
+/// A region and its row in the matrix of round-trip times.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Region {
-    /// Name of the region, and of its home.
+    /// Name of the region, which is also the name of its home.
     pub name: String,
-    /// Round trips to all regions in the plan's order, in milliseconds. That to itself is between
-    /// its zones. Empty in all regions if nothing is delayed.
+    /// Round-trip time to each region, in milliseconds and in the order in which the plan lists the
+    /// regions. The entry for this region itself applies between its zones. If the list is empty in
+    /// all regions, no delay is added.
     #[serde(default)]
     pub round_trips_ms: Vec<u64>,
 }
 
-/// The failure that the homes survive.
+/// The survival goal of the homes: the failure that they must tolerate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Survive {
-    /// The loss of a region: the voters of a partition are in several regions.
+    /// Tolerate the loss of a region. The voters of each partition are spread over several regions.
     Region,
-    /// The loss of a zone: they are in the zones of one region.
+    /// Tolerate the loss of a zone. The voters of each partition are spread over the zones of one
+    /// region.
     Zone,
 }
 
 impl Survive {
-    /// Returns the value of `nethical init --survive`.
+    /// Returns the corresponding value for `nethical init --survive`.
     pub fn as_str(self) -> &'static str {
         match self {
             Survive::Region => "region",
@@ -41,12 +43,12 @@ impl Survive {
     }
 }
 
-/// The place of a node.
+/// The region and zone of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
-    /// Name of its region.
+    /// Name of the region.
     pub region: String,
-    /// Name of its zone, which no other region has.
+    /// Name of the zone, which is unique across all regions.
     pub zone: String,
 }
 
@@ -56,7 +58,7 @@ pub struct Location {
 pub struct Regions(Vec<Region>);
 
 impl Regions {
-    /// Returns the names of all regions, at least one.
+    /// Returns the names of all regions. The list is never empty.
     pub fn names(&self) -> Vec<&str> {
         match self.0.is_empty() {
             true => vec![ONLY_REGION],
@@ -64,18 +66,18 @@ impl Regions {
         }
     }
 
-    /// Returns true if there is more than one region.
+    /// Returns `true` if there is more than one region.
     pub fn are_several(&self) -> bool {
         self.0.len() > 1
     }
 
-    /// Returns true if there is a table of round trips.
+    /// Returns `true` if the plan specifies round-trip times.
     pub fn have_round_trips(&self) -> bool {
         self.0.iter().any(|region| !region.round_trips_ms.is_empty())
     }
 
-    /// Returns the location of the node at `index`, from 0. Nodes take the regions in turns, and
-    /// those of one region take its `zones` in turns.
+    /// Returns the location of the node at the zero-based `index`. Nodes are assigned to regions
+    /// round-robin, and the nodes of each region are assigned to its `zones` zones round-robin.
     pub fn location(&self, index: usize, zones: usize) -> Location {
         let names = self.names();
         let region = names[index % names.len()];
@@ -83,28 +85,29 @@ impl Regions {
         Location { region: region.to_owned(), zone: format!("{region}-az{zone}") }
     }
 
-    /// Returns the round trip between two regions; `None` without a table.
+    /// Returns the round-trip time between two regions, or `None` if the plan does not specify one.
     pub fn round_trip(&self, from: &str, to: &str) -> Option<Duration> {
         let index = |name: &str| self.0.iter().position(|region| region.name == name);
         self.0[index(from)?].round_trips_ms.get(index(to)?).copied().map(Duration::from_millis)
     }
 
-    /// Returns the reason why the regions make no sense.
+    /// Validates the region names and the matrix of round-trip times, which must be complete and
+    /// symmetric.
     pub fn check(&self) -> Result<(), String> {
         let columns = if self.have_round_trips() { self.0.len() } else { 0 };
         for (index, Region { name, round_trips_ms }) in self.0.iter().enumerate() {
             if name.is_empty() || !name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
-                return Err(format!("the region {name:?} needs a name of letters, digits and hyphens"));
+                return Err(format!("region name {name:?} must consist of letters, digits and hyphens"));
             }
             if round_trips_ms.len() != columns || round_trips_ms.iter().any(|ms| *ms > ROUND_TRIP_MS_MAX) {
-                return Err(format!("{name} needs {columns} round trips of at most {ROUND_TRIP_MS_MAX} ms"));
+                return Err(format!("{name} needs {columns} round-trip times of at most {ROUND_TRIP_MS_MAX} ms"));
             }
             for (earlier, other) in self.0[..index].iter().enumerate() {
                 if other.name == *name {
-                    return Err(format!("the region {name} is listed twice"));
+                    return Err(format!("region {name} is listed twice"));
                 }
                 if round_trips_ms.get(earlier) != other.round_trips_ms.get(index) {
-                    return Err(format!("{name} and {} disagree on the round trip between them", other.name));
+                    return Err(format!("{name} and {} disagree on the round-trip time between them", other.name));
                 }
             }
         }
@@ -123,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_take_regions_and_then_zones_in_turns() {
+    fn nodes_are_assigned_round_robin_to_regions_and_then_to_zones() {
         let two = regions(&[("a", &[1, 70]), ("b", &[70, 2])]);
         let zones: Vec<String> = (0..5).map(|index| two.location(index, 2).zone).collect();
         assert_eq!(zones, ["a-az1", "b-az1", "a-az2", "b-az2", "a-az1"]);
@@ -133,9 +136,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_table_is_refused_with_its_reason() {
+    fn invalid_regions_are_rejected_with_a_reason() {
         let refused = |rows: &[(&str, &[u64])]| regions(rows).check().expect_err("a bad table");
-        assert!(refused(&[("a", &[1, 70]), ("b", &[])]).contains("b needs 2 round trips"));
+        assert!(refused(&[("a", &[1, 70]), ("b", &[])]).contains("b needs 2 round-trip times"));
         assert!(refused(&[("a", &[1, 70]), ("b", &[80, 1])]).contains("disagree"));
         assert!(refused(&[("a", &[]), ("a", &[])]).contains("twice"));
         assert!(refused(&[("a,b", &[])]).contains("letters"));

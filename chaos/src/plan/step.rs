@@ -1,4 +1,4 @@
-//! The faults and planned changes of a plan.
+//! The steps of a plan: injected faults and planned changes to the cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,101 +8,109 @@ use crate::link::Direction;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// Earliest start in the round, in seconds.
+    /// Earliest start time, in seconds from the start of the round.
     pub at_s: u64,
-    /// The fault or change.
+    /// The kind of fault or change.
     #[serde(rename = "do")]
     pub deed: StepKind,
-    /// Node that it is done to. If absent: for `leave` and `replace` the newest node, else the one
-    /// that leads most groups.
+    /// Id of the target node. For `leave` and `replace`, the default is the newest node. For other
+    /// steps, it is the node that leads the most Raft groups.
     pub node: Option<u64>,
-    /// Length of a fault, in seconds. Other steps take as long as they need.
+    /// Duration of a fault, in seconds. Steps without a fixed duration, such as `restart`, take as
+    /// long as they need.
     #[serde(default = "five")]
     pub for_s: u64,
-    /// Direction of a cut: `to-target` keeps others' calls from the node, `from-target` its answers
-    /// to them.
+    /// Direction of a cut. `to-target` drops the traffic that peers send to the node, and
+    /// `from-target` drops the node's responses.
     pub way: Option<Direction>,
-    /// Additional delay of a slow link in each direction, in milliseconds.
+    /// Delay that a `slow` step adds in each direction, in milliseconds.
     pub delay_ms: Option<u64>,
-    /// Time by which a moved clock is ahead, in seconds.
+    /// How far `clock-jump` and `start-ahead` set clocks ahead, in seconds.
     pub ahead_s: Option<u64>,
-    /// Of a join, leave or replacement: the node that is killed in the middle of it. It is started
-    /// again after `for_s`.
+    /// For `join`, `leave` and `replace`, the role of a node to kill while partitions are moving.
+    /// The node is restarted after `for_s` seconds.
     pub kill: Option<Part>,
-    /// The step of a move in which that node is killed. A random moment if absent.
+    /// The stage of a partition move in which the node selected by `kill` is killed. If absent, a
+    /// random moment is chosen.
     pub during: Option<Stage>,
 }
 
-/// A step of a move, as `nethical node list` names it. The change of voters takes milliseconds, too
-/// few to be aimed at from outside. The simulator cuts the power there.
+/// A stage of a partition move, with the name that `nethical node list` shows.
+///
+/// The stage that changes the voters is omitted, because it lasts only milliseconds and cannot be
+/// hit reliably from outside the process. The simulator tests power failures in that stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The new node fetches log, audit trail and keys.
+    /// The new node copies the Raft log, the audit log and the keys.
     Copy,
     /// A quorum of the new voters confirms the change.
     Confirm,
-    /// The former node deletes its data.
+    /// The previous node deletes its copy of the data.
     Delete,
 }
 
-/// The part of a node in a move of groups.
+/// The role of a node in a partition move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
-    /// It gives a group away.
+    /// The node that a replica is moved away from.
     Source,
-    /// It gets a group.
+    /// The node that receives the replica.
     Target,
-    /// It leads a group that is on its way.
+    /// The leader of the partition that is being moved.
     Leader,
-    /// It leads the control group, which plans all moves.
+    /// The leader of the control group, which plans all moves.
     Control,
 }
 
-/// The kinds of steps.
+/// The kind of fault or change that a step performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepKind {
-    /// Drain the node, stop it, start it again and undrain it.
+    /// Drain, restart and undrain the node.
     Restart,
-    /// Invite a new node and let it join.
+    /// Invite a new node and add it to the cluster.
     Join,
-    /// Let the node leave for ever.
+    /// Remove the node from the cluster permanently.
     Leave,
-    /// Let a new node join in the zone of the node, and take its place.
+    /// Add a new node in the same zone as the target node, and replace the target node with it.
     Replace,
-    /// Kill the process (`kill -9`), and start it again afterwards.
+    /// Kill the node with SIGKILL, and restart it after `for_s` seconds.
     Kill,
-    /// The same to all nodes in the region of the node at once.
+    /// Kill and restart all nodes in the target node's region simultaneously.
     KillRegion,
-    /// The same to all nodes in its zone.
+    /// Kill and restart all nodes in the target node's zone simultaneously.
     KillZone,
-    /// Stop all nodes, and start them under other addresses. Their names and files stay the same.
+    /// Stop all nodes and restart them on a different IP address. Their host names and files do not
+    /// change.
     NewAddresses,
-    /// Stop the process (SIGSTOP), and let it continue afterwards.
+    /// Suspend the node with SIGSTOP, and resume it after `for_s` seconds.
     Freeze,
-    /// Drop what passes to or from the node's endpoint for other nodes.
+    /// Drop all traffic to or from the node's peer endpoint, in one direction.
     Cut,
-    /// Delay what passes to and from that endpoint.
+    /// Delay all traffic to and from the node's peer endpoint.
     Slow,
-    /// Let all writes of the node fail.
+    /// Make all file writes of the node fail.
     FullDisk,
-    /// Kill the node, flip a bit in its write-ahead log and one in an audit segment, and start it.
+    /// Kill the node, flip one bit in its write-ahead log and one in an audit segment, and restart
+    /// it.
     Damage,
-    /// The same to all nodes at once, at different places.
+    /// Apply `Damage` to all nodes simultaneously, at a different file offset on each node.
     DamageAll,
-    /// Set the wall clock of the running node ahead, and right again afterwards.
+    /// Set the wall clock of a running node ahead, and correct it after `for_s` seconds.
     ClockJump,
-    /// Kill all nodes, and start them with clocks that are ahead. Set those right afterwards.
+    /// Kill all nodes, restart them with their clocks set ahead, and later correct the clocks.
     StartAhead,
-    /// Make the backup's store unreachable.
+    /// Make the backup store unreachable.
     StoreAway,
-    /// Kill a leader while it writes the backup, and start it again afterwards.
+    /// Kill a leader while it is writing the backup, and restart it after `for_s` seconds.
     KillInBackup,
-    /// Delete all disks `for_s` after the backup has confirmed all orders, and restore the cluster.
+    /// Wait until the backup contains all administrative operations. After another `for_s` seconds,
+    /// delete all data directories and restore the cluster.
     Restore,
-    /// The same, but kill the restore in each of its phases, and the new nodes while they load.
+    /// Like `Restore`, but also kill the restore command in each of its phases, and kill the
+    /// restored nodes while they load their data.
     KillsInRestore,
 }
 
@@ -111,7 +119,7 @@ fn five() -> u64 {
 }
 
 impl StepKind {
-    /// Returns the name in plans and reports.
+    /// Returns the name used in plans and reports.
     pub fn as_str(self) -> &'static str {
         match self {
             StepKind::Restart => "restart",
@@ -137,61 +145,62 @@ impl StepKind {
         }
     }
 
-    /// Returns true if the step is aimed at one node that is there already.
+    /// Returns `true` if the step targets a specific existing node.
     pub fn has_node(self) -> bool {
         !matches!(self, StepKind::Join | StepKind::NewAddresses) && !self.is_outage() && !self.needs_backup()
     }
 
-    /// Returns true if no cluster could decide during the step, so that requests may fail.
+    /// Returns `true` if the step is an expected outage. No cluster could make decisions during
+    /// such a step, so requests are allowed to fail.
     pub fn is_outage(self) -> bool {
         matches!(self, StepKind::DamageAll | StepKind::StartAhead) || self.restores()
     }
 
-    /// Returns true if the step moves groups.
+    /// Returns `true` if the step moves partitions between nodes.
     pub fn moves_groups(self) -> bool {
         matches!(self, StepKind::Join | StepKind::Leave | StepKind::Replace)
     }
 
-    /// Returns true if the step moves clocks.
+    /// Returns `true` if the step skews clocks.
     pub fn moves_clocks(self) -> bool {
         matches!(self, StepKind::ClockJump | StepKind::StartAhead)
     }
 
-    /// Returns true if the step needs a cluster with a backup.
+    /// Returns `true` if the step requires the cluster to have a backup.
     pub fn needs_backup(self) -> bool {
         matches!(self, StepKind::StoreAway | StepKind::KillInBackup) || self.restores()
     }
 
-    /// Returns true if the step deletes all disks and restores the cluster.
+    /// Returns `true` if the step deletes all data directories and restores the cluster.
     pub fn restores(self) -> bool {
         matches!(self, StepKind::Restore | StepKind::KillsInRestore)
     }
 
-    /// Returns true if the step needs a relay in front of the node.
+    /// Returns `true` if the step needs a relay in front of the node.
     pub fn is_on_link(self) -> bool {
         matches!(self, StepKind::Cut | StepKind::Slow)
     }
 }
 
 impl Step {
-    /// Returns the end of the fault in the round, in seconds.
+    /// Returns the time at which the fault ends, in seconds from the start of the round.
     pub fn end_s(&self) -> u64 {
         self.at_s.saturating_add(self.for_s)
     }
 
-    /// Returns the reason why the step makes no sense.
+    /// Checks that the step's fields are valid for its kind.
     pub fn check(&self) -> Result<(), &'static str> {
         match self.deed {
-            StepKind::Join if self.node.is_some() => Err("the cluster chooses the id of a node that joins"),
-            _ if self.during.is_some() && self.kill.is_none() => Err("during says when to kill: add kill"),
+            StepKind::Join if self.node.is_some() => Err("the cluster chooses the id of a new node; remove `node`"),
+            _ if self.during.is_some() && self.kill.is_none() => Err("`during` requires `kill`"),
             deed if deed.moves_groups() => Ok(()),
-            _ if self.kill.is_some() => Err("only join, leave and replace have nodes with parts to kill"),
-            StepKind::Cut if self.way.is_none() => Err("a cut needs a way: to-target or from-target"),
+            _ if self.kill.is_some() => Err("only join, leave and replace support `kill`"),
+            StepKind::Cut if self.way.is_none() => Err("cut requires `way`: to-target or from-target"),
             StepKind::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
-                Err("a slow link needs a delay_ms from 1 to 10000")
+                Err("slow requires a `delay_ms` between 1 and 10000")
             }
             deed if deed.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {
-                Err("a moved clock needs an ahead_s from 60 to 1000000000")
+                Err("clock-jump and start-ahead require an `ahead_s` between 60 and 1000000000")
             }
             _ => Ok(()),
         }

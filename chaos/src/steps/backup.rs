@@ -1,4 +1,5 @@
-//! Faults of the backup: its store is away, or a leader dies while it writes there.
+//! Backup faults: the backup store becomes unreachable, or a leader is killed while it is writing
+//! to the store.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time and real files")]
 
 use std::path::Path;
@@ -10,14 +11,17 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::steps::{Effect, faults, files_in, leader, until};
 
-/// The partition whose leader is killed. Every cluster has it.
+/// The partition whose leader is killed. It exists in every cluster.
 const PARTITION: u64 = 2;
-/// Maximum number of kills, because one may come too late.
+/// Maximum number of kill attempts. An attempt is repeated if it comes after the write has
+/// finished.
 const KILLS_MAX: u32 = 5;
 
-/// Makes the store unreachable for this time.
+/// Makes the backup store unreachable for the duration `lasts`, and then waits for the backup to
+/// catch up.
 pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
-    // A file takes its place at once. Nodes would create a missing directory again.
+    // Atomically swap the directory with a regular file. If the directory were only removed, the
+    // nodes would recreate it.
     let store = fleet.store();
     let aside = fleet.store().with_extension("aside");
     let exchange = || renameat_with(CWD, &store, CWD, &aside, RenameFlags::EXCHANGE).context("moving the store");
@@ -26,16 +30,16 @@ pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Ef
     tokio::time::sleep(lasts).await;
     let confirmed = fleet.require_backup().await;
     exchange()?;
-    ensure!(confirmed.is_err(), "the backup was confirmed without its store");
+    ensure!(confirmed.is_err(), "the cluster confirmed the backup although the store was unreachable");
     let begun = Instant::now();
-    let seen = fleet.wait_for_backup().await.map_or_else(|why| format!("{why:#}"), |()| "it caught up".to_owned());
+    let seen = fleet.wait_for_backup().await.map_or_else(|why| format!("{why:#}"), |()| "caught up".to_owned());
     let back_s = begun.elapsed().as_secs_f64();
-    let told = format!("the backup failed without its store; {seen} {back_s:.1} s after the return");
+    let told = format!("the backup failed while the store was unreachable; {seen} {back_s:.1} s after it returned");
     Ok(Effect { told, back_s: Some(back_s) })
 }
 
-/// Kills a leader after it has begun an object of the backup, and before it has written the head
-/// that names it. Starts it again after this time.
+/// Kills a leader after it has started to write a backup object, but before it has written the head
+/// object that references it. Restarts the node after `lasts`.
 pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     let objects = fleet.store().join(format!("chaos/backup/{PARTITION:05}"));
     let state = objects.join("state");
@@ -50,16 +54,15 @@ pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<E
         faults::kill_at_once(fleet, &[id]).await?;
         let is_hit = last_write(&state) > last_write(&heads);
         tokio::time::sleep(lasts).await;
-        let effect =
-            faults::start(fleet, &[id], format!("node {id} was killed between an object and its head")).await?;
+        let effect = faults::start(fleet, &[id], format!("node {id} was killed in the middle of a backup")).await?;
         if is_hit {
             return Ok(effect);
         }
     }
-    bail!("{KILLS_MAX} kills came after the head was written")
+    bail!("all {KILLS_MAX} kills came too late: the backup's head object was already written")
 }
 
-/// Returns the time of the last write in a directory of the store.
+/// Returns the latest modification time of the files in a directory of the backup store.
 fn last_write(directory: &Path) -> Option<SystemTime> {
     files_in(directory).iter().filter_map(|object| object.metadata().ok()?.modified().ok()).max()
 }

@@ -1,4 +1,4 @@
-//! Sets the wall clocks of nodes ahead, and right again.
+//! Clock faults: sets the wall clocks of nodes ahead, and later corrects them.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time")]
 
 use std::time::Duration;
@@ -12,26 +12,26 @@ use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 use crate::steps::{Effect, faults, now_ms};
 
-/// The command that a cluster names while it does not trust its clocks.
+/// The command that the cluster's status suggests while the cluster does not trust its clocks.
 const WAY_OUT: &str = "cluster confirm clock";
-/// Error within which a node's clock is seen from outside, in seconds.
+/// Tolerance for reading a node's clock from its HTTP responses, in seconds.
 const ERROR_S: i64 = 5;
-/// Interval between two looks at a node.
+/// Interval at which a node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Lets the clock of a running node jump ahead, and back after this time.
+/// Sets the clock of a running node `ahead_s` seconds ahead, and corrects it after `lasts`.
 pub async fn jump(fleet: &mut Fleet, id: u64, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
     fleet.clocks()?.set(id, ahead_s)?;
     let seen = tokio::time::timeout(COMMAND_WAIT, until_ahead(&fleet.http_address(id)?, ahead_s)).await;
     tokio::time::sleep(lasts).await;
     fleet.clocks()?.set(id, 0)?;
-    seen.ok().with_context(|| format!("the answers of node {id} do not have the moved date"))?;
+    seen.ok().with_context(|| format!("the Date header of node {id} never showed the skewed time"))?;
     let description = format!("the clock of node {id} was {ahead_s} s ahead for {} s", lasts.as_secs());
     Ok(faults::wait_for_restart(fleet, &[id], description).await)
 }
 
-/// Kills all nodes, and starts them with clocks that are ahead. Once they have refused to decide
-/// for this time, their clocks are set right.
+/// Kills all nodes and restarts them with their clocks `ahead_s` seconds ahead. The clocks are
+/// corrected once the cluster has refused to make decisions for the duration `lasts`.
 pub async fn start_ahead(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
     let ids = fleet.ids();
     faults::kill_at_once(fleet, &ids).await?;
@@ -44,8 +44,8 @@ pub async fn start_ahead(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> an
     for id in &ids {
         fleet.clocks()?.set(*id, 0)?;
     }
-    refused.ok().with_context(|| format!("the status has never named `{WAY_OUT}`"))?;
-    let description = format!("all nodes started {ahead_s} s ahead, named `{WAY_OUT}`, and got right clocks");
+    refused.ok().with_context(|| format!("the cluster status never suggested `{WAY_OUT}`"))?;
+    let description = format!("all nodes started {ahead_s} s ahead and suggested `{WAY_OUT}`; clocks corrected");
     Ok(faults::wait_for_restart(fleet, &ids, description).await)
 }
 
@@ -62,7 +62,7 @@ async fn until_ahead(address: &str, ahead_s: u64) {
     }
 }
 
-/// Returns the header `Date` of an HTTP listener, in seconds since 1970.
+/// Returns the `Date` header of a response from an HTTP listener, in seconds since the Unix epoch.
 async fn date_s(address: &str) -> anyhow::Result<i64> {
     let mut stream = TcpStream::connect(address).await?;
     stream
@@ -70,7 +70,7 @@ async fn date_s(address: &str) -> anyhow::Result<i64> {
         .await?;
     let mut lines = BufReader::new(stream).lines();
     loop {
-        if let Some(date) = lines.next_line().await?.context("the answer has no date")?.strip_prefix("date: ") {
+        if let Some(date) = lines.next_line().await?.context("no Date header in the response")?.strip_prefix("date: ") {
             return Ok(DateTimeParser::new().parse_timestamp(date)?.as_second());
         }
     }

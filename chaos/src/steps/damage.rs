@@ -1,4 +1,4 @@
-//! Flips bits in the files of stopped nodes, as a bad disk does.
+//! Simulates disk corruption by flipping bits in the files of stopped nodes.
 #![allow(clippy::disallowed_methods, reason = "real faults need real files")]
 
 use std::fs::OpenOptions;
@@ -10,22 +10,23 @@ use anyhow::{Context, ensure};
 use crate::fleet::Fleet;
 use crate::steps::{Effect, faults, files_in};
 
-/// Kills nodes at once, flips a bit in the write-ahead log and one in an audit segment of each, and
-/// starts them. Each node is hit at another place, so every record is still whole somewhere.
+/// Kills the nodes simultaneously, flips one bit in the write-ahead log and one in an audit segment
+/// of each node, and restarts them. Each node is corrupted at a different offset, so that every
+/// record remains intact on some node.
 pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
     faults::kill_at_once(fleet, ids).await?;
     let flip_both = |(part, id): (usize, &u64)| {
         let data = fleet.data(*id);
         let share = (part, ids.len() + 1);
-        let log = segments(&data.join("wal")).min().context("there is no write-ahead log")?;
+        let log = segments(&data.join("wal")).min().context("no write-ahead log segment found")?;
         let logs = files_in(&data.join("audit"));
         let all = logs.iter().flat_map(|log| segments(log));
         let audit = all.max_by_key(|path| path.metadata().map_or(0, |found| found.len()));
-        let audit = audit.context("there is no audit segment")?;
+        let audit = audit.context("no audit segment found")?;
         let in_log = flip(&log, share)?;
         let in_audit = flip(&audit, share)?;
         let [log, audit] = [&log, &audit].map(|path| path.strip_prefix(&data).unwrap_or(path).display());
-        Ok(format!("node {id} has wrong bits in {log} at {in_log} and in {audit} at {in_audit}"))
+        Ok(format!("node {id}: flipped a bit in {log} at offset {in_log} and in {audit} at offset {in_audit}"))
     };
     let flipped: anyhow::Result<Vec<String>> = (1..).zip(ids).map(flip_both).collect();
     let effect = faults::start(fleet, ids, flipped.as_ref().map(|told| told.join("; ")).unwrap_or_default()).await;
@@ -36,12 +37,12 @@ fn segments(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     files_in(directory).into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "seg"))
 }
 
-/// Flips a bit at a fraction of the written bytes of a file, which may be padded with zeros.
-/// Returns the offset.
+/// Flips one bit in a file and returns its byte offset. The offset is the given fraction of the
+/// file's length, not counting trailing zero padding.
 fn flip(path: &Path, (numerator, denominator): (usize, usize)) -> anyhow::Result<usize> {
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    ensure!(written > 0, "nothing is written in {}", path.display());
+    ensure!(written > 0, "{} contains no data to corrupt", path.display());
     let at = written * numerator / denominator;
     OpenOptions::new().write(true).open(path)?.write_all_at(&[bytes[at] ^ 4], at as u64)?;
     Ok(at)

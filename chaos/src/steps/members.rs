@@ -1,4 +1,4 @@
-//! Planned changes of a cluster's members, by the commands that operators use.
+//! Planned membership changes and restarts, performed with the same commands that operators use.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
 use std::time::{Duration, Instant};
@@ -11,20 +11,22 @@ use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::steps::timed_kill::TimedKill;
 use crate::steps::{Effect, faults};
 
-/// Time limit for a join or leave to move all replicas.
+/// How long a join or leave may take to move all replicas.
 const MOVE_WAIT: Duration = Duration::from_secs(300);
-/// Time in which a refused drain is tried again: another node may have come back just now.
+/// How long a refused drain is retried. A drain can be refused because another node has only just
+/// restarted.
 const DRAIN_WAIT: Duration = Duration::from_secs(60);
-/// Time limit for a node to end after it has left, or was asked to.
+/// How long a node may take to exit after it has left the cluster or received SIGTERM.
 const END_WAIT: Duration = Duration::from_secs(30);
-/// Interval between two looks at the cluster.
+/// Interval at which the cluster is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The same while a kill waits for a step of a move. Steps are short.
+/// Polling interval while a kill is waiting for a specific stage of a move, because stages are
+/// short.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Exit code of a node that has left.
+/// Exit code of a node that has left the cluster.
 const LEFT: i32 = 3;
 
-/// Lets a new node join, and waits until it has its share of the groups.
+/// Adds a new node, and waits until it has received its share of the replicas.
 pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let begun = Instant::now();
     let id = fleet.join(None).await?;
@@ -36,7 +38,8 @@ pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::R
     with_kill(timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
 }
 
-/// Looks at the cluster until a change of its members is complete. Returns the last look.
+/// Polls `node list` until `is_done` reports that a membership change is complete, and drives the
+/// timed kill if there is one. Returns the last output of `node list`.
 async fn follow(
     fleet: &mut Fleet,
     id: u64,
@@ -59,7 +62,7 @@ async fn follow(
         }
         ensure!(
             begun.elapsed() < MOVE_WAIT,
-            "node {id}: partitions are still on their way after {} s",
+            "node {id}: partition moves are still in progress after {} s",
             MOVE_WAIT.as_secs()
         );
         let is_aiming = timed_kill.as_ref().is_some_and(TimedKill::is_aiming);
@@ -67,30 +70,31 @@ async fn follow(
     }
 }
 
-/// Returns the effect with what was seen of a node that was killed meanwhile.
+/// Builds the effect of a membership change, including the outcome of its timed kill if there was
+/// one.
 fn with_kill(timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
     let Some(timed_kill) = timed_kill else { return Ok(Effect::of(description)) };
-    let (seen, back_s) = timed_kill.outcome().context("the move ended before a node was killed")?;
+    let (seen, back_s) = timed_kill.outcome().context("the move finished before a node could be killed")?;
     Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
 }
 
-/// Returns a member in the output of `node list`; `null` if it is not there.
+/// Finds a member in the output of `node list`. Returns `null` if the member is not listed.
 fn member(found: &Value, id: u64) -> &Value {
     let members = found["members"].as_array().into_iter().flatten();
     members.into_iter().find(|member| member["node"] == id).unwrap_or(&Value::Null)
 }
 
-/// Returns true if no group is on its way to another node.
+/// Returns `true` if the output of `node list` shows no partition move in progress.
 pub fn is_settled(found: &Value) -> bool {
     found["moves"].as_array().is_some_and(Vec::is_empty)
 }
 
-/// Lets a node leave for ever.
+/// Removes a node from the cluster permanently.
 pub async fn leave(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     remove(fleet, id, &["node", "leave", &id.to_string()], timed_kill).await
 }
 
-/// Lets a new node join in the zone of an old one, and take its replicas.
+/// Replaces node `id` with a new node in the same zone, which takes over its replicas.
 pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let new = fleet.join(Some(id)).await?;
     follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;
@@ -99,7 +103,8 @@ pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) 
     Ok(Effect { told: format!("node {new} joined; {}", effect.told), ..effect })
 }
 
-/// Gives an order that ends a node's membership, and waits for the end of its process.
+/// Runs the command `order`, which removes a node from the cluster, and waits for the node's
+/// process to exit.
 async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let begun = Instant::now();
     let asked = fleet.other_than(Some(id))?;
@@ -107,12 +112,12 @@ async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<T
     let (_, timed_kill) = follow(fleet, id, timed_kill, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.wait_timeout(END_WAIT).await;
     let code = end.and_then(|status| status.code());
-    ensure!(code == Some(LEFT), "node {id} has left, and its process ended with {code:?} instead of {LEFT}");
+    ensure!(code == Some(LEFT), "node {id} left the cluster, but its exit code was {code:?} instead of {LEFT}");
     fleet.remove(id);
-    with_kill(timed_kill, format!("node {id} left after {} s, and its process ended", begun.elapsed().as_secs()))
+    with_kill(timed_kill, format!("node {id} left the cluster and exited after {} s", begun.elapsed().as_secs()))
 }
 
-/// Drains a node, restarts it and undrains it, as in an upgrade.
+/// Drains, restarts and undrains a node, as in a rolling upgrade.
 pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let begun = Instant::now();
     let asked = fleet.other_than(Some(id))?;
@@ -129,8 +134,8 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let process = fleet.process(id)?;
     process.signal(Signal::TERM)?;
     let end = process.wait_timeout(END_WAIT).await;
-    // A node that has crashed stays down, so that the last check finds it.
-    ensure!(end.is_some_and(|status| status.success()), "node {id} did not stop in order: {end:?}");
+    // A node that crashed is not restarted, so that the final health check detects the crash.
+    ensure!(end.is_some_and(|status| status.success()), "node {id} did not shut down cleanly: {end:?}");
     fleet.start(id)?;
     let effect = faults::wait_for_restart(fleet, &[id], format!("node {id} was drained and stopped")).await;
     fleet.run_command(asked, &["node", "undrain", &node], COMMAND_WAIT).await?.into_json().context("undraining")?;

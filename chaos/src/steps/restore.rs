@@ -1,4 +1,5 @@
-//! Deletes all disks under load, and restores the cluster as docs/operations/disaster-recovery.md says.
+//! Deletes all data directories under load, and restores the cluster by following the procedure in
+//! docs/operations/disaster-recovery.md.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time and real files")]
 
 use std::path::Path;
@@ -12,10 +13,11 @@ use crate::gaps::{Restore, RestoreReport};
 use crate::orders::AdminOps;
 use crate::steps::{Effect, faults, files_in, now_ms, until};
 
-/// The report in a restored cluster's directory.
+/// File name of the restore report in the directory of a restored cluster.
 const REPORT: &str = "restore-report.json";
 
-/// The phases of `init --restore` in which it is killed. Each is known by its first file.
+/// The phases in which `init --restore` is killed. The start of each phase is detected by the first
+/// file or directory that it creates.
 #[derive(Debug, Clone, Copy)]
 enum Phase {
     Replay,
@@ -23,24 +25,28 @@ enum Phase {
     Directories,
 }
 
-/// Has all orders confirmed as backed up, lets the load run for this time, deletes all disks, and
-/// restores the cluster. With `kills`, the restore and the new nodes are killed on the way.
+/// Waits until the backup contains all administrative operations, lets the load run for `lasts`,
+/// deletes all data directories, and restores the cluster. If `kills` is true, the restore command
+/// and the restored nodes are also killed partway through.
 pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, kills: bool) -> anyhow::Result<Effect> {
     let approval = orders.give_each(fleet.listeners()).await?;
     fleet.wait_for_backup().await?;
-    // No orders meanwhile: each would start a backup, and shorten the gaps.
+    // Perform no administrative operations during this time. Each one would trigger a backup and
+    // make the gaps shorter.
     tokio::time::sleep(lasts).await;
-    // The backup has this approval as open.
+    // The backup still has this approval as unused. It must not become usable again after the
+    // restore.
     orders.use_approval(approval).await;
     let ids = fleet.ids();
     let disaster_ms = now_ms();
     let begun = Instant::now();
     faults::kill_at_once(fleet, &ids).await?;
     for id in &ids {
-        std::fs::remove_dir_all(fleet.data(*id)).context("deleting a disk")?;
+        std::fs::remove_dir_all(fleet.data(*id)).context("deleting a data directory")?;
     }
     let note = |fleet: &mut Fleet, report: RestoreReport| {
-        // Only the last report of an era counts: the others were killed before they began it.
+        // Keep only the last report for each era. Earlier reports come from restores that were
+        // killed before they started that era.
         fleet.restores.retain(|earlier| earlier.report.era != report.era);
         fleet.restores.push(Restore { disaster_ms, first_verdict_s: None, report });
     };
@@ -52,26 +58,27 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, 
         std::fs::remove_dir_all(&home).context("removing the directory of a killed restore")?;
     }
     let output = tokio::time::timeout(READY_WAIT, fleet.restore_command().output()).await;
-    let output = output.context("the restore does not end")??;
+    let output = output.context("the restore timed out")??;
     ensure!(output.status.success(), "the restore failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     note(fleet, report(&home)?);
     fleet.use_next_home()?;
     if kills {
         kill_while_loading(fleet, &ids).await?;
     }
-    let mut description = "all disks were deleted and restored".to_owned();
+    let mut description = "all data was deleted and the cluster was restored".to_owned();
     if kills {
-        description += &format!("; {killed} restores were killed, and each node while it loaded");
+        description += &format!("; {killed} restore attempts were killed, and each node was killed while loading");
     }
     let effect = faults::start(fleet, &ids, description).await?;
     fleet.change_rules(ids[0], &["hold", "lift", "--all"]).await.context("lifting the hold")?;
     orders.wait_until_allowed().await?;
     let first_verdict_s = begun.elapsed().as_secs_f64();
-    fleet.restores.last_mut().context("there is no report")?.first_verdict_s = Some(first_verdict_s);
+    fleet.restores.last_mut().context("no restore report was recorded")?.first_verdict_s = Some(first_verdict_s);
     Ok(Effect { told: format!("{}; first verdict after {first_verdict_s:.1} s", effect.told), ..effect })
 }
 
-/// Starts a restore, and kills it in a phase. Returns false if it was complete before.
+/// Starts a restore and kills it in the given phase. Returns `false` if the restore finished before
+/// it could be killed.
 async fn kill_in(fleet: &Fleet, phase: Phase) -> anyhow::Result<bool> {
     let home = fleet.next_home();
     let state = fleet.store().join("chaos/backup/00002/state");
@@ -87,14 +94,15 @@ async fn kill_in(fleet: &Fleet, phase: Phase) -> anyhow::Result<bool> {
         _ = tokio::time::timeout(READY_WAIT, restore.wait()) => {}
     }
     let output = tokio::time::timeout(READY_WAIT, restore.wait_with_output()).await;
-    let output = output.with_context(|| format!("the restore does not reach {phase:?}"))??;
+    let output = output.with_context(|| format!("the restore did not reach phase {phase:?} in time"))??;
     let words = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code().is_none_or(|code| code == 0), "the restore failed: {}", words.trim());
     Ok(output.status.code().is_none())
 }
 
-/// Starts the restored nodes, and kills all of them whenever another one has begun to load an audit
-/// log. None of them loads while one is down.
+/// Starts the restored nodes, and kills and restarts them until each node has been killed while
+/// loading an audit log. All nodes are killed together, because no node loads its data while
+/// another node is down.
 async fn kill_while_loading(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()> {
     let mut empty = ids.to_vec();
     while !empty.is_empty() {
@@ -103,7 +111,7 @@ async fn kill_while_loading(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()
         }
         let has_begun = |fleet: &Fleet, id: &u64| !files_in(&fleet.data(*id).join("audit")).is_empty();
         let any = until(|| empty.iter().any(|id| has_begun(fleet, id)));
-        tokio::time::timeout(READY_WAIT, any).await.ok().with_context(|| format!("nodes {empty:?} load nothing"))?;
+        tokio::time::timeout(READY_WAIT, any).await.ok().with_context(|| format!("nodes {empty:?} loaded no data"))?;
         faults::kill_at_once(fleet, ids).await?;
         empty.retain(|id| !has_begun(fleet, id));
     }
@@ -111,5 +119,5 @@ async fn kill_while_loading(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()
 }
 
 fn report(home: &Path) -> anyhow::Result<RestoreReport> {
-    serde_json::from_slice(&std::fs::read(home.join(REPORT))?).context("reading the report of the restore")
+    serde_json::from_slice(&std::fs::read(home.join(REPORT))?).context("reading the restore report")
 }

@@ -1,4 +1,4 @@
-//! Kills a node while groups are on their way, and starts it again.
+//! Kills a node in the middle of a partition move, and restarts it later.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time")]
 
 use std::hash::{BuildHasher, RandomState};
@@ -11,39 +11,43 @@ use super::{faults, leader};
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Part, Stage};
 
-/// Latest moment after the first move was seen. One move takes about as long, so each of its steps
-/// can be hit, and a small cluster is not done yet.
+/// Maximum random delay between observing the first move and killing the node. One move takes about
+/// this long, so the kill can hit any stage of a move and still happens before a small cluster has
+/// finished rebalancing.
 const LATEST: Duration = Duration::from_secs(3);
-/// Number of the control group.
+/// Id of the control group.
 const CONTROL: u64 = 1;
 
-/// A node that is to be killed, or was.
+/// A state machine that kills one node during a partition move and then restarts it.
 pub struct TimedKill {
     part: Part,
     during: Option<Stage>,
-    /// Leaders and voters at the first look, and at the last one.
+    /// The first and the most recent output of `nethical status`, which list the leaders and
+    /// voters.
     statuses: Option<(Value, Value)>,
     lasts: Duration,
     state: State,
 }
 
 enum State {
-    /// The time to strike; `None` until a move is seen.
+    /// Waiting until this time to kill the node. The time is `None` until a move has been observed.
     Waits(Option<Instant>),
-    /// The node is down until this time.
+    /// The node with this id is down until the given time.
     Down(u64, Instant),
-    /// The node was started again at this time.
+    /// The node with this id was restarted at the given time.
     Back(u64, Instant),
 }
 
 impl TimedKill {
-    /// Creates a strike at the node with this part, which is down for some time. It comes as soon
-    /// as a move is seen in the step `during`, or else at a random moment.
+    /// Schedules a kill of the node that has the role `part` in a move. The node stays down for
+    /// `lasts`. It is killed as soon as a move reaches the stage `during`, or at a random moment if
+    /// `during` is `None`.
     pub fn new(part: Part, during: Option<Stage>, lasts: Duration) -> Self {
         Self { part, during, statuses: None, lasts, state: State::Waits(during.map(|_| Instant::now())) }
     }
 
-    /// Does what is due. `found` is the present answer of `node list`.
+    /// Advances the state machine, killing or restarting the node when that is due. `found` is the
+    /// current output of `node list`.
     pub async fn poll(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
         let begun = found["moves"].as_array().into_iter().flatten().filter(|one| one["step"] != "planned");
         let fitting = begun.filter(|one| self.during.is_none_or(|during| one["step"] == json!(during)));
@@ -52,7 +56,8 @@ impl TimedKill {
         match self.state {
             State::Waits(None) if !moves.is_empty() => self.state = State::Waits(Some(now + any_below(LATEST))),
             State::Waits(Some(at)) if now >= at && !moves.is_empty() => {
-                // The target is the node that had no vote before.
+                // The target is the node that was not a voter before the move, so look it up in the
+                // first status.
                 let status =
                     self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
                 let found = moves.iter().find_map(|one| victim(self.part, one, status?));
@@ -78,25 +83,26 @@ impl TimedKill {
         Ok(())
     }
 
-    /// Returns true while it waits for a step of a move.
+    /// Returns `true` while the kill is waiting for a specific stage of a move.
     pub fn is_aiming(&self) -> bool {
         self.during.is_some() && matches!(self.state, State::Waits(_))
     }
 
-    /// Returns true while the node is down.
+    /// Returns `true` while the node is down.
     pub fn is_open(&self) -> bool {
         matches!(self.state, State::Down(..))
     }
 
-    /// Returns what was seen, and the seconds since the node was started again, if it was.
+    /// Returns a description of the kill and the seconds since the node was restarted. Returns
+    /// `None` if the node has not been killed and restarted yet.
     pub fn outcome(&self) -> Option<(String, f64)> {
         let State::Back(id, at) = self.state else { return None };
         let back_s = at.elapsed().as_secs_f64();
-        Some((format!("node {id} was killed meanwhile, and all was done {back_s:.1} s after its return"), back_s))
+        Some((format!("node {id} was killed mid-move; moves finished {back_s:.1} s after its restart"), back_s))
     }
 }
 
-/// Returns the node that has this part in a move.
+/// Returns the node that has the role `part` in the move `one`.
 fn victim(part: Part, one: &Value, status: &Value) -> Option<u64> {
     let group = one["partition"].as_u64()?;
     match part {
@@ -111,7 +117,7 @@ fn victim(part: Part, one: &Value, status: &Value) -> Option<u64> {
     }
 }
 
-/// Returns a random time below the limit.
+/// Returns a random duration of up to `limit`.
 fn any_below(limit: Duration) -> Duration {
     limit.mul_f64(RandomState::new().hash_one(0) as f64 / u64::MAX as f64)
 }
@@ -121,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_part_of_a_move_is_found() {
+    fn the_node_for_each_role_in_a_move_is_found() {
         let one = json!({ "partition": 4, "from": [2], "to": [1, 5, 3] });
         let group = |id, leader, replicas: [u64; 3]| json!({ "id": id, "leader": leader, "replicas": replicas });
         let status = json!({ "partitions": [group(1, 3, [1, 2, 3]), group(4, 1, [1, 2, 3])] });
