@@ -1,4 +1,4 @@
-//! Admission control across nodes: banned addresses, and fairness between tenants.
+//! Admission control across nodes: address bans and fairness between tenants.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ pub mod fairness;
 pub mod floods;
 pub mod gossip;
 
-/// The state of admission control that nodes share.
+/// The admission control state that this node exchanges with other nodes.
 pub struct AdmissionState {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
-    /// Addresses that the listeners ignore.
+    /// Client addresses that are temporarily banned from the listeners.
     pub bans: Arc<Bans>,
-    /// Load of each tenant at the listeners.
+    /// The load that each tenant puts on this node's listeners.
     pub floods: Arc<Floods>,
 }
 

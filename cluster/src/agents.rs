@@ -1,4 +1,4 @@
-//! Handles the operations that show agents, and gives homes to agents that have none yet.
+//! Handles the operations that list and inspect agents, and assigns homes to new agents.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub mod listing;
 pub mod messages;
 pub mod names;
 
-/// Shows agents, and keeps the directory of their names.
+/// The agents feature, which serves agent queries and maintains the directory of agent names.
 pub struct Agents {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
@@ -39,7 +39,7 @@ pub struct Agents {
     pub reader: Arc<AuditReader>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers that list and inspect agents.
 pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
     handlers
         .of(agents)

@@ -1,8 +1,8 @@
 //! The interface between the cluster and its listeners. A listener holds an `Arc<dyn Service>` and
-//! uses nothing below it.
+//! does not use the cluster's internals directly.
 //!
-//! Every call has a deadline, its own or the given one. Every call returns an answer or a coded
-//! problem.
+//! Every call has a deadline, which is either built in or passed as an argument. Every call returns
+//! either a result or an error with a stable code.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -28,104 +28,119 @@ use nethical_protocol::topology::Addresses;
 
 use crate::runtime::topology::{TopologyWatch, check_joined};
 
-/// Answer of a call.
+/// The future returned by an asynchronous [`Service`] call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 
-/// The cluster as listeners see it. Its methods do not authorize the caller; `call` does, for the
-/// operations of the administration API.
+/// The cluster operations that are available to listeners. These methods do not authorize the
+/// caller. For operations of the administration API, use `call`, which does.
 pub trait Service: Send + Sync + 'static {
-    /// Decides actions. Returns one answer for each, in order; some may fail while others succeed.
-    /// The caller has already checked the actions with `check_bounds`.
+    /// Decides a batch of actions and returns one result per action, in order. Some actions may
+    /// fail while others succeed. The actions must already have been validated with `check_bounds`.
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>>;
-    /// Addresses of the member to which this node forwards a partition's actions. `None` if it
-    /// leads the partition itself, or knows no leader. Never waits.
+    /// Returns the addresses of the member to which this node forwards a partition's actions.
+    /// Returns `None` if this node leads the partition or does not know its leader. Never blocks.
     fn forwards_to(&self, group: GroupId) -> Option<Addresses>;
-    /// Judges actions without deciding them. Writes, charges, opens and teaches nothing. Returns
-    /// one answer for each, in order.
+    /// Evaluates actions as a dry run and returns one result per action, in order. A dry run
+    /// records nothing, charges no limits, creates no approvals and does not affect later
+    /// decisions.
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;
-    /// Reports the actual usage of an action with a reservation. A repeat returns the first record.
+    /// Reports the actual usage of an action that has a reservation. Repeating the call returns the
+    /// original settlement.
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement>;
-    /// Counts a listener's answer to a tenant. Never waits.
+    /// Records statistics for a response that a listener sent to a tenant. Never blocks.
     fn answered(&self, answered: &Answered);
-    /// Keeps a trace of a call that a listener refused. Never waits.
+    /// Records a request that a listener refused. Never blocks.
     fn refused(&self, call: &RefusedCall);
-    /// Closes a pending approval without an answer. It lets nothing through afterwards.
+    /// Closes a pending approval without approving or denying it. A closed approval cannot
+    /// authorize any action.
     ///
     /// # Errors
-    /// `approval-conflict` or `approval-expired` if it is not pending any more.
+    /// Returns `approval-conflict` or `approval-expired` if the approval is no longer pending.
     fn close_approval(&self, id: DecisionId) -> Answer<'_, ()>;
-    /// Raises the alarm `hook-bypassed` on this node. Never waits.
+    /// Raises the `hook-bypassed` alarm on this node. Never blocks.
     fn report_missing_hook(&self, tenant: &str, agent: &str);
-    /// Named checks of this node. It is ready if all pass.
+    /// Returns the results of this node's readiness checks. The node is ready if all of them pass.
     fn ready(&self) -> Vec<ReadyCheck>;
 
-    /// The caller that a credential proves. Never waits.
+    /// Authenticates a credential and returns the caller that it identifies. Never blocks.
     ///
     /// # Errors
-    /// `unauthenticated` if the credential is unknown, revoked or over. `control-group-unreachable` if this
-    /// node has not heard for so long of revoked credentials that it admits nobody.
+    /// Returns `unauthenticated` if the credential is unknown, revoked or expired. Returns
+    /// `control-group-unreachable` if this node has been without contact to the control group for
+    /// so long that it may have missed revocations and rejects all callers.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
-    /// Like [`Service::identify`], by the credentials as this node knew them last. One that has
-    /// been revoked since passes, so this is only for the routes of [`is_served_in_outage`].
+    /// Like [`Service::identify`], but uses this node's last known credentials even if they are
+    /// stale. A recently revoked credential may be accepted, so use this only for routes for which
+    /// [`is_served_in_outage`] returns `true`.
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
-    /// Like [`Service::identify`], but waits a moment for the keys of a token's issuer.
+    /// Like [`Service::identify`], but waits briefly if the signing keys of a token's issuer are
+    /// still being fetched.
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
-    /// Returns a ticket for a secret of the caller with this credential. Any node redeems it, once.
+    /// Issues a single-use ticket that any node can exchange for `secret`. `credential` is the id
+    /// of the requesting caller's credential.
     fn issue_ticket(&self, credential: &str, secret: String) -> String;
-    /// Returns the secret of a ticket.
+    /// Exchanges a ticket for its secret.
     ///
     /// # Errors
-    /// `unauthenticated` if the ticket was used or has expired.
+    /// Returns `unauthenticated` if the ticket was already used or has expired.
     fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String>;
-    /// True if a text is a token of a declared issuer, valid or not.
+    /// Returns `true` if `text` is a token that claims to come from a registered issuer. The token
+    /// is not verified.
     fn is_issuer_token(&self, text: &str) -> bool;
-    /// Fails if a caller's credential has been revoked or has ended since it was identified.
+    /// Fails if the caller's credential has been revoked or has expired since the caller was
+    /// authenticated.
     ///
     /// # Errors
-    /// As [`Service::identify`].
+    /// Returns the same errors as [`Service::identify`].
     fn check_caller(&self, caller: &Caller) -> Result<(), Problem>;
-    /// Fails if an address is on the block list. Never waits.
+    /// Checks a client address against the block list. Never blocks.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// Returns `forbidden` if the address is on the list.
     fn check_address(&self, address: IpAddr) -> Result<(), Problem>;
 
-    /// Fails if this node may not take the actions of an agent, or for `None` of any agent of the
-    /// tenant. It lets listeners refuse early: [`Service::decide`] checks each action anyway.
+    /// Checks that data residency allows this node to accept an agent's actions. If `agent` is
+    /// `None`, checks that the node may accept actions for at least one of the tenant's homes.
+    /// Listeners use this to refuse requests early; [`Service::decide`] checks each action
+    /// regardless.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if the actions must be sent to another node.
     fn check_residency(&self, tenant: &str, agent: Option<&str>) -> Result<(), Problem>;
 
-    /// Tenant of a record of the audit trail.
+    /// Returns the tenant that an audit record belongs to.
     ///
     /// # Errors
-    /// `not-found` if there is no such record, or it has no tenant.
+    /// Returns `not-found` if the record does not exist or has no tenant.
     fn tenant_of(&self, id: DecisionId) -> Answer<'_, String>;
-    /// The action of a decision. `None` for other records, and if its body is gone.
+    /// Returns the action stored in a decision record. Returns `None` if the record is not a
+    /// decision or its body is no longer available.
     fn action_of(&self, id: DecisionId) -> Answer<'_, Option<Action>>;
-    /// The newest checkpoint of a group's log, as a signed note.
+    /// Returns the latest checkpoint of a group's audit log, as a C2SP signed note.
     fn checkpoint(&self, group: GroupId) -> Answer<'_, String>;
-    /// Published resource of a group's log (c2sp.org/tlog-tiles), fetched from any node that has
-    /// it.
+    /// Returns a published resource of a group's audit log (c2sp.org/tlog-tiles), fetched from any
+    /// node that has it.
     fn published(&self, group: GroupId, resource: Resource) -> Answer<'_, Bytes>;
 
-    /// The handlers of the administration API.
+    /// Returns the handlers of the administration API.
     fn handlers(&self) -> &Handlers;
 }
 
-/// True for the routes that a node serves although it has not heard of revocations lately. They
-/// change nothing, and tell a caller only who it is and why nothing else works.
+/// Returns `true` for routes that a node serves even when it has lost contact with the control
+/// group and may have missed revocations. These routes are read-only. They only tell callers their
+/// own identity and why other requests are failing.
 pub fn is_served_in_outage(route: &Route) -> bool {
     [GetStatus::ROUTE.name, GetCaller::ROUTE.name, ListLogins::ROUTE.name].contains(&route.name)
 }
 
 impl dyn Service {
-    /// Authorizes an operation as its declaration says, and executes it in the caller's name.
+    /// Authorizes an operation according to its declaration, then executes it on behalf of
+    /// `caller`.
     ///
     /// # Errors
-    /// `unauthenticated` or `forbidden`; `not-found` for a record of another tenant; or the
-    /// problem of the operation's handler.
+    /// Returns `unauthenticated` or `forbidden` if the caller may not perform the operation, and
+    /// `not-found` if the operation refers to another tenant's record. Errors from the operation's
+    /// handler are passed through.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
         match self.check_admitted(caller) {
             Err(problem) if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(&O::ROUTE) => {}
@@ -137,20 +152,20 @@ impl dyn Service {
         self.handlers().execute(caller, operation).await
     }
 
-    /// Fails if the caller's credential has been revoked since it was shown. Streams and tails live
-    /// longer than that.
+    /// Fails if the caller's credential has been revoked since it was presented. This check is
+    /// needed because streams, such as audit tails, can outlive a credential.
     ///
     /// # Errors
-    /// As [`Service::identify`].
+    /// Returns the same errors as [`Service::identify`].
     pub fn check_admitted(&self, caller: &Caller) -> Result<(), Problem> {
         let is_irrevocable = matches!(caller.role, Role::Root | Role::Public) || caller.is_anonymous();
         if is_irrevocable { Ok(()) } else { self.check_caller(caller) }
     }
 
-    /// Fails if a record is not of the caller's tenant.
+    /// Fails if an audit record belongs to a tenant other than the caller's.
     ///
     /// # Errors
-    /// `not-found`, so that other tenants do not learn that it exists.
+    /// Returns `not-found`, so that other tenants cannot learn that the record exists.
     pub async fn check_record(&self, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
         match &caller.tenant {
             Some(own) if self.tenant_of(id).await? != *own => {
@@ -163,7 +178,7 @@ impl dyn Service {
 
 type Handler<O> = Box<dyn Fn(Arc<Caller>, O) -> Answer<'static, <O as Operation>::Response> + Send + Sync>;
 
-/// The handler of each operation, by the operation's name. Each feature registers its own.
+/// Maps the name of each API operation to its handler. Each feature registers its own handlers.
 #[derive(Default)]
 pub struct Handlers {
     by_name: BTreeMap<&'static str, Box<dyn Any + Send + Sync>>,
@@ -171,19 +186,20 @@ pub struct Handlers {
 }
 
 impl Handlers {
-    /// Handlers that refuse with `not-ready` until this topology has partitions. Otherwise, "no
-    /// partition" would pass for "no agent", "no hold" or "erased everywhere". Only the operations
-    /// that show what the node waits for are served before.
+    /// Creates a handler table that refuses operations with `not-ready` until the topology has
+    /// partitions. Without this check, an empty partition list could be mistaken for "no agents",
+    /// "no holds" or "erased everywhere". Only the operations that show what the node is waiting
+    /// for are served earlier.
     pub fn once_joined(topology: Arc<TopologyWatch>) -> Self {
         Self { by_name: BTreeMap::new(), topology: Some(topology) }
     }
 
-    /// Begins to register handlers that get this feature as their first argument.
+    /// Starts registering handlers that receive `feature` as their first argument.
     pub fn of<'a, F>(&'a mut self, feature: &'a Arc<F>) -> Registration<'a, F> {
         Registration { handlers: self, feature }
     }
 
-    /// Executes an operation that is authorized already.
+    /// Executes an operation that has already been authorized.
     pub fn execute<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> Answer<'static, O::Response> {
         let is_early = [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&O::ROUTE.name);
         if let Some(topology) = self.topology.as_ref().filter(|_| !is_early)

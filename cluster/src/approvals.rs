@@ -1,4 +1,4 @@
-//! Handles the operations on approvals.
+//! API handlers for approvals (human-in-the-loop review of escalated actions).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub mod leader;
 pub mod messages;
 pub mod review;
 
-/// Lists and decides approvals.
+/// The service that lists, approves and denies approval requests.
 pub struct Approvals {
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
@@ -24,7 +24,7 @@ pub struct Approvals {
     pub reader: Arc<AuditReader>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for approvals.
 pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
     handlers
         .of(approvals)

@@ -1,4 +1,5 @@
-//! The audit trail on the cluster: reads, signs, proves, seals and stores it.
+//! The cluster side of the audit trail: reading and storing records, signing checkpoints and
+//! serving proofs.
 
 pub mod proofs;
 pub mod reader;
@@ -7,5 +8,5 @@ pub mod segment_writer;
 pub mod signing;
 pub mod storage;
 
-/// Why a step failed, where only the text of the error is used.
+/// A boxed error, for failures that are only logged or reported as text.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,9 +1,9 @@
-//! Addresses that the listeners of all nodes ignore for a while.
+//! Temporary bans of client addresses, enforced by the listeners of all nodes.
 //!
-//! Each ban of an address is twice as long as the one before. Nodes tell each other their bans
-//! ([`crate::admission::gossip`]), and nothing is written to a log: strangers could fill it. The
-//! bans of an address are numbered, so that one that comes back from another node does not begin
-//! again.
+//! Each ban of an address lasts twice as long as the previous one, up to an hour. Bans spread by
+//! gossip ([`crate::admission::gossip`]). They are not written to a replicated log, because
+//! unauthenticated clients could then fill that log. The bans of each address are numbered, so that
+//! a ban does not restart when another node gossips it back.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,78 +14,81 @@ use tokio::sync::Notify;
 
 use crate::runtime::message::message;
 
-/// Number of bad requests within a minute that lead to a ban.
+/// Number of bad requests within one minute that triggers a ban.
 pub const BAD_MAX: u32 = 20;
 const MINUTE: Duration = Duration::from_secs(60);
-/// Duration of the longest ban. The first one takes a minute.
+/// Maximum duration of a ban. The first ban of an address lasts one minute.
 const BAN_MAX: Duration = Duration::from_secs(3_600);
-/// Time after which an address has a clean record again.
+/// Time without bad requests after which an address's earlier bans no longer lengthen the next one.
 const RECORD_TTL: Duration = Duration::from_secs(86_400);
-/// Time after the end of a ban in which another node may still tell of it.
+/// How long after a ban has expired locally another node may still be reporting the same ban.
 const GOSSIP_GRACE: Duration = Duration::from_secs(10);
-/// Maximum number of addresses in the table (about 100 bytes each). Further ones are not banned.
+/// Maximum number of tracked addresses (about 100 bytes each). While the table is full, new
+/// addresses cannot be banned.
 const ADDRESSES_MAX: usize = 10_000;
-/// Maximum number of bans that a node tells others at once, the longest ones first.
+/// Maximum number of bans in one gossip message. Bans with the most time remaining are sent first.
 const GOSSIP_BANS_MAX: usize = 1_000;
 
 message! {
-    /// Tells a node the bans of another one. The answer has its own.
+    /// Gossip message with the sender's bans. The response contains the receiver's bans.
     struct BansV1 {
-        /// The bans in force.
+        /// The active bans.
         pub bans: Vec<BanV1>,
     }
 
-    /// An address that the listeners ignore for a while.
+    /// A temporary ban of one client address.
     struct BanV1 {
-        /// The address. One of IPv4 has the form `::ffff:10.0.0.7`.
+        /// The address in IPv6 form. IPv4 addresses are mapped, as in `::ffff:10.0.0.7`.
         pub address: u128,
-        /// Number of the address's bans until now, this one included.
+        /// How many times the address has been banned, including this ban.
         pub number: u32,
         /// Remaining time in milliseconds.
         pub left_ms: u64,
     }
 }
 
-/// Addresses with bad requests, and their bans.
+/// Tracks bad requests and bans by client address.
 #[derive(Debug, Default)]
 pub struct Bans {
     table: Mutex<BTreeMap<IpAddr, Record>>,
-    /// Notified after a new ban, which the other nodes must hear of.
+    /// Notified after each new ban, so that the gossip task sends it to the other nodes.
     pub(crate) fresh: Notify,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Record {
     bad: u32,
-    /// Start of the minute in which bad requests are counted.
+    /// Start of the one-minute window in which bad requests are being counted.
     since: Duration,
-    /// Number of bans, by this node or another.
+    /// How many times this node or any other node has banned the address.
     bans: u32,
     until: Duration,
 }
 
 impl Bans {
-    /// True if an address is to be ignored.
+    /// Returns `true` if `address` is currently banned.
     pub fn is_banned(&self, address: IpAddr, now: Duration) -> bool {
         let table = self.table.lock();
         !table.is_empty() && table.get(&address).is_some_and(|record| now < record.until)
     }
 
-    /// Counts a bad request. Returns the duration of a new ban.
+    /// Records a bad request from `address`. If the request triggers a ban, returns the duration of
+    /// the ban.
     pub fn count(&self, address: IpAddr, now: Duration) -> Option<Duration> {
         let ban = self.with(address, now, |record| record.count(now))??;
         self.fresh.notify_one();
         Some(ban)
     }
 
-    /// Makes up for one bad request.
+    /// Subtracts one from the number of bad requests recorded for `address`.
     pub fn refund(&self, address: IpAddr) {
         if let Some(record) = self.table.lock().get_mut(&address) {
             record.bad = record.bad.saturating_sub(1);
         }
     }
 
-    /// Makes space if the table is half full. Returns the number of banned addresses.
+    /// Evicts inactive addresses if the table is more than half full. Returns the number of banned
+    /// addresses.
     pub fn prune(&self, now: Duration) -> usize {
         let mut table = self.table.lock();
         if table.len() > ADDRESSES_MAX / 2 {
@@ -94,7 +97,7 @@ impl Bans {
         table.values().filter(|record| now < record.until).count()
     }
 
-    /// Bans in force, for another node.
+    /// Returns the active bans, for sending to another node.
     pub(crate) fn export_gossip(&self, now: Duration) -> Vec<BanV1> {
         let table = self.table.lock();
         let mut reports: Vec<BanV1> =
@@ -104,7 +107,7 @@ impl Bans {
         reports
     }
 
-    /// Takes over another node's bans. Those that this node knows stay as they are.
+    /// Merges bans received from another node. Bans that this node already has are not extended.
     pub(crate) fn merge_gossip(&self, reports: &[BanV1], now: Duration) {
         for ban in reports.iter().take(GOSSIP_BANS_MAX) {
             let address = Ipv6Addr::from_bits(ban.address).to_canonical();
@@ -112,7 +115,8 @@ impl Bans {
         }
     }
 
-    /// Changes the record of an address. `None` if the table has no capacity for it.
+    /// Applies `change` to the record of an address, creating the record if necessary. Returns
+    /// `None` if the address is new and the table is full.
     fn with<T>(&self, address: IpAddr, now: Duration, change: impl FnOnce(&mut Record) -> T) -> Option<T> {
         let mut table = self.table.lock();
         if table.len() >= ADDRESSES_MAX && !table.contains_key(&address) {
@@ -156,7 +160,8 @@ impl Record {
     }
 
     fn merge_gossip(&mut self, ban: &BanV1, now: Duration) {
-        // The other node may have forgotten earlier bans, and counts from one again.
+        // Accept a ban with a lower number too if the last ban expired a while ago. The sender may
+        // have lost its history, for example in a restart, and be numbering from 1 again.
         if ban.number > self.bans || now > self.until + GOSSIP_GRACE {
             let left = Duration::from_millis(ban.left_ms).min(BAN_MAX);
             *self = Self { bad: 0, since: now, bans: ban.number.max(self.bans), until: self.until.max(now + left) };
@@ -172,13 +177,13 @@ mod tests {
         [10, 0, 0, last].into()
     }
 
-    /// Counts bad requests until there is a ban.
+    /// Records bad requests until the address is banned, and returns the duration of the ban.
     fn annoy(bans: &Bans, now: Duration) -> Duration {
         (0..BAD_MAX).find_map(|_| bans.count(address(1), now)).expect("a ban")
     }
 
     #[test]
-    fn bans_grow_and_are_forgotten_after_a_day() {
+    fn ban_duration_doubles_and_resets_after_a_day() {
         let bans = Bans::default();
         let mut now = MINUTE;
         for minutes in [1, 2, 4, 8, 16, 32, 60, 60] {
@@ -191,10 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn nodes_share_bans_and_their_growth_and_do_not_prolong_them() {
+    fn gossip_shares_bans_and_ban_counts_without_extending_bans() {
         let one = Bans::default();
         let other = Bans::default();
-        // The clocks of two nodes begin at different times.
+        // The monotonic clocks of two nodes have different origins.
         let here = Duration::from_secs(5_000);
         let there = Duration::from_secs(70);
         annoy(&one, here);
@@ -210,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_mistakes_are_no_attack_and_the_table_has_an_end() {
+    fn occasional_bad_requests_cause_no_ban_and_the_table_is_bounded() {
         let bans = Bans::default();
         let begin = MINUTE;
         assert!((0..100).all(|turn| bans.count(address(1), begin + MINUTE / 10 * turn).is_none()));
@@ -224,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ban_by_a_node_that_has_forgotten_earlier_ones_counts_everywhere() {
+    fn a_ban_from_a_node_that_lost_its_history_is_accepted_by_peers() {
         let restarted = Bans::default();
         let other = Bans::default();
         let later = 9 * MINUTE;

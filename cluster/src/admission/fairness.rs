@@ -1,4 +1,5 @@
-//! Judges floods round by round. A node asks the others only while one of its tenants is heavy.
+//! The background task that re-evaluates tenant throttling once per round. A node requests load
+//! reports from its peers only while it needs them, such as when one of its tenants is heavy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +11,15 @@ use crate::admission::AdmissionState;
 use crate::admission::floods::{LoadReportV1, ROUND};
 use crate::runtime::message::message;
 
-/// Time limit for a node's report. The farthest regions are 300 ms apart.
+/// Timeout for a node's load report. The most distant regions are 300 ms apart.
 const TIMEOUT: Duration = Duration::from_millis(400);
-/// Percentage of a round for which the threads of a saturated node work or wait for a processor.
-/// It is below half, because one agent's flood keeps only one of a small node's two threads busy.
+/// A node is saturated if its threads are running or waiting for a CPU for at least this percentage
+/// of a round. The threshold is below 50% because a flood from a single agent keeps only one of a
+/// small node's two threads busy.
 const SATURATED_PERCENT: u32 = 40;
 
 message! {
-    /// Asks which tenants are at a node's listeners.
+    /// Requests a node's load report.
     struct LoadReportRequestV1 {}
 }
 
@@ -27,8 +29,9 @@ impl LoadReportRequestV1 {
     }
 }
 
-/// Runs until the node stops. A flood keeps `percent` of its rate. `busy` tells the mean time for
-/// which the node's threads have had work since their start.
+/// Detects and throttles flooding tenants until the node stops. A flooding tenant keeps `percent`
+/// of its throughput. `busy` returns the cumulative busy time of the node's threads, averaged over
+/// the threads.
 pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
     let clock = &admission.env.clock;
     let floods = &admission.floods;
@@ -64,11 +67,11 @@ fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {
         tracing::warn!(
             ?caller,
             per_second,
-            "a flood is slowed for the sake of other tenants (listener.overload_throttle_percent)"
+            "throttling a caller whose load slows down other tenants (see listener.overload_throttle_percent)"
         );
     }
     for caller in before.keys().filter(|caller| !now.contains_key(*caller)) {
-        tracing::info!(?caller, "a caller is not slowed any more");
+        tracing::info!(?caller, "caller is no longer throttled");
     }
     metrics::gauge!("nethical_listener_throttled_tenants").set(now.len() as f64);
 }

@@ -1,9 +1,12 @@
-//! Finds the tenants that flood a node's listeners, and sets their rates while others need the
-//! cluster.
+//! Detects tenants that overload the cluster (noisy neighbours) and throttles them while other
+//! tenants are active.
 //!
-//! Tenants have shares of every queue, but processors and disks serve whoever comes. A tenant
-//! *floods* if it keeps many actions open while a node is saturated. A *neighbour* is any other
-//! tenant that asks at that time, at any listener. A flood without neighbours runs at full speed.
+//! Every queue gives each tenant a fair share, but CPUs and disks serve work from all tenants
+//! alike. A tenant is *flooding* if it keeps many actions in flight while a node is saturated. A
+//! *neighbour* is any other tenant that sends requests at the same time, to any listener. A
+//! flooding tenant that has no neighbours is not throttled.
+//!
+//! Load is measured in *weight*, where one small action has a weight of 1 (see [`weight`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,48 +21,50 @@ use crate::runtime::message::message;
 
 mod load;
 
-/// Interval between two judgements.
+/// Length of a round. Tenant load is measured and throttling is re-evaluated once per round.
 pub const ROUND: Duration = Duration::from_millis(125);
-/// Time for which a question about neighbours keeps the reports of other nodes coming.
+/// How long this node keeps collecting load reports from other nodes after a call to
+/// [`Floods::has_neighbours`].
 const REPORTS_KEPT: Duration = Duration::from_secs(2);
-/// Maximum number of tenants that a node watches. It forgets idle ones.
+/// Maximum number of tenants whose load a node tracks. Idle tenants are evicted.
 const WATCHED_MAX: usize = 16_384;
-/// Maximum number of names in each list of a report.
+/// Maximum number of tenants in each list of a load report.
 const NAMES_MAX: usize = 64;
-/// Bytes of arguments and context that cost about as much as one small action.
+/// Number of bytes of arguments and context that cost about as much to process as one small action.
 const BYTES_OF_AN_ACTION: usize = 2_048;
 
-/// Cost of an action, in small actions.
+/// Estimates the processing cost of an action: 1, plus 1 for every 2 KiB of arguments and context.
 pub fn weight(action: &Action) -> u64 {
     1 + ((action.args_json.len() + action.context_json.len()) / BYTES_OF_AN_ACTION) as u64
 }
 
 message! {
-    /// The tenants at a node's listeners.
+    /// A node's report on the load that tenants put on its listeners.
     #[derive(Default)]
     struct LoadReportV1 {
-        /// True if the node's threads were busy for much of the last round.
+        /// Whether the node's threads were busy for a large part of the last round.
         pub is_saturated: bool,
-        /// Mean weight of the open actions of the heaviest tenant that is not slowed.
+        /// The highest mean in-flight weight of any unthrottled tenant in the last round.
         pub heaviest: u64,
-        /// Tenants that flood.
+        /// The tenants that are flooding the node.
         pub floods: Vec<FloodV1>,
-        /// Tenants that have asked lately, and keep few actions open.
+        /// The tenants that have sent requests recently and are not flooding.
         pub modest: Vec<String>,
     }
 
-    /// A tenant that floods a node. The other nodes treat it alike, so it gains nothing by moving.
+    /// A tenant that is flooding a node. The other nodes throttle the tenant too, so it gains
+    /// nothing by switching nodes.
     struct FloodV1 {
-        /// The tenant.
+        /// Name of the tenant.
         pub tenant: String,
-        /// Weight a second that it reached at full speed.
+        /// The throughput that the tenant reached before it was throttled, in weight per second.
         pub rate: u32,
-        /// Time for which it has been slowed, in milliseconds.
+        /// How long the tenant has been throttled, in milliseconds.
         pub slowed_ms: u32,
     }
 }
 
-/// The load of each tenant at the listeners of one node. All times are monotonic.
+/// Tracks the load that each tenant puts on one node's listeners. All times are monotonic.
 #[derive(Debug, Default)]
 pub struct Floods(Mutex<FloodsState>);
 
@@ -67,42 +72,45 @@ pub struct Floods(Mutex<FloodsState>);
 struct FloodsState {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
-    /// Two of the modest tenants in the last reports of all nodes: one of them is not the asker.
+    /// Up to two active, non-flooding tenants from the latest reports of all nodes. Two are enough
+    /// to find a neighbour for any tenant, because at least one of them is a different tenant.
     neighbours: Vec<String>,
-    /// Time until which those reports are wanted.
+    /// Time until which this node keeps collecting load reports from other nodes.
     reports_until: Duration,
 }
 
 impl Floods {
-    /// Counts actions that have come. Returns false if too many tenants are watched.
+    /// Records the arrival of actions with a total weight of `weight`. Returns `false`, and records
+    /// nothing, if the tenant is new and the maximum number of tenants is already tracked.
     pub fn open(&self, tenant: &Arc<str>, weight: u64, now: Duration) -> bool {
         let loads = &mut self.0.lock().loads;
         let has_capacity = loads.len() < WATCHED_MAX || loads.contains_key(tenant);
         has_capacity.then(|| loads.entry(tenant.clone()).or_default().open(weight, now)).is_some()
     }
 
-    /// Counts the answers to actions that [`Floods::open`] has counted. Only the `decided` part of
-    /// their weight tells the tenant's rate, because refusals are cheap.
+    /// Records that actions passed to [`Floods::open`] have been answered. Only the `decided` part
+    /// of their weight counts towards the tenant's throughput, because refused requests are cheap.
     pub fn close(&self, tenant: &str, weight: u64, decided: u64, now: Duration) {
         if let Some(load) = self.0.lock().loads.get_mut(tenant) {
             load.close(weight, decided, now);
         }
     }
 
-    /// Makes a watched tenant a neighbour for a while.
+    /// Marks a tracked tenant as active, so that it counts as a neighbour for the next few seconds.
     pub fn stay(&self, tenant: &str, now: Duration) {
         if let Some(load) = self.0.lock().loads.get_mut(tenant) {
             load.stay(now);
         }
     }
 
-    /// Weight a second that the listeners take of a tenant. `None` for no bound.
+    /// Returns the rate to which a tenant is throttled, in weight per second, or `None` if it is
+    /// not throttled.
     pub fn rate(&self, tenant: &str) -> Option<u64> {
         self.0.lock().loads.get(tenant)?.rate()
     }
 
-    /// True if another tenant has asked lately at any node. Reports of other nodes are collected for
-    /// a while after this call.
+    /// Returns `true` if another tenant has recently sent requests to any node. Calling this also
+    /// makes the node collect load reports from other nodes for the next 2 seconds.
     pub fn has_neighbours(&self, tenant: &str, now: Duration) -> bool {
         let mut watched = self.0.lock();
         watched.reports_until = now + REPORTS_KEPT;
@@ -110,7 +118,9 @@ impl Floods {
         watched.neighbours.iter().map(String::as_str).chain(local).any(|name| name != tenant)
     }
 
-    /// Ends a round that began at `since`. Returns true if a tenant may be flooding.
+    /// Finishes the round that began at `since`. Returns `true` if load reports should be
+    /// collected, because a tenant may be flooding or [`Floods::has_neighbours`] was called
+    /// recently.
     pub fn measure(&self, since: Duration, now: Duration, is_saturated: bool) -> bool {
         let mut watched = self.0.lock();
         watched.is_saturated = is_saturated;
@@ -119,7 +129,7 @@ impl Floods {
         now < watched.reports_until || watched.loads.values().any(Load::is_suspect)
     }
 
-    /// This node's report.
+    /// Returns this node's load report.
     pub fn load_report(&self, now: Duration) -> LoadReportV1 {
         let watched = self.0.lock();
         let floods = watched.loads.iter().filter_map(|(name, load)| load.flood(name, now)).take(NAMES_MAX).collect();
@@ -129,8 +139,9 @@ impl Floods {
         LoadReportV1 { is_saturated: watched.is_saturated, heaviest, floods, modest }
     }
 
-    /// Judges the last round by the reports of all nodes. A flood keeps `percent` of its rate.
-    /// Returns the tenants that are slowed now, with their rates.
+    /// Decides which tenants to throttle, based on the load reports of all nodes for the last
+    /// round. A flooding tenant keeps `percent` of its throughput. Returns the throttled tenants
+    /// with their rates, in weight per second.
     pub fn judge(&self, load_reports: &[LoadReportV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
         let floods = || load_reports.iter().flat_map(|load_report| &load_report.floods);
         let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.slowed_ms);

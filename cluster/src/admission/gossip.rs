@@ -1,4 +1,4 @@
-//! Tells all nodes which addresses the listeners of one have banned.
+//! Spreads address bans to all nodes by gossip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,16 @@ use nethical_protocol::ids::NodeId;
 use crate::admission::AdmissionState;
 use crate::admission::bans::BansV1;
 
-/// Interval between two rounds without a new ban. A node that was away hears of all bans after it.
+/// Interval between gossip rounds when there is no new ban. A node that was unreachable learns all
+/// active bans within this time.
 const ROUND: Duration = Duration::from_secs(10);
-/// Pause after a round. Bans that come in quick succession travel together.
+/// Pause after each round, so that bans issued in quick succession are sent together.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Time limit for a node's answer.
+/// Timeout for a peer's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl BansV1 {
-    /// Takes over the asking node's bans, and answers with those of this one.
+    /// Merges the sender's bans and responds with this node's bans.
     pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
         let now = admission.env.clock.now();
         admission.bans.merge_gossip(&self.bans, now);
@@ -34,7 +35,8 @@ pub async fn share(admission: Arc<AdmissionState>) {
     loop {
         let _ = timeout(&*clock, ROUND, bans.fresh.notified()).await;
         let own = BansV1 { bans: bans.export_gossip(clock.now()) };
-        // Whoever has bans tells them, so a node without any needs not ask.
+        // Every node that has bans pushes them to its peers, so a node without bans does not need
+        // to poll.
         if own.bans.is_empty() {
             continue;
         }

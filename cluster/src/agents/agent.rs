@@ -1,4 +1,4 @@
-//! Reports an agent's state. Asks the leader of the agent's group.
+//! Reads the state of one agent from the leader of its partition.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::replicas::leaders::{confirmed_local_leader, group_of_agent};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 impl AgentRequestV1 {
-    /// Answers with an agent's state, if a quorum has confirmed this node as leader of its group.
+    /// Returns the agent's state, after a quorum has confirmed that this node leads the agent's
+    /// partition.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentResponseV1 {
         let group = group_of_agent(&agents.replicas, &self.tenant, &self.agent)?;
         let (_, leader_state) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
@@ -25,7 +26,7 @@ impl AgentRequestV1 {
     }
 }
 
-/// Converts an agent's state for callers.
+/// Converts an agent's ledger state to its API representation.
 pub fn agent_view(tenant: String, agent: String, group: GroupId, facts: &AgentFacts) -> AgentView {
     let AgentFacts { known, status: state, epoch, risk, tier, actions, denied, violations, .. } = *facts;
     let tier = tier.as_str().to_owned();

@@ -1,13 +1,17 @@
-//! Adds rules for the homes of agents to an existing tenant. An agent that has state in a partition
-//! must keep its home, or its holds and counters would be left behind (SPEC G4 to G6).
+//! Adds home assignment rules to an existing tenant. An agent that already has state in a partition
+//! must keep its home, because its holds and counters would otherwise be left behind (guarantees G4
+//! to G6 in ARCHITECTURE.md).
 //!
-//! 1. The rules are recorded as pending. Agents that they would give another home have no partition
-//!    meanwhile, and a partition that has applied this refuses commands that were built before.
-//! 2. The leaders of the tenant's partitions say whether they have state of such an agent.
-//! 3. The rules are put in force. They are dropped if there is one, or if a leader cannot tell.
+//! 1. The rules are recorded as pending. While they are pending, agents whose home would change are
+//!    not routed to any partition. A partition that has applied the pending rules rejects commands
+//!    that were built before them.
+//! 2. The leader of each of the tenant's partitions reports whether it has state for an agent whose
+//!    home would change.
+//! 3. The rules are activated. They are dropped instead if there is such an agent, or if a leader
+//!    cannot rule one out.
 //!
-//! The node that was asked takes these steps. The control group's leader also takes the last two
-//! for any pending rules, so no crash leaves them pending.
+//! The node that received the request performs these steps. The control group's leader also
+//! performs steps 2 and 3 for all pending rules, so that a crash cannot leave rules pending.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,21 +37,22 @@ use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, invalid};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
-/// Interval between two looks for pending rules.
+/// Interval between checks for pending rules.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Time limit for a partition's leader, which may have to read names from its audit trail.
+/// Timeout for a partition leader's check, which may have to read agent names from the audit trail.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Creates or changes a tenant, and waits until the rules for its agents' homes are in force.
+/// Creates or updates a tenant, and waits until its home assignment rules are active.
 ///
 /// # Errors
-/// `invalid-change` names an agent that prevents the rules. After `outcome-unknown` they may still
-/// come into force.
+/// Returns `invalid-change` if an existing agent conflicts with the rules; the message identifies
+/// the agent. After `outcome-unknown`, the rules may still become active.
 pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) -> Result<ControlAck, Problem> {
     let tenant = spec.tenant.clone();
     let asked = spec.agent_homes.clone().unwrap_or_default();
     let view = agents.rules.view();
-    // Most refusals come from this first check, and so stop no agent.
+    // Check before recording the rules as pending. Most conflicts are found here, without
+    // interrupting any agent.
     if let Some(old) = view.tenant(&tenant).filter(|_| !asked.is_empty()) {
         let mut planned = spec.clone();
         homes::merge(&mut planned, Some(&old.spec))?;
@@ -64,11 +69,12 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
     let known = agents.rules.view().tenant(&tenant).and_then(|tenant| tenant.spec.agent_homes.clone());
     match known.is_some_and(|rules| asked.iter().all(|rule| rules.contains(rule))) {
         true => Ok(ack),
-        false => Err(Problem::new(Code::OutcomeUnknown, "the agents' homes are not settled yet; send the same again")),
+        false => Err(Problem::new(Code::OutcomeUnknown, "the home assignment is not confirmed; repeat the request")),
     }
 }
 
-/// Settles pending rules while this node leads the control group. Runs until the node stops.
+/// Activates or drops pending rules whenever this node leads the control group. Runs until the node
+/// stops.
 pub async fn run(agents: Arc<Agents>) {
     loop {
         agents.env.clock.tick(POLL_INTERVAL).await;
@@ -78,13 +84,14 @@ pub async fn run(agents: Arc<Agents>) {
         let view = agents.rules.view();
         for spec in view.tenants().map(|tenant| &tenant.spec).filter(|spec| spec.pending_agent_homes.is_some()) {
             if let Err(problem) = settle(&agents, "", &spec.tenant).await {
-                tracing::info!(tenant = spec.tenant, code = ?problem.code, "rules for homes did not come into force");
+                tracing::info!(tenant = spec.tenant, code = ?problem.code, "failed to activate home assignments");
             }
         }
     }
 }
 
-/// Checks a tenant's pending rules, and puts them in force or drops them. `None` if it has none.
+/// Checks a tenant's pending rules, then activates or drops them. Returns `None` if the tenant has
+/// no pending rules.
 async fn settle(agents: &Agents, by: &str, tenant: &str) -> Result<Option<ControlAck>, Problem> {
     let view = agents.rules.view();
     let Some(known) = view.tenant(tenant).filter(|known| known.spec.pending_agent_homes.is_some()) else {
@@ -97,7 +104,8 @@ async fn settle(agents: &Agents, by: &str, tenant: &str) -> Result<Option<Contro
     result.and(ack).map(Some)
 }
 
-/// Fails unless all partitions of a tenant confirm that its pending rules take no agent from them.
+/// Fails unless every partition of the tenant confirms that the pending rules would not move any of
+/// its agents to another home.
 async fn check(agents: &Agents, view: &ControlView, spec: &TenantSpec) -> Result<(), Problem> {
     if spec.pending_agent_homes.is_none() {
         return Ok(());
@@ -121,17 +129,18 @@ async fn check(agents: &Agents, view: &ControlView, spec: &TenantSpec) -> Result
     Ok(())
 }
 
-/// An agent that prevents pending rules.
+/// An agent that prevents pending rules from being activated.
 #[derive(Debug, PartialEq, Eq)]
 enum ConflictingAgent {
-    /// It would get another home.
+    /// The rules would assign the agent with this name to another home.
     Named(String),
-    /// Its name is unknown, so it might.
+    /// The agent's name is unknown, so the rules might assign it to another home.
     Unnamed(AgentKey),
 }
 
 impl CheckHomesRequestV1 {
-    /// Looks for an agent that prevents the rules, if a quorum has confirmed this node as leader.
+    /// Searches the partition for an agent that conflicts with the pending rules. Responds only
+    /// after a quorum has confirmed that this node is the leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, from: NodeId) -> CheckHomesResponseV1 {
         let Self { group, spec, revision } = self;
         let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
@@ -157,21 +166,22 @@ impl CheckHomesRequestV1 {
             names::fill(&agents, &replica).await;
             found = search().await.ok_or_else(again)?;
         }
-        let why = format!("has acted or is held in {home}, and must keep that home");
+        let why = format!("has past actions or a hold in home {home} and cannot change homes");
         Ok(found.map(|obstacle| match obstacle {
             ConflictingAgent::Named(name) if topology.is_resident(group, from) => {
-                format!("agent {name:?} {why}: choose a pattern that leaves it out")
+                format!("agent {name:?} {why}: use a pattern that does not match this agent")
             }
-            ConflictingAgent::Named(_) => format!("an agent {why}: a node within that home's residency can name it"),
+            ConflictingAgent::Named(_) => format!("an agent {why}: ask a node in that home's regions for its name"),
             ConflictingAgent::Unnamed(key) => format!(
-                "an agent {why}, but its name is not known any more (id {}, slot {}): name agents without `*`",
+                "an agent {why}; its name is no longer known (id {}, slot {}), so use exact names without `*`",
                 key.agent, key.slot.0
             ),
         }))
     }
 }
 
-/// The agent of this home that prevents the pending rules, preferably one whose name is known.
+/// Returns an agent in `home` that conflicts with the pending rules, preferring an agent whose name
+/// is known.
 fn obstacle(
     spec: &TenantSpec,
     home: &str,
@@ -180,7 +190,8 @@ fn obstacle(
 ) -> Option<ConflictingAgent> {
     let is_new = |rule: &&AgentHome| !spec.agent_homes.iter().flatten().any(|old| old == *rule);
     let leaving = spec.pending_agent_homes.iter().flatten().filter(is_new).filter(|rule| rule.home != home);
-    // A pattern without `*` is a name, which can be compared by its keyed id.
+    // A pattern without `*` is an exact name, so it can be compared with an unnamed agent by keyed
+    // id.
     let exact: Vec<Option<AgentKey>> =
         leaving.map(|rule| (!rule.agents.contains('*')).then(|| key_of(&rule.agents))).collect();
     let may_fit = |key: &AgentKey| {
@@ -204,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// Names of equal length share a slot.
+    /// Returns a fake agent key. Names of equal length share a slot.
     fn key_of(name: &str) -> AgentKey {
         AgentKey { slot: Slot(name.len() as u16), tenant: KeyedId([1; 16]), agent: KeyedId([name.as_bytes()[0]; 16]) }
     }
@@ -216,14 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn only_an_agent_that_would_get_another_home_prevents_a_rule() {
+    fn a_rule_conflicts_only_with_an_agent_whose_home_would_change() {
         let agents = ["us-1", "jp-1"].map(|name| (key_of(name), Some(name)));
         assert_eq!(find("jp-*", "tokyo", &agents), Some(ConflictingAgent::Named("jp-1".into())));
         assert_eq!((find("in-*", "mumbai", &agents), find("jp-*", "us", &agents)), (None, None));
     }
 
     #[test]
-    fn an_agent_without_a_name_prevents_every_rule_that_may_fit_it() {
+    fn an_unnamed_agent_conflicts_with_every_rule_that_might_match_it() {
         let known = key_of("jp-1");
         let by_slot = AgentKey { agent: KeyedId::NONE, ..key_of("jp-1") };
         for (pattern, home, key, prevents) in [

@@ -1,9 +1,9 @@
-//! Lists agents: asks every partition's leader for the first ones in the order asked for, and
-//! merges their answers.
+//! Lists agents by requesting a sorted page from every partition leader and merging the responses.
 //!
-//! Only reads. State, risk and counts come from the leaders' ledgers, names from their directories
-//! ([`crate::agents::names`]). An agent without a known name is shown by its keyed id. Risk
-//! and counts change between two pages, so an agent may then be listed twice or not at all.
+//! Listing is read-only. Status, risk score and counts come from the leaders' ledgers, and names
+//! come from their name directories ([`crate::agents::names`]). An agent whose name is unknown is
+//! shown by its keyed id. Risk scores and counts can change between page requests, so an agent may
+//! appear twice or be skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
-/// Time limit for a partition's leader.
+/// Timeout for the response of a partition leader.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of agents in one answer (about 500 B each).
+/// Maximum number of agents in one partition's response (about 500 bytes each).
 pub(crate) const ANSWER_MAX: usize = 1_024;
 const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
 
-/// One page of agents.
+/// Returns one page of the agents that match `query`.
 pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, AGENTS_PAGE_MAX);
     let sort = query.sort;
@@ -74,7 +74,8 @@ fn listed(tenant: String, found: ListedAgentV1) -> ListedAgent {
     ListedAgent { agent: agent_view(tenant, agent, group, &facts), unnamed, last_ns: facts.last_ns }
 }
 
-/// Names of these agents, as far as their leaders know them and answer in time.
+/// Looks up the names of the agents in `only`. An agent is omitted if its partition leader does not
+/// have the name or does not respond within `timeout`.
 pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) -> BTreeMap<KeyedId, String> {
     if only.is_empty() {
         return BTreeMap::new();
@@ -96,7 +97,8 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
-/// Answers of these partitions, and the partitions that did not answer.
+/// Sends `request` to each partition in `groups`. Returns the agents found, without duplicates, and
+/// the partitions that did not respond.
 async fn all(
     agents: &Arc<Agents>,
     groups: &[GroupId],
@@ -111,7 +113,8 @@ async fn all(
 }
 
 impl AgentsRequestV1 {
-    /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
+    /// Returns a sorted page of the partition's agents, after a quorum has confirmed that this node
+    /// is the leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
         let group = self.group;
         let ended_below = self.ended_below;
@@ -129,7 +132,8 @@ impl AgentsRequestV1 {
     }
 }
 
-/// First agents in the order asked for. `next` returns the agents after a key, a few at a time.
+/// Returns the first matching agents in the requested sort order. `next` returns the batch of
+/// agents that follows a given key.
 fn first(
     request: &AgentsRequestV1,
     next: impl Fn(Option<AgentKey>) -> Vec<(AgentKey, AgentFacts)>,
@@ -182,7 +186,7 @@ fn place_of(
     AgentSortKeyV1 { rank, name, tenant: key.tenant, agent: key.agent }
 }
 
-/// Text form of a place: order, rank, tenant, agent and name.
+/// Encodes a sort key as a pagination cursor of the form `order.rank.tenant.agent.name`.
 fn cursor_of(sort: AgentSort, place: &AgentSortKeyV1) -> String {
     let AgentSortKeyV1 { rank, name, tenant, agent } = place;
     format!("{}.{rank}.{tenant}.{agent}.{name}", sort.as_str())
@@ -240,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_follow_each_other_in_every_order() {
+    fn pagination_returns_every_agent_once_in_each_sort_order() {
         for (sort, order) in [
             (AgentSort::Risk, [2, 4, 1, 3]),
             (AgentSort::Denied, [1, 4, 3, 2]),
@@ -258,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_of_another_order_is_refused() {
+    fn a_cursor_for_a_different_sort_order_is_refused() {
         let place = page(AgentSort::Risk, None, 1).remove(0);
         assert!(place_in(AgentSort::Name, &cursor_of(AgentSort::Risk, &place)).is_err());
         assert!(place_in(AgentSort::Risk, "risk.7").is_err());

@@ -1,4 +1,4 @@
-//! Messages about agents.
+//! RPC messages for agent queries.
 
 use nethical_ledger::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::AgentSort;
@@ -11,82 +11,84 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Asks for an agent's state.
+    /// Requests the state of one agent.
     struct AgentRequestV1 {
         /// Tenant name.
         pub tenant: String,
-        /// Name.
+        /// Agent name.
         pub agent: String,
     }
 
-    /// Asks for agents.
+    /// Requests a sorted page of one partition's agents.
     struct AgentsRequestV1 {
-        /// Group.
+        /// The partition to query.
         pub group: GroupId,
-        /// Id below which the sender knows all handoffs in the group's home to have ended.
+        /// The sender knows that every handoff in the partition's home with an id below this value
+        /// has finished.
         pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
         /// Returns only agents in this state.
         pub state: Option<AgentStatus>,
-        /// Returns only these agents. Empty for all.
+        /// Returns only these agents. An empty list selects all agents.
         pub only: Vec<KeyedId>,
-        /// Order of the agents.
+        /// Sort order.
         pub sort: AgentSort,
-        /// Returns only agents after this place.
+        /// Returns only agents that sort after this key.
         pub after: Option<AgentSortKeyV1>,
-        /// Maximum number.
+        /// Maximum number of agents to return.
         pub count: u64,
     }
 
-    /// Asks if pending rules would give another home to an agent that has state in a partition.
+    /// Asks a partition whether pending home assignment rules would change the home of an agent
+    /// that has state there.
     struct CheckHomesRequestV1 {
-        /// The partition.
+        /// The partition to check.
         pub group: GroupId,
-        /// The tenant's settings, with the pending rules.
+        /// The tenant's settings, including the pending rules.
         pub spec: TenantSpec,
-        /// Revision that the partition must have applied.
+        /// The control revision that the partition must have applied before it responds.
         pub revision: ControlRevision,
     }
 
-    /// Asks a partition for the names of agents that it has handed over.
+    /// Requests the names of agents from the partition that owned them before a handoff.
     struct NamesRequestV1 {
-        /// The partition.
+        /// The partition that previously owned the agents.
         pub group: GroupId,
-        /// The agents.
+        /// The agents to look up.
         pub keys: Vec<AgentKey>,
     }
 
-    /// An agent's name, with the facts by which it expires.
+    /// An agent's name, with the metadata that determines when the stored name expires.
     struct NameV1 {
-        /// The agent.
+        /// Identifies the agent.
         pub key: AgentKey,
-        /// Its name.
+        /// The agent's name.
         pub name: String,
-        /// Retention class of the record in which it was seen.
+        /// Retention class of the audit record that the name came from.
         pub class: RetentionClass,
-        /// Log time of that record, nanoseconds since 1970.
+        /// Log time of that audit record, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
     }
 
-    /// An agent in a list.
+    /// One entry in a list of agents.
     struct ListedAgentV1 {
-        /// Place in the list.
+        /// The sort key, which determines the agent's position in the list.
         pub place: AgentSortKeyV1,
-        /// Name, if the leader knows it.
+        /// The agent's name, if it is in the leader's name directory.
         pub name: Option<String>,
-        /// Partition of the agent.
+        /// The partition that owns the agent.
         pub group: GroupId,
         /// State of the agent.
         pub facts: AgentFacts,
     }
 
-    /// Place of an agent in a list over all groups. Smaller ones come first.
+    /// Sort key of an agent in a list that spans all partitions. Smaller keys come first.
     #[derive(PartialOrd, Ord)]
     struct AgentSortKeyV1 {
-        /// Number by which the list is sorted.
+        /// The primary sort value, derived from the field that the list is sorted by.
         pub rank: u64,
-        /// Name, if the list is sorted by name.
+        /// The agent's name if the list is sorted by name, and empty otherwise.
         pub name: String,
         /// Keyed id of the tenant.
         pub tenant: KeyedId,
@@ -96,12 +98,14 @@ message! {
 }
 
 leader_responses! {
-    /// Applied state of an agent, confirmed by a quorum.
+    /// An agent's applied state, read after a quorum has confirmed the leader.
     AgentResponseV1 = AgentFacts;
-    /// Agents in the order asked for, confirmed by a quorum.
+    /// Agents in the requested order, read after a quorum has confirmed the leader.
     AgentsResponseV1 = Vec<ListedAgentV1>;
-    /// Such an agent, in words. It is named only to nodes within its home's residency.
+    /// A human-readable description of an agent that conflicts with the pending rules, if there is
+    /// one. The agent's name is included only if the requesting node is within the residency of the
+    /// agent's home.
     CheckHomesResponseV1 = Option<String>;
-    /// The names that the leader still has, and that may be read.
+    /// The requested names that the leader still stores and that have not been erased or expired.
     NamesResponseV1 = Vec<NameV1>;
 }

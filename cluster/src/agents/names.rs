@@ -1,10 +1,14 @@
-//! Fills the directory of agents' names, and forgets those that nobody may read any more.
+//! Maintains the directory that maps keyed ids to agent names, and removes names that have been
+//! erased or have expired.
 //!
-//! A group's leader hears names from its actors. What it lacks, after an election or with an empty
-//! map, it reads from the newest bodies of the group's trail, and from the directories and trails
-//! of the partitions from which agents have moved here. Each name is encrypted under its agent's
-//! key: without that key it cannot be read. The directory has the names of the agents that the
-//! ledger remembers, which bounds it. A name counts only if its keyed id is that of the agent.
+//! A partition leader learns names from its actors. If names are missing, for example after an
+//! election or when the directory is empty, the leader reads them from the newest record bodies in
+//! the partition's audit trail. It also searches the directories and audit trails of partitions
+//! that have handed agents off to this one.
+//!
+//! Each name is encrypted with its agent's key, so it cannot be read once that key is destroyed.
+//! The directory only keeps names of agents that are in the ledger, which bounds its size. A stored
+//! name is accepted only if it hashes to the agent's keyed id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,27 +36,28 @@ use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Interval between two looks at a replica.
+/// Interval between checks of a replica.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between the first two readings of the trail in one term. Doubles with each reading, as
-/// long as readers lack names.
+/// Interval between the first two audit trail scans of a Raft term. The interval doubles after each
+/// scan for as long as queries find names missing.
 const FILL_AGAIN: Duration = Duration::from_secs(4);
-/// Greatest interval between two readings.
+/// Maximum interval between audit trail scans while names are missing.
 const FILL_EVERY: Duration = Duration::from_secs(60);
-/// Interval between two removals of names that may not be read any more.
+/// Interval between sweeps that remove erased and expired names.
 const FORGET_EVERY: Duration = Duration::from_secs(3_600);
-/// Log time after which a name is stored again, so that it does not expire before newer records.
+/// Age in log time at which a name is stored again, so that the name does not expire before the
+/// agent's newer records do.
 const RENEW_AFTER_NS: u64 = 3_600_000_000_000;
-/// Newest leaves of a group that are searched for names.
+/// Maximum number of audit leaves, counted back from the end of a log, that are searched for names.
 const LEAVES_MAX: u64 = 65_536;
-/// Leaves read at once.
+/// Number of audit leaves read per batch.
 const LEAVES_READ: u64 = 256;
-/// Pause between two reads.
+/// Pause between batches.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Agents read at once, with the group's state locked.
+/// Number of agents read per batch. The partition's state is locked while a batch is read.
 pub const AGENTS_READ: usize = 1_024;
 
-/// Writes the names that actors have told. Runs until the node ends.
+/// Stores the agent names that actors report. Runs until the node stops.
 pub async fn write(agents: Arc<Agents>) {
     loop {
         let noted = agents.observers.agent_names.noted().await;
@@ -66,7 +71,8 @@ async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
     run_blocking(&*agents.env.blocking_pool, count).await;
 }
 
-/// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
+/// Encrypts and stores a name. Does nothing if the agent has no encryption key, or if a recent copy
+/// of the name is already stored.
 fn keep(agents: &Agents, named: &NameSighting) -> Option<()> {
     let names = &agents.observers.agent_names;
     let replica = agents.replicas.partition(named.group)?;
@@ -88,14 +94,16 @@ fn subject(key: &AgentKey) -> SubjectId {
     SubjectId { tenant: key.tenant, subject: key.agent }
 }
 
-/// An agent's key with its generation. `None` after an erasure, until the agent acts again.
+/// Returns the generation of an agent's encryption key, and the key itself. Returns `None` from an
+/// erasure until the agent acts again.
 fn keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Option<(u32, BodyKeys)> {
     let (generation, held) = replica.machine.lock().ledger.subjects().key(&subject(key));
     let opened = seal::open_held(&agents.keys, replica.group.id(), &held?).ok()?;
     Some((generation, BodyKeys::new(&opened, None)))
 }
 
-/// True if the group's state allows anybody to read a name.
+/// Returns `true` if a stored name may still be read: the key that encrypted it still exists, and
+/// its retention period has not ended.
 fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &EncryptedName) -> bool {
     let machine = replica.machine.lock();
     let (generation, held) = machine.ledger.subjects().key(&subject(key));
@@ -108,14 +116,14 @@ fn knows(replica: &PartitionReplica, key: &AgentKey) -> bool {
     replica.machine.lock().ledger.knows(key)
 }
 
-/// Removes a group's names from this node that nobody may read any more, and those of agents that
-/// the ledger has forgotten.
+/// Removes a partition's erased and expired names from this node, along with the names of agents
+/// that are no longer in the ledger.
 pub fn forget(agents: &Agents, replica: &PartitionReplica) {
     let is_kept = |key: &AgentKey, kept: &EncryptedName| knows(replica, key) && may_read(replica, key, kept);
     agents.observers.agent_names.retain(replica.group.id(), is_kept);
 }
 
-/// Reads the names of one group's agents.
+/// Looks up the names of one partition's agents.
 pub struct Names {
     agents: Arc<Agents>,
     replica: Arc<PartitionReplica>,
@@ -123,18 +131,20 @@ pub struct Names {
 }
 
 impl Names {
-    /// A reader for a group that this node leads.
+    /// Creates a name reader for a partition that this node leads.
     pub fn new(agents: Arc<Agents>, replica: Arc<PartitionReplica>) -> Self {
         let tenants = agents.rules.view().tenants().map(|tenant| (tenant.id, tenant.clone())).collect();
         Self { agents, replica, tenants }
     }
 
-    /// Name of an agent. `None` if the directory does not know it, or may not tell it any more.
+    /// Returns the name of an agent, or `None` if the name is not in the directory, has been erased
+    /// or has expired.
     pub fn of(&self, key: &AgentKey) -> Option<String> {
         if knows(&self.replica, key) { self.stored(key).map(|stored| stored.name) } else { None }
     }
 
-    /// Like [`Self::of`], but also for an agent that has left the ledger since the last [`forget`].
+    /// Like [`Self::of`], but also finds agents that were removed from the ledger after the last
+    /// call to [`forget`].
     fn stored(&self, key: &AgentKey) -> Option<NameV1> {
         let kept = self.agents.observers.agent_names.get(self.replica.group.id(), key)?;
         if !may_read(&self.replica, key, &kept) {
@@ -146,7 +156,7 @@ impl Names {
         is_own.then_some(NameV1 { key: *key, name, class: kept.seen.class, at_ns: kept.seen.at_ns })
     }
 
-    /// Agents of the group whose names are not known.
+    /// Returns the partition's agents whose names are missing from the directory.
     fn lacking(&self) -> BTreeSet<AgentKey> {
         let mut lacking = BTreeSet::new();
         let mut after = None;
@@ -159,8 +169,8 @@ impl Names {
     }
 }
 
-/// Fills the directory for a replica when it begins to lead, and when a reader lacked names. Runs
-/// until the replica is retired.
+/// Fills the name directory when the replica becomes leader, and whenever a query finds names
+/// missing. Runs until the replica is retired.
 pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let clock = agents.env.clock.clone();
     let mut filled = 0;
@@ -184,7 +194,8 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     }
 }
 
-/// Reads missing names from the newest bodies of the trail.
+/// Recovers missing names from the newest records of the audit trail, and from partitions that
+/// previously owned the agents.
 pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let names = Names::new(agents.clone(), replica.clone());
     let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
@@ -194,8 +205,9 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
         let machine = replica.machine.lock();
         (machine.ledger.ownership().predecessors.clone(), machine.ledger.control_revision())
     };
-    // Another partition may not have applied an erasure yet that is past here. Later ones destroy
-    // the key under which the name is kept.
+    // Skip agents with an erasure in progress, because another partition may still have a name that
+    // this partition has already erased. Later erasures are safe: they destroy the key that
+    // encrypts the copied name.
     let view = agents.rules.view();
     let erased: BTreeSet<KeyedId> = view.open_erasures().values().map(|erasure| erasure.subject).collect();
     lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));
@@ -211,8 +223,9 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
     }
 }
 
-/// Copies names from the directory of a partition's leader, and takes their agents out of
-/// `lacking`. The records of an idle agent are soon too far back in a busy partition's trail.
+/// Copies names from the directory of the leader of partition `from`, and removes those agents from
+/// `lacking`. The audit trail alone is not enough, because in a busy partition an idle agent's
+/// records soon fall outside the searched range.
 async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: GroupId, lacking: &mut BTreeSet<AgentKey>) {
     let group: GroupId = replica.group.id();
     let asked: Vec<AgentKey> = lacking.iter().copied().collect();
@@ -232,7 +245,8 @@ async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: Group
 }
 
 impl NamesRequestV1 {
-    /// Answers from the directory, if a quorum has confirmed this node as the partition's leader.
+    /// Returns the requested names from the directory, after a quorum has confirmed that this node
+    /// leads the partition.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> NamesResponseV1 {
         let Self { group, keys } = self;
         let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
@@ -242,8 +256,8 @@ impl NamesRequestV1 {
     }
 }
 
-/// Reads names from the newest bodies of a group's trail of `end` leaves, and takes their agents
-/// out of `lacking`.
+/// Searches a partition's audit trail for names, going backwards from leaf index `end`. Stores the
+/// names that it finds and removes those agents from `lacking`.
 async fn fill_from(
     agents: &Arc<Agents>,
     replica: &PartitionReplica,
@@ -263,7 +277,8 @@ async fn fill_from(
     }
 }
 
-/// Names of these agents in a range of leaves, from the newest record of each.
+/// Returns the names of the agents in `lacking` that appear in a range of leaves. Each name is read
+/// from the agent's newest record in the range.
 async fn named_in(
     agents: &Arc<Agents>,
     group: GroupId,
@@ -297,7 +312,7 @@ async fn named_in(
     named.filter_map(|((leaf, _), opened)| NameSighting::of(leaf, name_in(opened)?)).collect()
 }
 
-/// Name of the agent in a decision's or hold's body.
+/// Returns the agent name contained in the body of a decision record or hold record.
 fn name_in(opened: Opened) -> Option<String> {
     match opened.body()? {
         BodyV1::Decision { action, .. } => Some(action.agent),

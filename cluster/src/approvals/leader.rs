@@ -1,8 +1,9 @@
-//! Approvals in a partition. The leader records people's decisions on them and lists those that
-//! wait.
+//! The partition leader's side of approvals: it records approvers' decisions and lists the
+//! partition's approvals.
 //!
-//! The leaf of the escalated decision has keyed ids, and its encrypted body has the action as text.
-//! Only nodes with the tenant's key can show it. Apply checks if a person's decision counts.
+//! The leaf of the escalated decision contains only keyed ids. The action itself is in the
+//! encrypted body, so only nodes with the tenant's key can display it. The apply stage checks
+//! whether an approver's decision is valid.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 impl ResolveApprovalRequestV1 {
-    /// Records a person's decision, if this node leads the approval's group.
+    /// Records an approver's decision if this node leads the approval's partition.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
         Ok(resolve_as_leader(&approvals, &replica, &leader_state, &self).await?)
@@ -58,7 +59,7 @@ async fn resolve_as_leader(
             let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
             return Err(review_conflict(&leaf));
         }
-        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
+        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "the partition's leader has changed")),
         _ => return Err(approval_not_found(request.approval)),
     };
     let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
@@ -66,7 +67,8 @@ async fn resolve_as_leader(
     Ok((known, replayed))
 }
 
-/// Reach of the approval, in keyed ids. To widen it, the exact action must still be readable.
+/// Converts the requested scope of an approval to keyed ids. To widen an approval beyond the exact
+/// action, the original action must still be readable.
 async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
@@ -82,13 +84,13 @@ async fn reach_of(
     let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("this approval cannot be widened: {why}"));
     check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
-    let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action cannot be read any more")) };
+    let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action is no longer readable")) };
     if *for_session && action.session.is_empty() {
-        return Err(refuse("the action names no session"));
+        return Err(refuse("the action has no session"));
     }
     let is_redacted = request_key(tenant, &action).0.content != escalated.request_content;
     if !variable_args.is_empty() && is_redacted {
-        return Err(refuse("the tenant keeps the action redacted, so nobody can compare the other arguments"));
+        return Err(refuse("the stored action is redacted, so its other arguments cannot be compared"));
     }
     let args = JsonFields::of("args", &action.args_json)?;
     let known: Vec<&str> = args.left().iter().map(|(name, _)| name.as_ref()).collect();
@@ -101,10 +103,11 @@ async fn reach_of(
     Ok(ApprovalScopeV1 { common, ..exact })
 }
 
-/// Refuses to widen an approval whose leaf may omit matching rules.
+/// Refuses to widen an approval if its leaf may not list all the rules that matched.
 ///
-/// A widened approval covers actions with the same recorded rules. If that list is full, an action that
-/// one more rule escalates can have the same list.
+/// A widened approval covers actions with the same list of recorded rules. If the list is full, an
+/// action that is escalated by an additional rule could have the same list and would be covered by
+/// mistake.
 fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     if escalated.rules.len() < REASONS_MAX {
         return Ok(());
@@ -115,7 +118,8 @@ fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     Err(Problem::new(Code::InvalidChange, detail))
 }
 
-/// Creates the command. Person and reason are in its encrypted body.
+/// Builds the command that records an approver's decision. Also returns its encrypted body, which
+/// contains the approver's name and reason.
 fn review_command(
     leader_state: &LeaderState,
     tenant: &Tenant,
@@ -167,23 +171,24 @@ fn review_conflict(leaf: &LeafV1) -> Problem {
     let expired = ApprovalState::Expired as u8;
     match &leaf.event {
         LeafEvent::ApprovalDecided(ApprovalLeaf { state, .. }) if *state == expired => {
-            Problem::new(Code::ApprovalExpired, format!("the approval expired at leaf {at}"))
+            Problem::new(Code::ApprovalExpired, format!("the approval has expired (see audit record {at})"))
         }
         LeafEvent::ApprovalDecided(ApprovalLeaf { state, .. }) => {
             let word = ApprovalState::ALL[usize::from(*state).min(ApprovalState::ALL.len() - 1)].as_str();
-            Problem::new(Code::ApprovalConflict, format!("it was {word} before; leaf {at} says by whom"))
+            Problem::new(Code::ApprovalConflict, format!("the approval was already {word} (see audit record {at})"))
         }
-        _ => Problem::new(Code::Internal, format!("leaf {at} is not an answer to an approval")),
+        _ => Problem::new(Code::Internal, format!("audit record {at} is not a decision on an approval")),
     }
 }
 
-/// Problem for a missing approval.
+/// Returns the error for an approval that does not exist or is no longer stored.
 pub fn approval_not_found(id: DecisionId) -> Problem {
-    Problem::new(Code::NotFound, format!("there is no approval {id}, or it ended so long ago that it is forgotten"))
+    Problem::new(Code::NotFound, format!("there is no approval {id}, or it has ended and is no longer stored"))
 }
 
 impl ApprovalsRequestV1 {
-    /// Lists approvals, if a quorum has confirmed this node as leader of their group.
+    /// Lists the partition's approvals. The node must first confirm with a quorum that it is the
+    /// leader.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
         let (replica, _) = confirmed_local_leader(&approvals.replicas, self.group, REQUEST_TIMEOUT).await?;
         let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
@@ -231,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn naming_an_approval_makes_another_request_of_the_same_action() {
+    fn an_approval_id_changes_the_request_key_but_not_the_action_digest() {
         let spec = TenantSpec::named("t");
         let tenant = Tenant { spec, keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let (asked, digest) = request_key(&tenant, &action());
@@ -254,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_comes_too_late_is_told_from_one_that_contradicts() {
+    fn a_late_answer_and_a_conflicting_answer_get_different_errors() {
         let log = LogId { group: GroupId(2), era: 1 };
         let leaf = |state: ApprovalState| {
             let (tenant, agent, digest, approver) = Default::default();

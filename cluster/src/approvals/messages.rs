@@ -1,4 +1,4 @@
-//! Messages about approvals and people's decisions on them.
+//! RPC messages for listing approvals and for approving or denying them.
 
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
@@ -9,40 +9,41 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// A person's decision on an approval.
+    /// Requests that an approver's decision be recorded.
     struct ResolveApprovalRequestV1 {
-        /// The approval.
+        /// Id of the approval, which is the id of the escalated decision.
         pub approval: DecisionId,
-        /// True to approve, false to deny.
+        /// `true` to approve, `false` to deny.
         pub approves: bool,
-        /// The person who decides. A denial by nobody only closes the approval.
+        /// Name of the approver. A denial with an empty name only closes the approval.
         pub approver: String,
-        /// The person's reason.
+        /// The reason that the approver gave.
         pub reason: String,
-        /// Reach of an approval.
+        /// Which actions the approval covers, how often and for how long. Ignored for a denial.
         pub scope: ApprovalScope,
     }
 
-    /// Asks for approvals.
+    /// Requests a page of a partition's approvals.
     struct ApprovalsRequestV1 {
-        /// Group.
+        /// The partition to query.
         pub group: GroupId,
-        /// Returns only approvals after this leaf index.
+        /// Only approvals with a leaf index above this value are returned.
         pub after: u64,
-        /// Returns only the approval with this leaf index.
+        /// If set, only the approval with this leaf index is returned.
         pub only: Option<u64>,
-        /// Returns only approvals of this tenant.
+        /// If set, only this tenant's approvals are returned.
         pub tenant: Option<KeyedId>,
-        /// Returns only approvals in this state.
+        /// If set, only approvals in this state are returned.
         pub state: Option<ApprovalState>,
-        /// Maximum number.
+        /// Maximum number of approvals to return.
         pub count: u64,
     }
 }
 
 leader_responses! {
-    /// The approval after a decision, and true if that repeats an earlier decision.
+    /// The approval after the approver's decision, and whether the request repeated an earlier
+    /// decision.
     ReviewResponseV1 = (Approval, bool);
-    /// Active policy revision, and approvals ordered by id.
+    /// The partition's active policy revision, and the matching approvals sorted by id.
     ApprovalsResponseV1 = (ControlRevision, Vec<(DecisionId, Approval)>);
 }

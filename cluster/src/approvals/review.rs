@@ -1,8 +1,8 @@
-//! Lists approvals for people: asks every partition's leader and adds the text from encrypted
-//! bodies.
+//! Presents approvals to reviewers. It queries every partition's leader, and adds the details from
+//! the encrypted audit bodies.
 //!
-//! Only reads. If a partition does not answer, the list names it, so that an incomplete list is
-//! recognisable.
+//! Listing does not modify any state. If a partition does not respond, the result names that
+//! partition, so that the caller can tell that the list is incomplete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,12 @@ use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
 use crate::replicas::leaders::{call_leader, call_leaders};
 
-/// Time limit for a partition's leader.
+/// Timeout for a call to a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 
-/// One page of approvals, sorted by id.
+/// Returns one page of approvals, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
     let tenant = approvals.rules.tenant_filter(query.tenant.as_deref())?;
@@ -65,7 +65,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     })
 }
 
-/// One approval.
+/// Returns the approval with the given id.
 pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
     check_group(&approvals, id)?;
     let group = id.log.group;
@@ -77,7 +77,7 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     Ok(approval_view(&approvals, id, policy, approval).await)
 }
 
-/// Records a person's decision on an approval. A repeat returns the first record.
+/// Records an approver's decision. Repeating the request returns the original result.
 pub async fn decide(
     approvals: Arc<Approvals>,
     caller: Arc<Caller>,
@@ -94,8 +94,9 @@ pub async fn decide(
     Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
 }
 
-/// Refuses a caller who is in none of the groups that one of the escalating rules names. If this node
-/// has dropped the rules, the approval is void anyway.
+/// Checks that the caller is a member of at least one approver group of every escalating rule that
+/// names groups. If this node no longer stores the rules, the check passes, because the approval
+/// has been invalidated anyway.
 async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
@@ -105,10 +106,12 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     let view = approvals.rules.view();
     if view.revision().0 < escalated.control_rev {
         return Err(
-            Problem::new(Code::NotReady, "the approval's rules have not reached this node yet").retry_after_ms(200)
+            Problem::new(Code::NotReady, "this node has not received the approval's policy yet").retry_after_ms(200)
         );
     }
-    // A tenant's administrator could otherwise make themselves a key for the approval that waits.
+    // Ignore the groups of an API key that the tenant created after the escalation. Otherwise a
+    // tenant's administrator could create a key in the required group and approve the pending
+    // request.
     let is_older = caller.minted_at.0 <= escalated.control_rev;
     let is_member = |group: &Arc<str>| is_older && caller.groups.iter().any(|own| **own == **group);
     match view
@@ -118,18 +121,20 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     {
         None => Ok(()),
         Some(rule) => Err(forbidden(format!(
-            "rule {} leaves the answer to members of {}; a key that the tenant created counts only for later approvals",
+            "rule `{}` requires the approver to be a member of {}; \
+             an API key created by the tenant counts only if it is older than the approval request",
             rule.id,
             rule.approvers.join(" or ")
         ))),
     }
 }
 
-/// Closes a pending approval that nobody waits for any more. It lets nothing through afterwards.
+/// Closes a pending approval that is no longer needed. A closed approval cannot authorize any
+/// action.
 pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Problem> {
     check_group(approvals, id)?;
     let approver = String::new();
-    let reason = "the hook reports that the agent's user has dealt with it".to_owned();
+    let reason = "the hook reported that the agent's user has already handled this request".to_owned();
     let request =
         ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: ApprovalScope::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
@@ -151,7 +156,8 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
     known.map(Some).ok_or_else(refuse)
 }
 
-/// Adds the text of the encrypted bodies to an approval, as far as this node can decrypt them.
+/// Builds the API view of an approval, with the details from those audit bodies that this node can
+/// decrypt.
 async fn approval_view(
     approvals: &Arc<Approvals>,
     id: DecisionId,

@@ -1,4 +1,5 @@
-//! Checkpoints, receipts, the cluster log and its witnesses.
+//! Proofs about the audit trail: signed checkpoints, receipts (inclusion proofs), the cluster log
+//! and external witnesses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub mod messages;
 pub mod publish;
 pub mod witness;
 
-/// Publishes checkpoints and proves records against them.
+/// Publishes checkpoints and builds inclusion proofs for audit records.
 pub struct Proofs {
     pub env: Env,
     pub options: Arc<Options>,
@@ -37,15 +38,16 @@ pub struct Proofs {
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
-    /// Data collected for the cluster log. Used while this node leads the control group.
+    /// The partition checkpoints collected for the cluster log. Only used while this node leads the
+    /// control group.
     pub gathered: PartitionCheckpoints,
-    /// Signatures of witnesses. Used while this node leads the control group.
+    /// The cosignatures received from witnesses. Only used while this node leads the control group.
     pub witnessed: WitnessSignatures,
-    /// Names of the witnesses that have signed since all nodes were down.
+    /// Names of the witnesses that have cosigned a checkpoint since the last full cluster restart.
     pub agreed: Mutex<BTreeSet<String>>,
 }
 
-/// Registers the handlers of its operations.
+/// Registers the API handler for receipts.
 pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
     handlers.of(proofs).on(|proofs, _, GetReceipt { decision_id }| publish::receipt(proofs, decision_id));
 }

@@ -1,4 +1,4 @@
-//! Reads records of the audit trail, from this node or another.
+//! Reads audit records from the local replica or from another node.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,15 +40,15 @@ pub mod query;
 mod reveal;
 pub mod subject_keys;
 
-/// Time limit for reading another node's leaves.
+/// Timeout for reading leaves from another node.
 const LEAVES_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of leaves in one answer.
+/// Maximum number of leaves in one response.
 const LEAVES_MAX: u64 = 2_048;
-/// Maximum bytes of leaves and bodies in one answer, unless the first record alone has more. Leaves
-/// space for their encoding in a frame.
+/// Maximum total size of the leaves and bodies in one response, in bytes. The first record is
+/// returned even if it is larger. The other half of the frame is left for encoding overhead.
 const LEAVES_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
-/// Maximum number of leaves of a raw read.
+/// Maximum number of leaves that one `GetRawLeaves` request returns.
 const RAW_LEAVES_MAX: u64 = 1_024;
 const RAW_LEAVES_DEFAULT: u64 = 256;
 
@@ -62,23 +62,24 @@ pub struct AuditReader {
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
-    /// Search indexes of audit segments.
+    /// Cache of the search indexes of audit segments.
     pub index_cache: IndexCache,
-    /// Text indexes for tenants that enabled them.
+    /// Full-text indexes for the tenants that have enabled text search.
     pub texts: TextIndexes,
 }
 
-/// A record to be shown.
+/// An audit record as read from storage, with its body still encrypted.
 pub struct StoredRecord {
-    /// Decoded leaf.
+    /// The decoded leaf.
     pub leaf: LeafV1,
-    /// Canonical bytes of the leaf.
+    /// The canonical encoding of the leaf.
     pub bytes: Vec<u8>,
-    /// Stored body.
+    /// The body in its stored form.
     pub stored: Vec<u8>,
 }
 
-/// Returns the action of a decision. `None` for other records, and if its body is gone.
+/// Returns the action that a decision was made for. Returns `None` if the record is not a decision
+/// or its body can no longer be read.
 pub async fn action_of(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Option<Action>, Problem> {
     Ok(match entry::recorded(reader, id).await? {
         (_, Some(BodyV1::Decision { action, .. })) => Some(action),
@@ -95,8 +96,11 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     named.ok_or_else(none)
 }
 
-/// The leaves of a group whose log times are in a range, in nanoseconds since 1970. Log time rises
-/// within an era, and a restore may set it back, so each era has at most one stretch of them.
+/// Returns the index ranges of a group's leaves whose log time is within `times`, in nanoseconds
+/// since the Unix epoch.
+///
+/// Log time increases within an era, but a restore may set it back. The result therefore has at
+/// most one range per era.
 pub(crate) async fn leaves_within(
     reader: &AuditReader,
     group: GroupId,
@@ -113,7 +117,8 @@ pub(crate) async fn leaves_within(
     Ok(stretches)
 }
 
-/// First of some leaves of one era that is at or after a time, by binary search.
+/// Finds the first leaf whose log time is at or after `from_ns`, by binary search. All `leaves`
+/// must belong to the same era.
 async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from_ns: u64) -> Result<u64, Problem> {
     let Range { start: mut low, end: mut high } = leaves;
     while low < high {
@@ -124,7 +129,7 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
             Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
             Some(_) => high = middle,
             None => {
-                let detail = format!("leaf {middle} of partition {group} does not read; see `nethical audit verify`");
+                let detail = format!("cannot read leaf {middle} of partition {group}; run `nethical audit verify`");
                 return Err(Problem::new(Code::Internal, detail));
             }
         }
@@ -132,16 +137,17 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
     Ok(low)
 }
 
-/// The problem for a failed read of a log.
+/// Converts an I/O error from reading an audit log into an API error. An unreachable object store
+/// results in the retryable error `not-ready`.
 pub(crate) fn unreadable(group: GroupId, error: &std::io::Error) -> Problem {
-    let detail = format!("audit of partition {group}: {error}");
+    let detail = format!("cannot read the audit log of partition {group}: {error}");
     match error.kind() {
         offload::AWAY => Problem::new(Code::NotReady, detail).retry_after_ms(1_000),
         _ => Problem::new(Code::Internal, detail),
     }
 }
 
-/// Registers the handlers of its operations.
+/// Registers the API handlers for reading audit records.
 pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
     handlers
         .of(reader)
@@ -157,32 +163,34 @@ pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
 }
 
 impl AuditReader {
-    /// Reads one leaf of a group.
+    /// Reads one leaf of a group and returns it with its leaf hash.
     pub async fn leaf(&self, group: GroupId, index: u64) -> Result<(LeafV1, [u8; 32]), Problem> {
         let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of partition {group}: {why}"));
         let records = self.record(group, index).await?;
-        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of partition {group} is on its way here"));
+        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of partition {group} is not available yet"));
         let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
         let leaf = LeafV1::decode(bytes).map_err(|error| broken(error.to_string()))?;
         Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
     }
 
-    /// Reads leaves with their bodies, if possible from this node's replica. Asks other nodes if
-    /// this one has no replica, lacks the leaves or finds them damaged.
+    /// Reads up to `count` leaves with their bodies, preferring the local replica. Other nodes are
+    /// queried if this node has no replica, or if the leaves are missing or corrupt locally.
     ///
     /// # Errors
-    /// `residency-redirect` on a node outside the group's residency.
+    /// Returns `residency-redirect` if this node is outside the group's residency.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
         self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await
     }
 
-    /// Like [`Self::leaves`], for one record that somebody has named. A follower may not have
-    /// applied it yet, so the end of its log proves nothing, and the other replicas are asked.
+    /// Like [`Self::leaves`], but reads a single record whose id the caller already has. A follower
+    /// may not have applied that record yet, so the other replicas are queried even if the index is
+    /// past the end of the local log.
     pub async fn record(&self, group: GroupId, index: u64) -> Result<LeavesV1, Problem> {
         self.read(group, index, 1, |found| !found.records.is_empty()).await
     }
 
-    /// Returns the first answer that `is_enough`, or else any answer. This node's comes first.
+    /// Queries the local replica and then the other replicas, and returns the first response that
+    /// satisfies `is_enough`. If none does, it returns an incomplete response or an error.
     async fn read(
         &self,
         group: GroupId,
@@ -203,11 +211,10 @@ impl AuditReader {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
                 Ok(Some(None)) if !has_replica && last.is_err() => {
-                    let why =
-                        format!("node {node} cannot read leaf {from} of partition {group}, and says why if asked");
+                    let why = format!("node {node} cannot read leaf {from} of partition {group}; query it for details");
                     last = Err(Problem::new(Code::NotReady, why).retry_after_ms(1_000));
                 }
-                // This node's own reason says more.
+                // Keep the local error, which is more informative than the RPC error.
                 Err(_) if last.as_ref().is_err_and(|own| has_replica && own.code == Code::NotReady) => {}
                 Err(error) if last.is_err() => {
                     last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
@@ -218,7 +225,8 @@ impl AuditReader {
         last
     }
 
-    /// Reads leaves of this node's replica. `None` if there is no replica.
+    /// Reads leaves from the local replica. Returns `None` if this node has no replica of the
+    /// group.
     pub async fn local_leaves(&self, group: GroupId, from: u64, count: u64) -> Option<Result<LeavesV1, Problem>> {
         let store = self.replicas.audit(group)?;
         let size = store.trail.end();
@@ -228,8 +236,8 @@ impl AuditReader {
 }
 
 impl LeavesRequestV1 {
-    /// Answers only from this node's data. Otherwise two nodes that both lack a leaf would ask each
-    /// other in a loop.
+    /// Responds from local data only. Otherwise two nodes that are both missing a leaf would query
+    /// each other in a loop.
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<LeavesV1> {
         reader.local_leaves(GroupId(self.group), self.from, self.count.min(LEAVES_MAX)).await?.ok()
     }

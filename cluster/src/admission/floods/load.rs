@@ -1,75 +1,80 @@
-//! Measures one tenant's load at a node's listeners, and tells a flood from honest work.
+//! Measures one tenant's load on a node's listeners and distinguishes a flood from normal traffic.
 //!
-//! A mistake must cost little. A slowed tenant therefore keeps more than its usual rate, a sender
-//! with a pace of its own is let go at once, and every judgement lapses.
+//! A false positive must do little harm. A throttled tenant therefore keeps more than its baseline
+//! rate, an open-loop client (which sends at its own pace without waiting for responses) is
+//! exempted immediately, and every throttling decision expires.
 
 use std::time::Duration;
 
 use crate::admission::floods::{FloodV1, ROUND};
 
-/// Mean weight of open actions from which a tenant is heavy.
+/// Mean in-flight weight at or above which a tenant is considered heavy.
 const HEAVY: u64 = 4;
-/// Number of rounds that make a flood, and of calm ones in a row that end a surge.
+/// Number of heavy rounds after which a surge becomes a flood. The same number of consecutive calm
+/// rounds ends a surge.
 const ROUNDS: u32 = 4;
-/// Time for which one call makes a tenant a neighbour, and the most that many calls add up to.
+/// How long one call makes a tenant count as a neighbour, and the maximum time that repeated calls
+/// can accumulate.
 const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
-/// Time after which a slowed tenant is judged again, and an idle one is forgotten.
+/// Time after which throttling expires and the tenant is evaluated again. Idle tenants are evicted
+/// after the same time.
 const TERM: Duration = Duration::from_secs(120);
-/// Time after the start of slowing in which a sender shows a pace of its own.
+/// Period at the start of throttling during which the tenant is checked for open-loop behaviour.
 const TRIAL: Duration = Duration::from_secs(1);
-/// Time for which such a sender is not slowed again.
+/// How long an open-loop client is exempt from throttling.
 const EXEMPT_FOR: Duration = Duration::from_secs(10);
-/// Number of rounds over which the usual rate is averaged.
+/// Number of rounds over which the baseline rate is averaged.
 const USUAL_ROUNDS: u64 = 64;
-/// Lowest rate of a flood, as weight a second.
+/// Lowest rate to which a tenant is throttled, in weight per second.
 const RATE_MIN: u64 = 50;
 
-/// The cluster around a tenant in one round.
+/// The state of the cluster in one round, as it affects one tenant.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClusterLoad<'a> {
     pub(super) is_saturated: bool,
-    /// Report of a node that the tenant floods.
+    /// The report on this tenant from a node that it is flooding, if there is such a node.
     pub(super) flood: Option<&'a FloodV1>,
     pub(super) has_neighbours: bool,
-    /// Mean open weight of the heaviest tenant at any node.
+    /// The highest mean in-flight weight of any unthrottled tenant on any node.
     pub(super) heaviest: u64,
 }
 
-/// Figures of one round.
+/// A tenant's measurements for one round.
 #[derive(Debug, Clone, Copy, Default)]
 struct Round {
-    /// Answered weight a second.
+    /// Throughput, in decided weight per second.
     rate: u64,
-    /// Mean and largest weight of open actions.
+    /// Mean in-flight weight. `peak` is the maximum.
     mean: u64,
     peak: u64,
 }
 
-/// Recent rounds in which a tenant was heavy and the cluster saturated.
+/// A run of recent rounds in which the tenant was heavy and the cluster was saturated.
 #[derive(Debug, Clone, Copy, Default)]
 struct Surge {
     rounds: u32,
-    /// Mean of the rounds' rates.
+    /// Mean throughput over these rounds, in weight per second.
     rate: u64,
     peak: u64,
 }
 
-/// The load of one tenant.
+/// The measured load and the throttling state of one tenant.
 #[derive(Debug, Default)]
 pub(super) struct Load {
-    /// Weight of unanswered actions, and the time of its last change.
+    /// Total weight of the actions in flight, and the time at which it last changed.
     open: (u64, Duration),
-    /// Sums of this round: answered weight, open weight times microseconds, largest open weight.
+    /// Total weight decided in the current round. For the same round, `area` is the in-flight
+    /// weight integrated over time in microseconds, and `peak` is the maximum in-flight weight.
     answered: u64,
     area: u64,
     peak: u64,
     last: Round,
     surge: Surge,
-    /// Number of rounds in a row that speak against a flood.
+    /// Number of consecutive rounds in which the tenant showed no sign of flooding.
     calm: u32,
-    /// Moving sum of the rates of [`USUAL_ROUNDS`] rounds outside of surges.
+    /// The baseline rate, stored as a moving sum over [`USUAL_ROUNDS`] rounds. Surges are excluded.
     usual: u64,
-    /// Rate of a slowed tenant, and the time since when it is slowed.
+    /// If the tenant is throttled, its permitted rate and the time at which throttling began.
     slowed: Option<(u64, Duration)>,
     stays_until: Duration,
     exempt_until: Duration,
@@ -117,9 +122,10 @@ impl Load {
         self.slowed = is_slowed.then(|| self.slowed.unwrap_or((rate, now.saturating_sub(slowed_for))));
     }
 
-    /// Lets the last round lengthen the surge, or end it.
+    /// Extends or ends the current surge, based on the measurements of the last round.
     fn follow(&mut self, around: ClusterLoad<'_>, now: Duration) {
-        // A neighbour's actions pile up behind a flood, but stay far fewer than the flood's.
+        // A flood also makes the actions of neighbours queue up, but they have far fewer in flight
+        // than the flooding tenant.
         let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
         let presses = self.last.mean >= HEAVY && (saturates || self.slowed.is_some());
         self.calm = if presses { 0 } else { self.calm.saturating_add(1) };
@@ -134,8 +140,9 @@ impl Load {
         }
     }
 
-    /// True if the cluster kept up with the sender, and actions pile up now that it is slowed. A
-    /// sender at full speed had all its actions open before, and waits for their answers.
+    /// Returns `true` if the client is open-loop: the cluster kept up with it before throttling,
+    /// and its actions are queueing up now. A closed-loop client already had all its actions in
+    /// flight before throttling, and waits for responses before it sends more.
     fn is_open_loop(&self) -> bool {
         self.surge.peak < self.surge.rate / 4 && self.last.peak > 2 * self.surge.peak
     }
@@ -155,12 +162,14 @@ impl Load {
         self.slowed.map(|(rate, _)| rate)
     }
 
-    /// Mean weight that the cluster had to work on. That of a slowed tenant waits at the listener.
+    /// Returns the mean weight that the cluster was processing for this tenant in the last round.
+    /// The result is 0 for a throttled tenant, because its actions wait at the listener.
     pub(super) fn pressure(&self) -> u64 {
         if self.slowed.is_some() { 0 } else { self.last.mean }
     }
 
-    /// Report of a flood that has pressed at this node lately.
+    /// Returns a flood report if the tenant is flooding and has recently put heavy load on this
+    /// node.
     pub(super) fn flood(&self, tenant: &str, now: Duration) -> Option<FloodV1> {
         let slowed_ms = self.slowed.map_or(0, |(_, since)| now.saturating_sub(since).as_millis() as u32);
         let report = || FloodV1 { tenant: tenant.to_owned(), rate: self.surge.rate as u32, slowed_ms };

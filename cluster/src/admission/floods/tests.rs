@@ -1,4 +1,5 @@
-//! Tests judgements of floods, round by round, at one listener and with a neighbour at another one.
+//! Tests flood detection round by round, with a heavy tenant on one node and a neighbour on
+//! another.
 
 use super::*;
 
@@ -15,7 +16,8 @@ impl Fixture {
         Self { floods: Floods::default(), now: Duration::ZERO, other }
     }
 
-    /// Lets `bulk` keep `open` actions open and get `rate` answers a second. Returns its bound.
+    /// Runs `rounds` rounds in which the tenant `bulk` keeps `open` actions in flight and receives
+    /// `rate` responses per second. Returns the rate to which it is then throttled, if any.
     fn run(&mut self, rounds: u32, (open, rate): (u64, u64), is_saturated: bool) -> Option<u64> {
         let tenant = "bulk".into();
         for _ in 0..rounds {
@@ -38,11 +40,11 @@ const FULL: (u64, u64) = (50, 4_000);
 const SLOWED: (u64, u64) = (50, 400);
 
 #[test]
-fn a_flood_is_slowed_while_it_lasts_and_has_a_neighbour() {
+fn a_flood_is_throttled_while_it_lasts_and_has_a_neighbour() {
     let mut server = Fixture::beside(&["shop"]);
     assert_eq!(server.run(3, FULL, true), None, "a burst passes");
     assert_eq!(server.run(1, FULL, true), Some(400));
-    assert_eq!(server.run(400, SLOWED, false), Some(400), "it still presses");
+    assert_eq!(server.run(400, SLOWED, false), Some(400), "the load is still heavy");
     assert_eq!(server.run(5, (1, 40), false), None);
     assert_eq!(server.run(4, FULL, true), Some(400));
     server.other.modest.clear();
@@ -50,14 +52,14 @@ fn a_flood_is_slowed_while_it_lasts_and_has_a_neighbour() {
 }
 
 #[test]
-fn a_tenant_is_not_slowed_for_itself_nor_while_the_cluster_has_capacity() {
+fn a_tenant_is_not_throttled_without_neighbours_or_while_the_cluster_has_capacity() {
     assert_eq!(Fixture::beside(&[]).run(40, FULL, true), None);
     assert_eq!(Fixture::beside(&["bulk"]).run(40, FULL, true), None);
     assert_eq!(Fixture::beside(&["shop"]).run(40, FULL, false), None, "far regions keep many actions open");
 }
 
 #[test]
-fn a_tenant_behind_a_greater_flood_stays_a_neighbour() {
+fn a_tenant_queued_behind_a_larger_flood_is_not_throttled() {
     let mut server = Fixture::beside(&["shop"]);
     server.other.heaviest = 1_000;
     assert_eq!(server.run(40, FULL, true), None);
@@ -65,14 +67,14 @@ fn a_tenant_behind_a_greater_flood_stays_a_neighbour() {
 }
 
 #[test]
-fn a_stall_leaves_a_tenant_more_than_its_usual_rate() {
+fn a_tenant_throttled_after_a_stall_keeps_more_than_its_baseline_rate() {
     let mut server = Fixture::beside(&["shop"]);
     server.run(400, (1, 1_000), false);
     assert!(server.run(4, (125, 1_000), true).is_some_and(|rate| rate > 1_400));
 }
 
 #[test]
-fn a_sender_with_its_own_pace_is_let_go() {
+fn an_open_loop_client_is_exempted_from_throttling() {
     let mut server = Fixture::beside(&["shop"]);
     assert_eq!(server.run(4, FULL, true), Some(400));
     assert_eq!(server.run(1, (500, 400), false), None);
@@ -80,11 +82,11 @@ fn a_sender_with_its_own_pace_is_let_go() {
 }
 
 #[test]
-fn a_flood_at_another_listener_is_slowed_here_too() {
+fn a_tenant_that_floods_another_node_is_throttled_locally_too() {
     let mut server = Fixture::beside(&["shop"]);
     server.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
     assert_eq!(server.run(40, (1, 40), false), Some(300));
-    assert_eq!(server.floods.load_report(server.now).floods, [], "two nodes would keep each other's judgement alive");
+    assert_eq!(server.floods.load_report(server.now).floods, [], "two nodes could keep a tenant throttled forever");
     server.other.floods.clear();
     assert_eq!(server.run(1, (1, 40), false), None);
 }
@@ -98,7 +100,7 @@ fn short_pauses_do_not_hide_a_flood() {
 }
 
 #[test]
-fn a_judgement_lapses() {
+fn throttling_expires_after_two_minutes() {
     let mut server = Fixture::beside(&["shop"]);
     server.run(4, FULL, true);
     assert_eq!(server.run(970, SLOWED, false), None);

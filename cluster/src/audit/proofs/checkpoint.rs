@@ -1,4 +1,5 @@
-//! Publishes a log's checkpoints with the signatures of replicas that vouch for them.
+//! Creates the published checkpoints of a log and collects cosignatures for them from the log's
+//! replicas.
 
 use std::io;
 use std::sync::Arc;
@@ -21,26 +22,28 @@ use crate::audit::proofs::messages::{CosignRequestV1, CosignResponseV1};
 use crate::audit::reader::entry::internal;
 use crate::audit::{Failure, signing};
 
-/// Minimum time between two new notes, however many callers ask.
+/// A published checkpoint is reused for at least this long, unless a caller needs a larger size or
+/// the signing keys change.
 const RENEW: Duration = Duration::from_secs(1);
 
-/// Time limit for another replica to vouch. Later signatures are not in the note.
+/// Timeout for another replica to cosign. Cosignatures that arrive later are omitted from the
+/// checkpoint.
 const COSIGN_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Part of that time in which a replica may wait for its own disk.
+/// How long a replica waits for its leaves to become durable. This is part of [`COSIGN_TIMEOUT`].
 const SYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Maximum wait for another caller that is already creating the note.
+/// Maximum time to wait while another caller is creating the checkpoint.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NANOS: u64 = 1_000_000_000;
 
-/// Checkpoint of at least `size` leaves. For the cluster log, prefers one with witness signatures
-/// if this node has any.
+/// Returns a checkpoint that covers at least `size` leaves. For the cluster log, a checkpoint with
+/// witness cosignatures is preferred if this node has one.
 ///
 /// # Errors
-/// `control-group-unreachable` if this node may not have heard that its keys are retired. Otherwise fails like
-/// [`announced`].
+/// Returns `control-group-unreachable` if this node may have missed the retirement of its signing
+/// keys. Otherwise returns the same errors as [`announced`].
 pub async fn at_least(
     proofs: &Arc<Proofs>,
     store: &Arc<AuditStore>,
@@ -58,11 +61,12 @@ pub async fn at_least(
     }
 }
 
-/// This replica's published checkpoint of at least `size` leaves. Creates a new one if the last is
-/// too old or too short.
+/// Returns this replica's published checkpoint, which covers at least `size` leaves. A new
+/// checkpoint is created if the previous one is outdated or too small.
 ///
 /// # Errors
-/// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
+/// Returns `not-ready` if the node cannot sign at the moment, and `overloaded` if its disk is too
+/// slow.
 pub async fn announced(
     proofs: &Arc<Proofs>,
     store: &Arc<AuditStore>,
@@ -80,8 +84,8 @@ pub async fn announced(
             return Ok(last.clone());
         }
     }
-    // A slow disk makes the note cover less, but does not delay it. An empty tree must not be
-    // published, and every log has at least one leaf.
+    // If the disk is slow, publish a checkpoint of fewer leaves instead of waiting longer. An empty
+    // tree must never be published, because every log has at least one leaf.
     let synced = timeout(&*proofs.env.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
     synced.transpose().map_err(internal)?;
     if store.sealed().borrow().durable < size.max(1) {
@@ -89,7 +93,8 @@ pub async fn announced(
     }
     match announce(proofs, store, now).await {
         Ok(announced) => Ok(last.insert(announced).clone()),
-        // A node without contact signs nothing new. Its earlier notes remain valid.
+        // A node that has lost contact with the control group signs nothing new, but its previous
+        // checkpoint is still valid.
         Err(problem) => usable.ok_or(problem),
     }
 }
@@ -107,7 +112,7 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let line = |answer| match answer {
         CosignResponseV1::Vouched(line) => Some(line),
         CosignResponseV1::Refused(why) => {
-            tracing::debug!(partition = %log.group, size, why, "a replica does not vouch for a checkpoint");
+            tracing::debug!(partition = %log.group, size, why, "a replica refused to cosign a checkpoint");
             None
         }
     };
@@ -120,7 +125,8 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
 }
 
 impl CosignRequestV1 {
-    /// Vouches for another replica's checkpoint. Waits briefly for the disk.
+    /// Cosigns another replica's checkpoint, after waiting briefly for the leaves to become durable
+    /// on this node.
     pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CosignResponseV1 {
         handle_cosign(&proofs, &self)
             .await
@@ -129,18 +135,18 @@ impl CosignRequestV1 {
 }
 
 async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<String, Failure> {
-    let store = proofs.replicas.audit(GroupId(request.group)).ok_or("no replica here")?;
+    let store = proofs.replicas.audit(GroupId(request.group)).ok_or("this node has no replica of the log")?;
     if store.log().era != request.era {
-        return Err("another era".into());
+        return Err("the checkpoint belongs to a different era".into());
     }
-    // Waits until the leaves are applied before asking the segment writer. Otherwise the segment
-    // writer would hurry for a size that may never be reached.
+    // Wait until the leaves are applied before asking the segment writer to flush them. Otherwise
+    // the segment writer would keep flushing early for a size that the log may never reach.
     let held = async {
         store.trail.reach(request.size).await;
         store.barrier(request.size).await
     };
     let held = timeout(&*proofs.env.clock, SYNC_TIMEOUT, held).await;
-    held.ok_or("not durable here yet")??;
+    held.ok_or("the leaves are not durable on this node yet")??;
     let root = store.root_at(request.size).await?;
     let is_ours = root == Some(request.root);
     always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", request.group, request.size);
@@ -148,16 +154,18 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
         tracing::error!(
             partition = request.group,
             size = request.size,
-            "another replica's checkpoint does not fit this log"
+            "another replica's checkpoint does not match the local audit log"
         );
-        return Err("another root".into());
+        return Err("the root hash differs from the local audit log".into());
     }
-    Ok(cosign(proofs, &store, request.size, request.root).ok_or("not whole here, or a greater tree is vouched for")?)
+    Ok(cosign(proofs, &store, request.size, request.root).ok_or("corrupt leaves, or a larger tree was cosigned")?)
 }
 
-/// Signature of this replica, confirming that it holds these leaves durably and never vouched for
-/// more. The caller has checked that they are durable. This function checks that none is damaged
-/// and that the size has not decreased.
+/// Returns this replica's cosignature, which states that it stores these leaves durably and has
+/// never cosigned a larger tree.
+///
+/// The caller must have checked that the leaves are durable. Returns `None` if a leaf is corrupt,
+/// if a larger tree was already cosigned, or if no cosigning key is available.
 fn cosign(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let cosigner = signing::cosigner(&proofs.signer)?;
     if !store.is_whole(size) {
@@ -174,8 +182,8 @@ fn cosign(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<
     Some(cosigner.cosign(&Checkpoint { origin, size, root }.text(), at_s))
 }
 
-/// Returns a leaf and the text of its proof (c2sp.org/tlog-proof) in a checkpoint of `size` leaves.
-/// `None` if there is no such leaf.
+/// Returns the leaf at `index` and its inclusion proof for a checkpoint of `size` leaves, in text
+/// form (c2sp.org/tlog-proof). Returns `None` if there is no such leaf.
 pub(crate) async fn prove(
     store: &AuditStore,
     index: u64,
@@ -186,7 +194,7 @@ pub(crate) async fn prove(
     Ok(found.map(|((leaf, _), hashes)| (leaf, Proof { extra: None, index, hashes, checkpoint }.encode())))
 }
 
-/// The segment writer did not make leaves durable in time.
+/// Returns the error for a segment writer that did not make the leaves durable in time.
 pub(crate) fn late() -> Problem {
-    Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000)
+    Problem::new(Code::Overloaded, "timed out while writing audit records to disk").retry_after_ms(1_000)
 }

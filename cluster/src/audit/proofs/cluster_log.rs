@@ -1,9 +1,9 @@
-//! Maintains the cluster log: the control group's leader collects the published checkpoints of all
-//! partitions and proposes them as entries.
+//! Maintains the cluster log, which records the checkpoints of all partitions. The control group's
+//! leader periodically collects the published checkpoints and proposes them to the control group.
 //!
-//! The collected data exists only in this leader's memory; a new leader collects it again within
-//! one round. No other task waits for this. Apply decides which checkpoints become leaves
-//! ([`crate::rules::cluster_log`]).
+//! The collected checkpoints are cached only in the leader's memory, and a new leader collects them
+//! again within one round. No other task waits for this work. The state machine decides which of
+//! the proposed checkpoints become leaves ([`crate::rules::cluster_log`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,16 +28,16 @@ use crate::replicas::SystemReplica;
 use crate::replicas::leaders::local_control_replica;
 use crate::rules::{ControlEntryV1, ControlMachine};
 
-/// Interval between two rounds, in milliseconds.
+/// Interval between collection rounds, in milliseconds.
 const EVERY_MS: u64 = 10_000;
-/// Interval between two checks for a due round.
+/// How often to check whether a collection round is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Growth in leaves since its last recorded checkpoint at which a log does not wait for the next
-/// round.
+/// A round starts early when a log has grown by this many leaves since its last checkpoint in the
+/// cluster log.
 const GROWN_LEAVES: u64 = 4_096;
-/// Number of logs asked at once.
+/// Maximum number of checkpoints that are fetched concurrently.
 const ASKED_AT_ONCE: usize = 8;
-/// Time limit for a quorum to confirm the leader, and for the group to apply a proposal.
+/// Timeout for confirming leadership with a quorum, and for the control group to apply a proposal.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects checkpoints while this node leads the control group. Runs until the node stops.
@@ -58,7 +58,7 @@ pub async fn gather(proofs: Arc<Proofs>) {
         if is_due || has_grown(&proofs, &control) {
             last = Some(clock.now());
             if let Err(problem) = round(&proofs, &control).await {
-                tracing::debug!(why = problem.detail, "no checkpoints are gathered this time");
+                tracing::debug!(why = problem.detail, "failed to collect partition checkpoints in this round");
             }
         }
     }
@@ -68,8 +68,8 @@ fn every() -> Duration {
     Duration::from_millis(probe::knob("cluster-log.every-ms", EVERY_MS))
 }
 
-/// True if a log with a copy on this node has grown a lot. Growth of other logs is only noticed in
-/// a round.
+/// Returns `true` if a partition with a replica on this node has grown by at least
+/// [`GROWN_LEAVES`]. The growth of other partitions is only noticed in a regular round.
 fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
     let grown = |store: Arc<AuditStore>| {
         let known = newest(control, store.log()).map_or(0, |newest| newest.size);
@@ -78,8 +78,8 @@ fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
     proofs.replicas.audits().into_iter().filter(|store| store.log().group.is_partition()).any(grown)
 }
 
-/// One round: asks all logs that may have news, and proposes checkpoints that cover more than the
-/// cluster log.
+/// Runs one collection round. It fetches the checkpoint of every log that may have grown, and
+/// proposes the checkpoints that are newer than what the cluster log contains.
 async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
     let clock = &*proofs.env.clock;
@@ -107,7 +107,8 @@ async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) ->
     Ok(())
 }
 
-/// False if this node's own copy shows that the log has not grown since the last round.
+/// Returns `false` if the group's checkpoint does not need to be fetched: the local replica has not
+/// grown since the last recorded checkpoint, and a quorum has cosigned that checkpoint.
 fn may_have_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>, group: GroupId) -> bool {
     let Some(store) = proofs.replicas.audit(group) else { return true };
     let size = store.trail.end();
@@ -115,8 +116,9 @@ fn may_have_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>, grou
     !is_known || proofs.gathered.note(store.log(), size).is_none_or(|note| !has_quorum_cosigned(proofs, group, &note))
 }
 
-/// Published checkpoint of a log: parsed, as a leaf, and in its original form. `None` if there is
-/// none with a valid signature of the log's key.
+/// Fetches a group's published checkpoint and returns it in three forms: parsed, as the text of a
+/// cluster log leaf, and as the original signed note. Returns `None` if no checkpoint with a valid
+/// signature is available.
 async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, String, String)> {
     let note = publish::published(proofs.clone(), group, Resource::Checkpoint).await.ok()?;
     let note = String::from_utf8(note.to_vec()).ok()?;
@@ -128,11 +130,11 @@ async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, Stri
         Ok((leaf, text)) => Some((leaf, text, note)),
         // A replica that has not received the latest key rotation still signs with an older key.
         Err(ClusterLeafError::Checkpoint(CheckpointError::Note(NoteError::NoKnownKey))) => {
-            tracing::debug!(partition = %group, "a published checkpoint is signed by no key in force");
+            tracing::debug!(partition = %group, "a published checkpoint is not signed by an active key");
             None
         }
         Err(error) => {
-            tracing::error!(partition = %group, %error, "a published checkpoint is not to be believed");
+            tracing::error!(partition = %group, %error, "a published checkpoint failed verification");
             None
         }
     }

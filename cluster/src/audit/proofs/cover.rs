@@ -1,4 +1,4 @@
-//! Finds the entry of the cluster log that covers a leaf of a partition's log.
+//! Finds the cluster log entry whose checkpoint covers a given leaf of a partition's log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,11 @@ use crate::replicas::leaders::{control_leader, local_control_replica};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::LatestCheckpoint;
 
-/// Time limit for a node's answer.
+/// Timeout for the request to the control group's leader.
 const COVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// True if enough replicas have vouched for the note that a quorum holds its leaves.
+/// Returns `true` if the checkpoint `note` has cosignatures from a majority of the group's
+/// replicas.
 pub(crate) fn has_quorum_cosigned(proofs: &Proofs, group: GroupId, note: &str) -> bool {
     lines(note) > proofs.topology.placed(group).len() / 2
 }
@@ -25,9 +26,9 @@ pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Opt
     control.machine.lock().log.newest(log)
 }
 
-/// Finds the entry of the cluster log that covers a decision with a checkpoint confirmed by a
-/// quorum. Asks the control group's leader. `None` if there is no such entry yet or if the leader
-/// cannot answer.
+/// Asks the control group's leader for a cluster log entry that covers a decision and whose
+/// checkpoint was cosigned by a quorum. Returns `None` if there is no such entry yet, or if the
+/// leader cannot provide it.
 pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<CoverV1> {
     let request = CoverRequestV1 { group: id.log.group.0, era: proofs.topology.now().era(), leaf_index: id.leaf_index };
     proofs.rpc.call_any(control_leader(&proofs.replicas)?, &request, COVER_TIMEOUT).await?
@@ -39,8 +40,8 @@ impl CoverRequestV1 {
         let control = local_control_replica(&proofs.replicas)?;
         let store = proofs.replicas.audit(GroupId::CONTROL)?;
         let LatestCheckpoint { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
-        // A receipt needs cosignatures of a quorum. A new leader has collected them after one
-        // round.
+        // A receipt needs cosignatures from a quorum. A new leader has them only after its first
+        // collection round.
         let note = proofs.gathered.note(log, size).filter(|note| has_quorum_cosigned(&proofs, log.group, note))?;
         let shown = checkpoint::at_least(&proofs, &store, index + 1).await.ok()?;
         let (leaf, proof) = checkpoint::prove(&store, index, shown.size, shown.note).await.ok()??;

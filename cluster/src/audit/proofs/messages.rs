@@ -1,4 +1,4 @@
-//! Messages about the published parts of logs.
+//! RPC messages for checkpoints, tiles, receipts, cosignatures and witnesses.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
@@ -6,97 +6,104 @@ use nethical_protocol::ids::DecisionId;
 use crate::runtime::message::message;
 
 message! {
-    /// Exchanges the witnesses that have agreed, and passes a refusal on.
+    /// Tells a node which witnesses have cosigned, and optionally that it must stop making
+    /// decisions and signing.
     struct WitnessesRequestV1 {
-        /// The reason why no node may decide or sign, if there is one.
+        /// If set, the reason why all nodes must stop making decisions and signing.
         pub refusal: Option<String>,
-        /// Names of the witnesses that have signed since all nodes were down.
+        /// Names of the witnesses that have cosigned a checkpoint since the last full cluster
+        /// restart.
         pub agreed: Vec<String>,
     }
 
-    /// The witnesses that have signed since all nodes were down.
+    /// The receiving node's view of which witnesses have cosigned.
     struct WitnessesResponseV1 {
-        /// Their names.
+        /// Names of the witnesses that have cosigned a checkpoint since the last full cluster
+        /// restart.
         pub agreed: Vec<String>,
     }
 
-    /// Asks for a published part of a log.
+    /// Requests published data of an audit log from one of its replicas.
     enum PublishedRequestV1 {
-        /// A resource, such as a tile.
+        /// Requests a checkpoint, a tile or an entry bundle.
         Resource {
-            /// Group.
+            /// The Raft group that owns the log.
             group: u32,
-            /// Path below the log's prefix (c2sp.org/tlog-tiles).
+            /// Path of the resource, relative to the log's URL prefix (c2sp.org/tlog-tiles).
             path: String,
         },
-        /// Proof that a leaf is included in a published checkpoint.
+        /// Requests a proof that a leaf is included in a published checkpoint.
         Receipt {
-            /// The leaf.
+            /// Id of the record whose leaf is to be proved.
             id: DecisionId,
-            /// Checkpoint to use, as a note of the same log. `None` uses the newest.
+            /// The checkpoint to prove against, as a signed note of the same log. `None` selects
+            /// the newest checkpoint.
             against: Option<String>,
         },
-        /// A checkpoint of everything that the replica has applied.
+        /// Requests a checkpoint that covers all leaves that the replica has applied.
         Newest {
-            /// Group.
+            /// The Raft group that owns the log.
             group: u32,
         },
     }
 
-    /// Answer of a replica.
+    /// A replica's response to a [`PublishedRequestV1`].
     enum PublishedResponseV1 {
-        /// Bytes of the resource.
+        /// The content of the requested resource or checkpoint.
         Found(Vec<u8>),
-        /// A leaf and its proof.
+        /// A leaf and its inclusion proof.
         Receipt {
-            /// Canonical bytes of the leaf.
+            /// The canonical encoding of the leaf.
             leaf: Vec<u8>,
-            /// Proof as text (c2sp.org/tlog-proof).
+            /// The inclusion proof in text form (c2sp.org/tlog-proof).
             proof: String,
         },
-        /// The part is not available now.
+        /// The replica cannot provide the data at the moment.
         Problem(Problem),
-        /// The log is not that long here, or this node has no replica.
+        /// This node has no replica of the log, or its replica does not contain the requested
+        /// leaves.
         Absent,
     }
 
-    /// Asks for the entry of the cluster log that covers a leaf of a partition's log.
+    /// Requests the cluster log entry whose checkpoint covers a given leaf of a partition's log.
     struct CoverRequestV1 {
-        /// Group.
+        /// The partition that owns the log.
         pub group: u32,
-        /// Era of the log.
+        /// The era of the log.
         pub era: u32,
-        /// The leaf.
+        /// Index of the leaf in the partition's log.
         pub leaf_index: u64,
     }
 
-    /// Entry of the cluster log that covers a leaf of a partition's log.
+    /// A cluster log entry whose checkpoint covers a given leaf of a partition's log.
     struct CoverV1 {
-        /// Checkpoint of the partition with its cosignatures.
+        /// The partition's checkpoint, including the cosignatures of its replicas.
         pub note: String,
-        /// The same checkpoint, exactly as in the cluster log.
+        /// The same checkpoint, in the exact form in which it is stored as a leaf of the cluster
+        /// log.
         pub leaf: String,
-        /// Proof that the entry is in a checkpoint of the cluster log (c2sp.org/tlog-proof).
+        /// Proof that `leaf` is included in a checkpoint of the cluster log (c2sp.org/tlog-proof).
         pub proof: String,
     }
 
-    /// Asks a replica to vouch for a checkpoint if it holds all its leaves durably.
+    /// Asks a replica to cosign a checkpoint. The replica does so only if it stores all covered
+    /// leaves durably.
     struct CosignRequestV1 {
-        /// Group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Era of the log.
+        /// The era of the log.
         pub era: u32,
-        /// Number of leaves.
+        /// Number of leaves that the checkpoint covers.
         pub size: u64,
-        /// Root of the leaves.
+        /// Merkle root of the first `size` leaves.
         pub root: [u8; 32],
     }
 
-    /// Answer of a replica that was asked to vouch.
+    /// A replica's response to a [`CosignRequestV1`].
     enum CosignResponseV1 {
-        /// Signature line for the checkpoint's note.
+        /// The cosignature, as a signature line to append to the checkpoint's signed note.
         Vouched(String),
-        /// The replica does not vouch. Contains the reason.
+        /// The replica refused to cosign, for the given reason.
         Refused(String),
     }
 }

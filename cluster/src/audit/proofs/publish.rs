@@ -1,9 +1,10 @@
-//! Publishes a group's log from every node: checkpoint, tiles and entry bundles
+//! Serves the checkpoint, tiles and entry bundles of any group's audit log from any node
 //! (c2sp.org/tlog-tiles).
 //!
-//! A published checkpoint covers only leaves that this replica holds durably. It includes a
-//! signature of every other replica that confirmed the same in time. This module only reads and
-//! delays no other work. Data that is not available in time is left out or refused.
+//! A published checkpoint covers only leaves that the serving replica stores durably. It carries a
+//! cosignature from every other replica that confirmed in time that it stores the same leaves. This
+//! module only reads, and never delays other work. If data is not available in time, it is omitted
+//! or the request fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,20 +31,21 @@ use crate::audit::signing;
 use crate::replicas::leaders::control_leader;
 use crate::runtime::problem::not_found;
 
-/// Maximum wait of a proof or checkpoint for the segment writer.
+/// Maximum time that a checkpoint request waits for the segment writer to store the applied leaves.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit for another node to return a resource.
+/// Timeout for fetching a resource from another node.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for the control group's leader to return a checkpoint with witness signatures. After
-/// it, one without is shown.
+/// Timeout for fetching the checkpoint with witness cosignatures from the control group's leader.
+/// After the timeout, a checkpoint without these cosignatures is served.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Published resource of a group's log, from this node or another replica.
+/// Returns a published resource of a group's log, reading it from the local replica or from another
+/// node.
 ///
 /// # Errors
-/// `not-found` if there is no such log or if it is not that long. `no-quorum` if no replica
-/// answered.
+/// Returns `not-found` if the log does not exist or is too short to contain the resource. Returns
+/// `no-quorum` if no replica responded.
 pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) -> Result<Bytes, Problem> {
     let request = PublishedRequestV1::Resource { group: group.0, path: resource.path() };
     if group == GroupId::CONTROL
@@ -58,10 +60,11 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     }
 }
 
-/// Checkpoint of everything that a replica of a partition has applied, on this node or another one.
+/// Returns a checkpoint that covers all leaves that one replica of the partition has applied. The
+/// replica may be on this node or on another node.
 ///
 /// # Errors
-/// Fails like [`published`].
+/// Returns the same errors as [`published`], and `not-ready` while the partition is starting.
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
     match from_any_replica(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
@@ -70,9 +73,11 @@ pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Probl
     }
 }
 
-/// Checkpoint of the cluster log from the control group's leader, which has the witness signatures.
-/// `None` if there are no witnesses, if this node is the leader, or if the leader does not answer.
-/// Any replica has a checkpoint without them.
+/// Fetches the cluster log's checkpoint from the control group's leader, the only node that has the
+/// witness cosignatures.
+///
+/// Returns `None` if no witnesses are configured, if this node is the leader, or if the leader does
+/// not respond. The caller then falls back to the checkpoint of any replica.
 async fn witnessed(proofs: &Proofs, request: &PublishedRequestV1) -> Option<Bytes> {
     let leader = control_leader(&proofs.replicas).filter(|leader| *leader != proofs.options.node)?;
     if proofs.options.witnesses.is_empty() {
@@ -84,12 +89,14 @@ async fn witnessed(proofs: &Proofs, request: &PublishedRequestV1) -> Option<Byte
     }
 }
 
-/// Proof that a decision is in a published checkpoint, with the signatures of all replicas that
-/// hold it. If the cluster log already covers the decision, uses the checkpoint recorded there and
-/// adds a proof of that entry.
+/// Returns a receipt: a proof that a decision is included in a published checkpoint, cosigned by
+/// the replicas that store the decision.
+///
+/// If a checkpoint in the cluster log already covers the decision, the receipt uses that checkpoint
+/// and also proves its inclusion in the cluster log.
 ///
 /// # Errors
-/// Fails like [`published`].
+/// Returns the same errors as [`published`].
 pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView, Problem> {
     if !id.log.group.is_partition() {
         return Err(not_found("decision", id));
@@ -106,8 +113,8 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
     }
 }
 
-/// Asks this node, then the other replicas, until one has the data. Replicas answer only from their
-/// own data, so no two ask each other in a loop.
+/// Tries the local replica and then the other replicas until one of them has the data. Replicas
+/// respond only from their local data, so requests cannot be forwarded in a loop.
 async fn from_any_replica(
     proofs: &Arc<Proofs>,
     group: GroupId,
@@ -140,7 +147,8 @@ async fn from_any_replica(
 }
 
 impl PublishedRequestV1 {
-    /// The group whose leaves it asks for. `None` for checkpoints and hashes.
+    /// Returns the group whose leaves the response will contain, for the residency check. Returns
+    /// `None` if only checkpoints or hashes are requested.
     pub(crate) fn partition(&self) -> Option<GroupId> {
         match self {
             Self::Resource { group, path } => match Resource::parse(path)? {
@@ -197,32 +205,33 @@ async fn local_receipt(
     Ok(found.map_or(PublishedResponseV1::Absent, |(leaf, proof)| PublishedResponseV1::Receipt { leaf, proof }))
 }
 
-/// Size of a checkpoint recorded in the cluster log, after comparing it with this copy of the log.
-/// `None` if this copy is not that long.
+/// Verifies a checkpoint from the cluster log against the local replica's tree and returns the
+/// checkpoint's size. Returns `None` if the local replica has fewer leaves than the checkpoint.
 async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
     let claimed = Checkpoint::parse_unverified(note).ok();
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
-    let malformed = || Problem::new(Code::Internal, "the cluster log's checkpoint is of another log");
+    let malformed = || Problem::new(Code::Internal, "the checkpoint in the cluster log belongs to a different log");
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
     let Some(own) = store.root_at(size).await.map_err(|error| unreadable(store.log().group, &error))? else {
         return Ok(None);
     };
     always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
     if own != root {
-        tracing::error!(partition = %store.log().group, size, "the cluster log holds another root of this log");
-        return Err(Problem::new(Code::Internal, format!("the cluster log holds another root of {size} leaves")));
+        tracing::error!(partition = %store.log().group, size, "root hash differs from the cluster log");
+        return Err(Problem::new(Code::Internal, format!("root hash at size {size} differs from the cluster log")));
     }
     Ok(Some(size))
 }
 
-/// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
+/// Returns a signed checkpoint of all leaves that the local replica has applied, after waiting for
+/// the segment writer to store them.
 async fn local_newest(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
     let has_started = !proofs.replicas.starting.lock().contains_key(&group);
     let Some(replica) = proofs.replicas.partition(group).filter(|_| has_started) else {
         return Ok(PublishedResponseV1::Absent);
     };
     let applied = replica.machine.lock().tree().0;
-    // The segment writer may have stopped.
+    // The wait needs a timeout because the segment writer may have stopped.
     let sealed = timeout(&*proofs.env.clock, SEAL_TIMEOUT, replica.store.barrier(applied)).await;
     sealed.ok_or_else(late)?.map_err(internal)?;
     let (size, root) = replica.store.stored();

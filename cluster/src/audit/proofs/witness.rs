@@ -1,14 +1,17 @@
-//! Witnesses outside the cluster. The control group's leader sends them each new checkpoint of the
-//! cluster log. They sign it if it extends everything they have seen before
-//! (c2sp.org/tlog-witness), and the leader keeps their signatures.
+//! Submits checkpoints to external witnesses (c2sp.org/tlog-witness). The control group's leader
+//! sends each new checkpoint of the cluster log to every witness. A witness cosigns the checkpoint
+//! if it is consistent with all checkpoints that the witness has seen before.
 //!
-//! Nothing waits for a witness. Only signatures with its configured key are accepted. They are kept
-//! in the leader's memory; a new leader asks again.
+//! No other work waits for a witness. A cosignature is accepted only if it verifies with the
+//! witness's configured key. Cosignatures are stored only in the leader's memory, so a new leader
+//! requests them again.
 //!
-//! A witness that reports a conflicting history raises an alarm. If it has signed nothing since all
-//! nodes were down, all disks may be from the past, and the cluster stops deciding and signing. A
-//! report proves nothing, so it cannot stop a cluster that has kept running since the witness agreed.
-//! Leaders tell all nodes which witnesses have, and so this outlasts a rolling restart.
+//! A witness that reports a conflicting history raises an alarm. If that witness has not cosigned
+//! anything since the last full cluster restart, all data directories may have been rolled back, so
+//! the cluster stops making decisions and signing. A conflict report is not a proof, however, so it
+//! cannot stop a cluster that has been running continuously since the witness last cosigned. The
+//! leader tells all nodes which witnesses have cosigned, so that this information survives a
+//! rolling restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,32 +34,33 @@ use crate::replicas::leaders::local_control_replica;
 use crate::rules::ControlMachine;
 use crate::runtime::options::Witness;
 
-/// Number of accepted witness signatures.
+/// Metric: the number of accepted witness cosignatures.
 pub const COSIGNED_TOTAL: &str = "nethical_witness_cosignatures_total";
-/// Number of reports of a conflicting history.
+/// Metric: the number of times that a witness reported a conflicting history.
 pub const CONFLICTS_TOTAL: &str = "nethical_witness_conflicts_total";
 
 /// Interval between checks for a new checkpoint.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for a witness, which syncs its disk before it answers.
+/// Timeout for a request to a witness. It allows for the witness to fsync before it responds.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for a quorum to confirm the leader.
+/// Timeout for a quorum to confirm that this node is still the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum pause after failures, and the pause after a conflict.
+/// Maximum backoff after failed submissions. It is also the delay after a conflict.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Result of one round with a witness.
+/// The result of one submission to a witness.
 enum Outcome {
-    /// The witness has signed the newest checkpoint, or there is none.
+    /// The witness has cosigned the newest checkpoint, or there is no checkpoint to submit.
     Current,
-    /// The witness reported its last size. Submit again at once.
+    /// The witness responded with the size of the last checkpoint that it cosigned. The submission
+    /// should be repeated immediately with a consistency proof from that size.
     Taught,
-    /// The witness has seen a conflicting history.
+    /// The witness has cosigned a history that conflicts with this log.
     Conflict,
 }
 
-/// Sends new checkpoints to one witness while this node leads the control group. Runs until the
-/// node stops. At most one submission is under way.
+/// Submits new checkpoints to one witness whenever this node leads the control group. At most one
+/// submission is in flight at a time. Runs until the node stops.
 pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
     futures::future::join(spread_agreement(&proofs), submit_all(proofs.clone(), witness)).await;
 }
@@ -68,7 +72,7 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     loop {
         clock.sleep(pause).await;
         if let Some(why) = proofs.replicas.backup.witness_refusal.get() {
-            // A node that restarts must hear it again.
+            // Keep broadcasting the refusal, so that a node that restarts receives it again.
             tell_all(&proofs, Some(why.clone())).await;
             continue;
         }
@@ -94,29 +98,30 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
             Err(why) => {
                 sometimes!(true, "a witness did not answer");
-                tracing::warn!(witness = witness.key.name(), %why, "a witness has not signed");
+                tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from a witness");
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
             Ok(Outcome::Conflict) => {
                 always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
-                // Starts again from the beginning, because the witness may have been set up again.
+                // Start again from size 0, because the witness may be reset in the meantime.
                 old = 0;
-                tracing::error!(witness = witness.key.name(), "a witness has seen another history of the cluster log");
+                tracing::error!(witness = witness.key.name(), "a witness reports a conflicting cluster log history");
                 if refuse_stale_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
             }
         };
     }
 }
 
-/// Exchanges the witnesses that have agreed with all nodes, and passes a refusal on.
+/// Synchronizes the set of witnesses that have cosigned with all nodes. If `refusal` is set, it
+/// also tells the nodes to stop making decisions and signing.
 async fn tell_all(proofs: &Proofs, refusal: Option<String>) {
     let request = WitnessesRequestV1 { refusal, agreed: proofs.agreed.lock().iter().cloned().collect() };
     let (answers, _) = proofs.rpc.gather(&request, CONFIRM_TIMEOUT).await;
     proofs.agreed.lock().extend(answers.into_values().flat_map(|answer| answer.agreed));
 }
 
-/// Keeps all nodes informed of the witnesses that have agreed, while this node leads the control
+/// Periodically tells all nodes which witnesses have cosigned, whenever this node leads the control
 /// group. Runs until the node stops.
 async fn spread_agreement(proofs: &Proofs) {
     loop {
@@ -127,16 +132,17 @@ async fn spread_agreement(proofs: &Proofs) {
     }
 }
 
-/// Stops deciding and signing, unless the witness has agreed since all nodes were down. Returns
-/// true if it has stopped.
+/// Stops all nodes from making decisions and signing, unless `witness` has cosigned a checkpoint
+/// since the last full cluster restart. Returns `true` if the nodes were told to stop.
 async fn refuse_stale_disks(proofs: &Proofs, witness: &str) -> bool {
     tell_all(proofs, None).await;
     if proofs.agreed.lock().contains(witness) {
         return false;
     }
     let why = format!(
-        "the disks are from the past: the witness {witness} has signed another history. Stop all nodes, and restore \
-         the cluster (docs/operations/disaster-recovery.md). If the witness is wrong, start them without it"
+        "the data directory may have been rolled back: witness {witness} has cosigned a conflicting history. Stop \
+         all nodes and restore the cluster (docs/operations/disaster-recovery.md). If the witness is wrong, restart \
+         the nodes without that witness"
     );
     tell_all(proofs, Some(why)).await;
     true
@@ -147,7 +153,7 @@ impl WitnessesRequestV1 {
         if let Some(why) = self.refusal
             && proofs.replicas.backup.witness_refusal.set(why.clone()).is_ok()
         {
-            tracing::error!(why, "nothing is decided or signed");
+            tracing::error!(why, "this node has stopped making decisions and signing checkpoints");
         }
         let mut agreed = proofs.agreed.lock();
         agreed.extend(self.agreed);
@@ -155,7 +161,9 @@ impl WitnessesRequestV1 {
     }
 }
 
-/// Makes one submission, if there is a checkpoint that the witness has not signed for this leader.
+/// Submits the newest checkpoint to a witness, unless this leader already has the witness's
+/// cosignature for it. `old` is the size of the last checkpoint that the witness is known to have
+/// cosigned.
 async fn submit(
     proofs: &Arc<Proofs>,
     control: &SystemReplica<ControlMachine>,
@@ -169,21 +177,23 @@ async fn submit(
     if store.trail.end() == 0 || proofs.witnessed.has(store.trail.end(), witness.key.name(), &by) {
         return Ok(Outcome::Current);
     }
-    // A replaced leader may be behind the checkpoints that its successor has sent.
+    // Confirm leadership first, because a deposed leader's log may be shorter than the checkpoints
+    // that its successor has submitted.
     if !matches!(timeout(&**clock, CONFIRM_TIMEOUT, control.group.confirm()).await, Some(Ok(()))) {
-        return Err("no quorum confirms this leader".into());
+        return Err("failed to confirm leadership with a quorum".into());
     }
     let note = checkpoint::announced(proofs, &store, 1).await.map_err(|problem| problem.detail)?;
     if proofs.witnessed.has(note.size, witness.key.name(), &note.signed_by) {
         return Ok(Outcome::Current);
     }
     if *old > note.size {
-        // A confirmed leader has everything that any leader ever sent.
+        // A confirmed leader has every leaf that any leader has ever submitted, so a larger size at
+        // the witness indicates a different history.
         let is_ours = *old <= store.trail.end();
-        return if is_ours { Err("what it signed is not durable here yet".into()) } else { Ok(Outcome::Conflict) };
+        return if is_ours { Err("cosigned leaves are not durable locally yet".into()) } else { Ok(Outcome::Conflict) };
     }
     let proof = store.prove_extension(*old, note.size).await?;
-    let proof = proof.ok_or("the stored log is shorter than what was announced")?;
+    let proof = proof.ok_or("the stored log is shorter than the published checkpoint")?;
     let submission = Submission { old: *old, proof, checkpoint: checkpoint_to_submit(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
@@ -191,7 +201,7 @@ async fn submit(
     match (posted.status, witness::size_of(&posted.body)) {
         (200, _) => {
             let line = witness::lines_of(&posted.body, &note.note, &witness.key);
-            let line = line.ok_or("its answer is not a line of its own for this checkpoint")?;
+            let line = line.ok_or("the witness's response has no valid cosignature for this checkpoint")?;
             *old = note.size;
             proofs.agreed.lock().insert(witness.key.name().to_owned());
             proofs.witnessed.add(&note, witness.key.name(), line, clock.now());
@@ -204,17 +214,18 @@ async fn submit(
             *old = size;
             Ok(Outcome::Taught)
         }
-        // The witness signed another root for the same size, or a valid proof does not match its
-        // history.
+        // Either the witness cosigned a different root for the same size, or it rejected a valid
+        // consistency proof because its history differs.
         (409 | 422, _) => Ok(Outcome::Conflict),
         (403, _) => {
-            Err("it knows no key that signs the cluster log: start it with the new one as another --log".into())
+            Err("the witness does not know the cluster log's key; restart it with the new key as an extra --log".into())
         }
-        (status, _) => Err(format!("it answers with status {status}").into()),
+        (status, _) => Err(format!("the witness responded with HTTP status {status}").into()),
     }
 }
 
-/// Checkpoint to send to a witness. With the planted bug, it is one of a tree that nobody else
+/// Returns the checkpoint to submit to a witness. With the injected bug
+/// `witness-shown-another-tree`, it returns a checkpoint of a forged tree that only the witness
 /// sees.
 pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &PublishedCheckpoint) -> String {
     if !probe::planted("witness-shown-another-tree") {

@@ -1,5 +1,6 @@
-//! Says what a record means. An approval, a settlement or a notice has only the index of its decision,
-//! so that decision is read and opened too.
+//! Builds the human-readable details of an audit record. The record of an approval, a settlement or
+//! a notice contains only the index of the decision that it refers to, so that decision is also
+//! read and decrypted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,36 +25,37 @@ use crate::audit::reader::{AuditReader, StoredRecord, open_body};
 use crate::decide::reply::unit_name;
 use crate::rules::view::{ControlView, Tenant};
 
-/// Decisions that are read at the same time.
+/// Maximum number of records that are read concurrently.
 const READS_AT_ONCE: usize = 8;
 
-/// A record with its body opened.
+/// An audit record after an attempt to decrypt its body.
 #[derive(Clone)]
 pub struct OpenRecord {
-    /// The leaf.
+    /// The decoded leaf.
     pub leaf: LeafV1,
-    /// Its body.
+    /// The decrypted body, or the reason why it is not available.
     pub body: Opened,
 }
 
 impl OpenRecord {
-    /// The decision, if it is one.
+    /// Returns the decision in the leaf, or `None` if the record is not a decision.
     pub fn decided(&self) -> Option<&DecisionLeaf> {
         if let LeafEvent::Decision(decided) = &self.leaf.event { Some(decided) } else { None }
     }
 
-    /// The action of a decision whose body can be read.
+    /// Returns the action if the record is a decision and its body was decrypted.
     pub fn action(&self) -> Option<&Action> {
         if let Opened::Body(BodyV1::Decision { action, .. }) = &self.body { Some(action) } else { None }
     }
 }
 
-/// The id of a record.
+/// Returns the id of the record that `leaf` belongs to.
 pub fn id_of(leaf: &LeafV1) -> DecisionId {
     DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
 }
 
-/// The decision that another record is about.
+/// Returns the id of the decision that `leaf` refers to, for example the decision that a settlement
+/// belongs to.
 pub fn about(view: &ControlView, leaf: &LeafV1) -> Option<DecisionId> {
     let (group, leaf_index) = match &leaf.event {
         LeafEvent::ReservationEnded(ended) => (leaf.group, ended.decision),
@@ -65,7 +67,8 @@ pub fn about(view: &ControlView, leaf: &LeafV1) -> Option<DecisionId> {
     Some(view.id_of(GroupId(group), leaf_index))
 }
 
-/// Reads and opens records. Leaves out those that no replica has at hand.
+/// Reads the given records and decrypts their bodies. Records that no replica can provide are
+/// omitted.
 pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
     let read = |id: DecisionId| async move {
         let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await.ok()?.records.pop()?;
@@ -81,7 +84,8 @@ pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeM
         .collect()
 }
 
-/// The decisions that these records are about.
+/// Returns the decisions that `records` refer to. Only decisions that are not already among
+/// `records` are read.
 pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> BTreeMap<DecisionId, OpenRecord> {
     let view = reader.rules.view();
     let wanted: std::collections::BTreeSet<DecisionId> =
@@ -93,7 +97,7 @@ pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> 
     found
 }
 
-/// Describes records. Remembers the names of their tenants' units.
+/// Builds the [`EntryDetails`] of records, caching the unit names of each tenant.
 pub struct RecordDescriber<'v> {
     view: &'v ControlView,
     tenants: BTreeMap<KeyedId, Option<Names>>,
@@ -102,12 +106,13 @@ pub struct RecordDescriber<'v> {
 type Names = (Arc<Tenant>, BTreeMap<KeyedId, String>);
 
 impl<'v> RecordDescriber<'v> {
-    /// Uses the names of this view.
+    /// Creates a describer that resolves names through `view`.
     pub fn new(view: &'v ControlView) -> Self {
         Self { view, tenants: BTreeMap::new() }
     }
 
-    /// The meaning of a record. `decision` is the one that it is about.
+    /// Builds the details of `record`. `decision` is the decision that the record refers to, if
+    /// any.
     pub fn details(&mut self, record: &OpenRecord, decision: Option<&OpenRecord>) -> EntryDetails {
         let view = self.view;
         let event = &record.leaf.event;
@@ -135,7 +140,7 @@ impl<'v> RecordDescriber<'v> {
             LeafEvent::DenialsRepeated(repeats) => details.count = Some(repeats.count),
             LeafEvent::Notice(notice) => details.text = Some(notice_text(view, notice)),
             LeafEvent::SubjectsErased(erased) => {
-                details.text = Some(format!("keys of {} subjects destroyed", erased.len()))
+                details.text = Some(format!("keys of {} data subjects destroyed", erased.len()))
             }
             _ => {}
         }
@@ -163,14 +168,14 @@ impl<'v> RecordDescriber<'v> {
     }
 }
 
-/// An amount as JSON has it.
+/// Clamps an amount to the `i64` range that JSON responses use.
 pub fn clamped(amount: i128) -> i64 {
     amount.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
 type Amounts = (Vec<(KeyedId, i128)>, Vec<(KeyedId, u64)>);
 
-/// What a leaf has charged, and what its decision has reserved.
+/// Returns the amounts that a leaf charged and the amounts that its decision reserved, by unit.
 fn amounts_of(event: &LeafEvent) -> Amounts {
     let (charged, mut reserved): Amounts = match event {
         LeafEvent::Decision(decided) => {
@@ -209,7 +214,7 @@ fn notice_text(view: &ControlView, notice: &NoticeLeaf) -> String {
         NoticeKind::Alarm => {
             let pattern = Pattern::ALL.get(notice.number as usize).map_or("unknown", |pattern| pattern.as_str());
             return format!(
-                "alarm {pattern} about {} of the agents; `nethical stats alarms` explains it",
+                "alarm {pattern} raised for {} agent(s); run `nethical stats alarms` for details",
                 notice.amount
             );
         }

@@ -1,4 +1,5 @@
-//! Reads single entries, checkpoints, raw leaves and verifier keys from the audit trail.
+//! Reads individual entries and raw leaves from the audit trail, and converts records into API
+//! views.
 
 use std::sync::Arc;
 
@@ -25,15 +26,15 @@ use crate::runtime::problem::not_found;
 
 pub use nethical_audit::leaf::codec::KINDS;
 
-/// Record at one position of the trail: the original decision, if it is one, and the body, if it
-/// can be decrypted.
+/// Reads a record and returns its decision and its body. The decision is `None` if the record is
+/// not a decision, and the body is `None` if it cannot be decrypted.
 pub async fn recorded(
     reader: &Arc<AuditReader>,
     id: DecisionId,
 ) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
     check_era(&reader.topology.now(), id)?;
     let records = reader.record(id.log.group, id.leaf_index).await?;
-    let absent = || Problem::new(Code::NotReady, format!("the record {id} is on its way here")).retry_after_ms(200);
+    let absent = || Problem::new(Code::NotReady, format!("record {id} is not available yet")).retry_after_ms(200);
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
     let leaf = LeafV1::decode(&bytes).map_err(internal)?;
     let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
@@ -41,8 +42,8 @@ pub async fn recorded(
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
 }
 
-/// Fails with `not-found` unless the id names the era of the leaf at its index. After a restore,
-/// another record has the index of a lost one.
+/// Returns `not-found` unless the era in `id` is the era of the leaf at that index. The check is
+/// needed because the indexes of records lost in a restore are reused for new records.
 pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
     match topology.id_of(id.log.group, id.leaf_index) == id {
         true => Ok(()),
@@ -54,10 +55,10 @@ pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
     }
 }
 
-/// Reads one record.
+/// Reads one record without decrypting its body.
 ///
 /// # Errors
-/// `not-found` if there is none with this id.
+/// Returns `not-found` if no record has this id.
 pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord, Problem> {
     let none = || not_found("record", id);
     if !reader.topology.has_partition(id.log.group) {
@@ -69,13 +70,14 @@ pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord
     if leaf.era == id.log.era { Ok(StoredRecord { leaf, bytes, stored }) } else { Err(none()) }
 }
 
-/// Reads and converts one record.
+/// Reads one record and converts it into an API view.
 pub async fn one(reader: Arc<AuditReader>, id: DecisionId) -> Result<EntryView, Problem> {
     let found = vec![stored(&reader, id).await?];
     entry_views(&reader, &reader.rules.view(), found).await.pop().ok_or_else(|| not_found("record", id))
 }
 
-/// Converts records for callers, in the same order. The leaders of their groups decrypt the bodies.
+/// Converts records into API views, preserving their order. Each body is decrypted by the leader of
+/// the record's group.
 pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
     let opened = open_body::open_all(reader, &found).await;
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
@@ -89,7 +91,8 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
     bytes.into_iter().zip(records).map(convert).collect()
 }
 
-/// Converts a record that is about no other one.
+/// Converts a record and its decrypted body into an API view, without looking up any decision that
+/// the record refers to.
 pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, body: Opened) -> EntryView {
     let record = OpenRecord { leaf: found.leaf.clone(), body };
     let details = RecordDescriber::new(view).details(&record, None);
@@ -124,7 +127,8 @@ fn view_of(
     }
 }
 
-/// The changes of a control leaf, each with the credential that asked for it.
+/// Describes the control state changes that a control leaf records, including the credential that
+/// requested each change. Returns `None` for other leaves.
 fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
     let LeafEvent::Control { from_rev, to_rev } = leaf.event else { return None };
     let changes = (from_rev..=to_rev).skip(1).map(|revision| match view.change(revision) {
@@ -140,7 +144,8 @@ fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
     Some(Json::of(&json!({ "changes": changes.collect::<Vec<_>>() })))
 }
 
-/// The original decision, if the leaf records one. Its request id comes from the body.
+/// Reconstructs the original decision from a decision leaf. The request id is taken from the body,
+/// and is empty if the body is unavailable.
 fn decision_in(
     reader: &AuditReader,
     view: &ControlView,
@@ -162,7 +167,7 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {
     Problem::new(Code::Internal, error.to_string())
 }
 
-/// Stored leaves and encrypted bodies.
+/// Returns a range of leaves and encrypted bodies as stored, encoded in base64.
 pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, count: u64) -> Result<RawLeaves, Problem> {
     if !reader.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("partition {group} has no audit log")));

@@ -8,19 +8,19 @@ use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Asks for leaves and bodies of a group.
+    /// Requests a range of leaves and bodies from a group's audit log.
     struct LeavesRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// First index.
+        /// Index of the first leaf to return.
         pub from: u64,
-        /// Maximum number.
+        /// Maximum number of records to return.
         pub count: u64,
     }
 
-    /// Asks to record that a person sees an entry without masks.
+    /// Asks a partition's leader to record that a person is viewing an entry without masking.
     struct RevealRequestV1 {
-        /// The entry.
+        /// Id of the entry.
         pub id: DecisionId,
         /// The person's name.
         pub by: String,
@@ -28,50 +28,53 @@ message! {
         pub credential: String,
     }
 
-    /// Stored leaves and bodies.
+    /// A range of leaves and bodies in their stored form.
     struct LeavesV1 {
         /// Total number of leaves applied by the replica.
         pub size: u64,
-        /// (canonical leaf, encrypted body), in order from the requested index.
+        /// Pairs of canonical leaf and encrypted body, in index order, starting at the requested
+        /// index.
         pub records: Vec<(Vec<u8>, Vec<u8>)>,
     }
 
-    /// Asks to decrypt the bodies of these leaves.
+    /// Asks a group's leader to decrypt the bodies of the given leaves.
     struct OpenBodiesRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Leaf indexes, ascending.
+        /// The leaf indexes, in ascending order.
         pub indexes: Vec<u64>,
     }
 
-    /// Asks for records of a log. Returns as many as fit into one answer ([`LeavesV1`]).
+    /// Requests records from a specific era of a log. The response ([`LeavesV1`]) contains as many
+    /// records as fit into one message.
     struct RecordsRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Era of the log.
+        /// The era of the log.
         pub era: u32,
-        /// First index.
+        /// Index of the first leaf to return.
         pub from: u64,
-        /// Maximum number.
+        /// Maximum number of records to return.
         pub count: u64,
     }
 
-    /// Searches a replica's log.
+    /// Asks a replica to search its audit log.
     struct SearchRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Conditions for entries.
+        /// The conditions that an entry must match.
         pub filter: Filter,
-        /// True for oldest first, false for newest first.
+        /// `true` returns the oldest entries first, and `false` returns the newest first.
         pub ascending: bool,
-        /// Start of the search, like `Search::from`.
+        /// The position at which to start the search (see `Search::from`).
         pub from: Option<u64>,
-        /// Maximum number of entries.
+        /// Maximum number of entries to return.
         pub limit: u32,
-        /// Maximum bytes of leaves and bodies. A single entry may be larger.
+        /// Maximum total size of the returned leaves and bodies, in bytes. A single entry may
+        /// exceed it.
         pub bytes_max: u32,
-        /// Words that bodies must contain. The replica may leave out entries that lack them
-        /// according to its index.
+        /// Words that the body must contain. The replica may omit entries that its text index rules
+        /// out.
         pub words: Option<String>,
     }
 }
@@ -79,21 +82,22 @@ message! {
 encoded!(SearchResult);
 
 leader_responses! {
-    /// Bodies of the first requested leaves, in order. May be fewer than requested.
+    /// The bodies of the requested leaves, in order. The response may cover only a prefix of the
+    /// request.
     OpenBodiesResponseV1 = Vec<OpenedBodyV1>;
-    /// The reveal is on record.
+    /// Confirms that the access has been recorded in the audit trail.
     RevealResponseV1 = ();
 }
 
-/// Result for one body.
+/// The result of decrypting one body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum OpenedBodyV1 {
-    /// Decrypted body.
+    /// The decrypted body.
     Body(Vec<u8>),
-    /// The subject was erased.
+    /// The data subject was erased, so the body's key no longer exists.
     Erased,
-    /// The retention period is over.
+    /// The body's retention period has expired.
     Expired,
-    /// The body cannot be decrypted now. Contains the reason.
+    /// The body cannot be decrypted at the moment, for the given reason.
     Unavailable(String),
 }
