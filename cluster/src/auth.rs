@@ -1,5 +1,5 @@
-//! Handles the operations on credentials, issuers and blocked addresses. Nobody gets a credential
-//! that may do more than their own.
+//! Handles the operations on credentials, token issuers and blocked addresses. A caller can never
+//! obtain a credential with more permissions than it has itself.
 
 use std::sync::Arc;
 
@@ -27,20 +27,21 @@ pub mod issuer_keys;
 pub mod tickets;
 pub mod tokens;
 
-/// Attempts at a change that shuts callers out. Each waits for some seconds. Together they outlast
-/// an election and the silence after which a node admits nobody.
+/// Maximum number of attempts to commit a change that revokes access. Each attempt waits for
+/// several seconds. Together they outlast a leader election plus the time after which a node
+/// without contact to the control group rejects all callers.
 const ATTEMPTS: usize = 7;
 
-/// Identifies callers, and manages their credentials.
+/// Authenticates callers and manages their credentials.
 pub struct Auth {
     pub env: Env,
     pub machine: Arc<MachineStatus>,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub agents: Arc<Agents>,
-    /// Issuers' keys, and the callers that they prove.
+    /// Cache of issuer signing keys and of the tokens verified with them.
     pub tokens: Tokens,
-    /// Tickets of login links.
+    /// Single-use tickets for login links.
     pub tickets: Tickets,
 }
 
@@ -49,16 +50,17 @@ rpcs! {
     172: RedeemRequestV1 => RedeemResponseV1;
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for credentials, issuers and the block list.
 pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
     handlers
         .of(auth)
         .on(async |auth, _, ListKeys { query }| Ok(credentials::list(&auth, query.tenant.as_deref())))
         .on(async |auth, caller, CreateKey { body }| {
             check_role(&caller, body.role)?;
-            // All tenants share the authorities. One of them could claim another one's workload.
+            // All tenants share the same certificate authorities, so a tenant administrator could
+            // otherwise claim the certificate of another tenant's workload.
             if body.certificate.is_some() && caller.tenant.is_some() {
-                return Err(forbidden("only a cluster_admin says to which tenant a certificate belongs"));
+                return Err(forbidden("only a cluster_admin can assign a certificate to a tenant"));
             }
             credentials::create(auth, caller, body).await
         })
@@ -67,7 +69,8 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             credentials::rotate(auth, &caller.credential, id, body).await
         })
         .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
-            // A repeat finds nothing in the list. Only a caller of the cluster may ask on.
+            // When a revocation is repeated, the credential is no longer listed. Only a caller that
+            // is not restricted to a tenant may continue in that case.
             match role_of(&auth, &caller, &id) {
                 Ok(role) => check_role(&caller, role)?,
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
@@ -82,7 +85,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, _, ListIssuers {}| Ok(issuers::list(&auth)))
         .on(async |auth, caller, PutIssuer { name, body }| {
             if !body.name.is_empty() && body.name != name {
-                return Err(Problem::new(Code::InvalidChange, "the body names another issuer than the path"));
+                return Err(Problem::new(Code::InvalidChange, "the issuer names in the body and the path differ"));
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;
@@ -109,22 +112,23 @@ fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {
         });
 }
 
-/// Returns the role of a credential of the caller's tenant. Others are told that it does not exist.
+/// Returns the role of the credential `id`. A credential of another tenant is reported as not
+/// found.
 fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
     let key = credentials::list(auth, caller.tenant.as_deref()).credentials.into_iter().find(|key| key.id == id);
     key.map(|key| key.role).ok_or_else(|| Problem::new(Code::NotFound, format!("there is no credential {id:?}")))
 }
 
-/// Fails if a credential could do what the caller may not do itself.
+/// Fails if a credential with `role` would have permissions that the caller does not have.
 fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
     match role == Role::ClusterAdmin && !caller.role.may(Permission::Operate) {
-        true => Err(forbidden("only a cluster_admin creates, renews or revokes a cluster_admin")),
+        true => Err(forbidden("only a cluster_admin can create, rotate or revoke a cluster_admin credential")),
         false => Ok(()),
     }
 }
 
-/// Repeats a change that shuts callers out until it is acknowledged. A tenant's administrator could
-/// not: it no longer finds the credential.
+/// Retries a change that revokes access until it is acknowledged. The server retries because a
+/// tenant administrator cannot: after the first attempt, the credential is no longer found.
 async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ControlCommandV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }
@@ -138,7 +142,8 @@ where
         if !last.as_ref().map_or_else(|problem| problem.code == Code::OutcomeUnknown, ControlAck::is_pending) {
             break;
         }
-        // A later refusal does not undo an earlier attempt.
+        // Keep the previous result if this attempt fails, because a later error does not undo an
+        // earlier attempt.
         last = attempt().await.or(last);
     }
     last
@@ -152,7 +157,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
+    async fn a_revocation_is_retried_through_leader_loss_and_an_unresponsive_node() {
         let ack =
             |state| Ok(ControlAck { revision: ControlRevision(1), state, awaiting: vec![], awaiting_nodes: vec![] });
         let failed = |code| Err(Problem::new(code, "no answer"));

@@ -1,16 +1,19 @@
-//! Manages the keys with which this node signs and vouches, and rotates them while the node runs
-//! (ARCHITECTURE 10). The cluster's first key is made like every later one, but unasked.
+//! Distributes the cluster's signing keys and rotates signing and cosigning keys while the node
+//! runs. The cluster's first signing key is created in the same way as later keys, except that no
+//! administrator has to request it.
 //!
-//! The log records which keys are current ([`crate::rules::signing_keys`]). This task implements it
-//! in small steps. It may stop after any step; the next leader of the control group continues from
-//! the replicated state. A new seed is used only after most nodes that sign and a replica of every
-//! audit log hold it durably. A node without a current seed signs nothing until a peer sends the
-//! seed. A node without recent contact to the control group signs nothing new. Decisions never wait
-//! for this.
+//! The control group's log records which keys are active ([`crate::rules::signing_keys`]), and this
+//! task reconciles the seeds (private keys) with that state in small steps. It can be interrupted
+//! after any step, and the next leader of the control group continues from the replicated state.
 //!
-//! Every replica of an audit log signs checkpoints of it. Seeds therefore go to the nodes on which
-//! the control group or a partition is placed, and to nobody else: a certificate of the cluster's
-//! authority alone makes no member.
+//! A new seed is activated only after it is stored durably on a majority of the signing nodes and
+//! on at least one replica of every audit log. A node that is missing an active seed does not sign
+//! until it has fetched the seed from a peer. A node without recent contact with the control group
+//! signs nothing new. Decisions never wait for key rotation.
+//!
+//! Every replica of an audit log signs checkpoints of that log. Seeds are therefore sent only to
+//! nodes that host a replica of the control group or of a partition. A certificate from the
+//! cluster's CA is not sufficient, because it does not make a node a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,13 +56,14 @@ use crate::runtime::topology::TopologyWatch;
 
 pub mod messages;
 
-/// Interval between checks if nothing changes.
+/// Interval between reconciliations when there is no pending work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks while something is awaited.
+/// Interval between reconciliations while work is pending or after an error.
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between checks until the first key is known. The node is not ready before that.
+/// Interval between reconciliations until the first signing key is known. It is short because the
+/// node is not ready until then.
 const FIRST_KEY_INTERVAL: Duration = Duration::from_millis(50);
-/// Time limit for another node.
+/// Timeout for a request to another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rotates signing keys.
@@ -74,13 +78,13 @@ pub struct KeyRotation {
     pub control: Arc<ControlClient>,
     pub signer: Arc<CheckpointSigner>,
     pub proofs: Arc<Proofs>,
-    /// Nodes that must confirm before a signing key is rotated or reported as destroyed. Used while
-    /// this node leads the control group.
+    /// The nodes whose confirmation is still missing before a new signing key can be activated or a
+    /// retired key can be reported as destroyed. Only used while this node leads the control group.
     pub signing_awaits: Mutex<Vec<NodeId>>,
 }
 
-/// Provides this node with seeds and destroys retired ones. While the node leads the control group,
-/// also rotates keys. Runs until the node stops.
+/// Fetches the active seeds that this node is missing and destroys retired seeds. While the node
+/// leads the control group, this task also drives key rotation. Runs until the node stops.
 pub async fn run(rotation: Arc<KeyRotation>) {
     let clock = rotation.env.clock.clone();
     let mut changed = rotation.rules.revision();
@@ -88,11 +92,12 @@ pub async fn run(rotation: Arc<KeyRotation>) {
     loop {
         let result = reconcile(&rotation).await;
         if let Err(problem) = &result {
-            tracing::debug!(%problem, "signing keys are looked after later");
+            tracing::debug!(%problem, "failed to reconcile signing keys; will retry");
         }
         let by = in_force(&rotation.signer);
         if by != signed_by {
-            // Data signed with other keys must be collected again.
+            // The active keys have changed, so checkpoints signed with the previous keys must be
+            // collected again.
             rotation.proofs.gathered.clear();
             rotation.proofs.witnessed.clear();
             signed_by = by;
@@ -111,9 +116,11 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     let view = rotation.rules.view();
     let signing = view.signing();
     let supplied = fetch_missing_seeds(rotation, signing).await;
-    // A node that cannot get a seed must still destroy old ones and act as leader.
-    // The view is empty after a start, until the control group has answered. After a restore, no
-    // key is in force at first.
+    // A failed fetch is reported only at the end, because the node must still destroy old seeds and
+    // do the leader's work.
+    //
+    // There may be no active key to publish: the view is empty after startup until the control
+    // group responds, and a restore retires all keys.
     if signing.keys().iter().any(|key| key.generation.is_currently_active()) {
         rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     }
@@ -126,21 +133,22 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     })
 }
 
-/// A node's part in signing. Each one may ask for more than the one before.
+/// A node's role in signing, which determines the seed requests that it may send. Each role has all
+/// permissions of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SigningRole {
-    /// No member of the cluster, whatever its certificate says.
+    /// The node is not a cluster member, even if it has a valid certificate.
     Stranger,
-    /// A member without a replica of any audit log. It signs nothing.
+    /// The node is a member without a replica of any audit log, so it does not sign.
     Member,
-    /// Keeps a replica of an audit log, and signs checkpoints of it.
+    /// The node has a replica of an audit log and signs its checkpoints.
     Signer,
-    /// Keeps a replica of the control group, and may lead it.
+    /// The node has a replica of the control group and may become its leader.
     Control,
 }
 
 impl SigningRole {
-    /// A node's part, from the members and from the nodes on which each audit log is placed.
+    /// Determines a node's role from the member list and the placement of each audit log.
     fn of(node: NodeId, members: &[RingNode], logs: impl Iterator<Item = (GroupId, Vec<NodeId>)>) -> Self {
         if !members.iter().any(|member| member.node == node) {
             return Self::Stranger;
@@ -153,9 +161,11 @@ impl SigningRole {
         logs.map(part).max().unwrap_or(Self::Member)
     }
 
-    /// The least part that a node needs to ask this. Only signers get seeds. Only the control
-    /// group's leader gives out new ones and asks for retired ones. The rest has no secrets, and
-    /// administrators may use any member's listener for it.
+    /// Returns the minimum role that is required to send `request`.
+    ///
+    /// Only signing nodes may fetch seeds. Only a potential leader of the control group may
+    /// distribute new seeds or ask about retired seeds. The remaining requests expose no secrets
+    /// and are open to all members, because an administrator may connect to any member.
     fn needed(request: &SeedsRequestV1) -> Self {
         match request {
             SeedsRequestV1::Get { .. } => Self::Signer,
@@ -170,17 +180,17 @@ fn role_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
     SigningRole::of(node, &rotation.topology.now().ring(), logs)
 }
 
-/// The groups that have an audit log.
+/// Returns the groups that have an audit log.
 fn audited(rotation: &KeyRotation) -> impl Iterator<Item = GroupId> {
     rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group))
 }
 
-/// All other nodes that sign.
+/// Returns all other nodes that sign checkpoints.
 fn signing_peers(rotation: &KeyRotation) -> Vec<NodeId> {
     rotation.topology.peers().into_iter().filter(|node| role_of(rotation, *node) >= SigningRole::Signer).collect()
 }
 
-/// Fetches missing current seeds from other nodes.
+/// Fetches from peers the seeds of any active signing keys that this node is missing.
 async fn fetch_missing_seeds(rotation: &KeyRotation, signing: &Signing) -> Result<ReconcileResult, Problem> {
     if role_of(rotation, rotation.options.node) < SigningRole::Signer {
         return Ok(ReconcileResult::Idle);
@@ -204,15 +214,16 @@ async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<()
             return rotation.signer.seeds.put(held).await.map_err(broken);
         }
     }
-    let detail = format!("no node that can be reached holds generation {number} of the cluster's signing key");
+    let detail = format!("no reachable node has generation {number} of the cluster's signing key");
     tracing::warn!(
         generation = number,
-        "this node signs nothing: no node that can be reached holds the cluster's signing key"
+        "this node cannot sign checkpoints: no reachable node has the cluster's signing key"
     );
     Err(Problem::new(Code::NotReady, detail))
 }
 
-/// Destroys retired seeds, and unused ones whose generation got a different seed.
+/// Destroys retired seeds, as well as seeds that were never activated because a different seed was
+/// chosen for their generation.
 async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(());
@@ -235,7 +246,8 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     Ok(())
 }
 
-/// Work of the control group's leader. Does nothing on other nodes.
+/// Performs the next step of a key rotation if this node leads the control group. Does nothing on
+/// other nodes.
 async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
     let here = local_control_replica(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
@@ -264,7 +276,8 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
     Ok(ReconcileResult::Requeue)
 }
 
-/// Creates a seed, stores it on enough nodes and makes the cluster use it.
+/// Generates a seed, replicates it to enough nodes, and then activates it as the cluster's signing
+/// key.
 async fn rotate_key(
     rotation: &Arc<KeyRotation>,
     control: &SystemReplica<ControlMachine>,
@@ -273,8 +286,8 @@ async fn rotate_key(
     let seeds = &rotation.signer.seeds;
     let generation = signing.newest() + 1;
     let term = control.group.leadership().borrow().term;
-    // Reuses a seed that reached too few nodes. Otherwise a leader without a quorum would keep
-    // creating new ones.
+    // Reuse the seed of an earlier attempt that reached too few nodes. Otherwise a leader without a
+    // quorum would keep generating new seeds.
     let made = match seeds.created_in(generation, term) {
         Some(made) => made,
         None => {
@@ -295,7 +308,7 @@ async fn rotate_key(
     let is_quorum = holders.len() > signing_nodes / 2;
     let has_holder = |group| rotation.topology.placed(group).iter().any(|node| holders.contains(node));
     if !is_quorum || !audited(rotation).all(has_holder) {
-        return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new signing seed"));
+        return Err(Problem::new(Code::NoQuorum, "too few nodes have stored the new signing seed"));
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
@@ -311,7 +324,7 @@ fn new_seed(rotation: &KeyRotation) -> [u8; 32] {
     seed
 }
 
-/// Ends an overlap whose time is over.
+/// Retires the previous signing key once its overlap period with the new key has ended.
 async fn retire(
     rotation: &Arc<KeyRotation>,
     control: &SystemReplica<ControlMachine>,
@@ -326,18 +339,19 @@ async fn retire(
     let generation = old.generation.number;
     propose(rotation, control, SigningCommandV1::Retire { generation }).await?;
     sometimes!(true, "a signing key was retired");
-    tracing::info!(generation, "a signing key of the cluster is retired");
+    tracing::info!(generation, "retired a cluster signing key");
     Ok(ReconcileResult::Requeue)
 }
 
-/// Asks every node for retired seeds. If none has any, records this in the log.
+/// Asks every node whether it still stores the seeds of retired keys. If no node does, the keys are
+/// recorded as destroyed in the control group's log.
 async fn settle(
     rotation: &Arc<KeyRotation>,
     control: &SystemReplica<ControlMachine>,
     retiring: &[ClusterKey],
 ) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
-    // Generations are retired in order.
+    // Generations are retired in order, so nodes can reject every generation below this one.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
     let peers = rotation.topology.peers();
     let request = SeedsRequestV1::Held { past: past.clone(), least };
@@ -360,8 +374,8 @@ async fn settle(
     Ok(())
 }
 
-/// Retired seeds that are still on this node. If there are none, the node promises never to accept
-/// them again.
+/// Returns the retired seeds in `past` that this node still stores. If there are none, the node
+/// commits durably never to accept them again.
 async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Result<Vec<Public>, Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(Vec::new());
@@ -382,10 +396,10 @@ async fn call(rotation: &KeyRotation, node: NodeId, request: &SeedsRequestV1) ->
 }
 
 impl SeedsRequestV1 {
-    /// Answers about seeds. A node that may not ask gets no answer.
+    /// Handles a seed request. Returns `None` if the sender's role does not permit the request.
     pub(crate) async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
         if role_of(&rotation, from) < SigningRole::needed(&self) {
-            tracing::warn!(node = %from, "a node asks about signing seeds that is not entitled to: it gets no answer");
+            tracing::warn!(node = %from, "rejected a signing seed request from an unauthorized node");
             return None;
         }
         Some(answer(&rotation, self).await.unwrap_or_else(SeedsResponseV1::Problem))
@@ -400,7 +414,7 @@ async fn answer(rotation: &Arc<KeyRotation>, request: SeedsRequestV1) -> Result<
             SeedsResponseV1::Kept
         }
         SeedsRequestV1::Get { public } => {
-            let absent = || Problem::new(Code::NotFound, "that signing seed is not here");
+            let absent = || Problem::new(Code::NotFound, "this node does not have the requested signing seed");
             SeedsResponseV1::Seed(seeds.cluster(&public).ok_or_else(absent)?)
         }
         SeedsRequestV1::Held { past, least } => {
@@ -416,7 +430,7 @@ async fn answer(rotation: &Arc<KeyRotation>, request: SeedsRequestV1) -> Result<
     })
 }
 
-/// Nodes that the control group's leader waits for.
+/// Returns the nodes that the control group's leader is waiting for to complete a key rotation.
 pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
     let Some(leader) = control_leader(&rotation.replicas) else { return Vec::new() };
     match rotation.rpc.call_any(leader, &SeedsRequestV1::Awaited, TIMEOUT).await.flatten() {
@@ -425,11 +439,11 @@ pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
     }
 }
 
-/// Rotates the key with which a node vouches, on that node.
+/// Rotates the cosigning key of `node`, forwarding the request if that is another node.
 ///
 /// # Errors
-/// `not-found` if there is no such node. Otherwise the problem reported by the node or the control
-/// group.
+/// Returns `not-found` if there is no such node. Otherwise returns the error reported by the node
+/// or the control group.
 pub async fn rotate_node_key(
     rotation: &Arc<KeyRotation>,
     by: &str,
@@ -442,19 +456,19 @@ pub async fn rotate_node_key(
     if !rotation.topology.peers().contains(&node) {
         return Err(Problem::new(Code::NotFound, format!("there is no node {node}")));
     }
-    // Allows more time, because the node stores the key and then waits for the control group's
-    // acknowledgement.
+    // Use a longer timeout, because the node has to store the key and then wait for the control
+    // group to acknowledge it.
     let answer = rotation.rpc.call(node, &SeedsRequestV1::TurnOwn { reason, by: by.to_owned() }, 5 * TIMEOUT).await;
     let unknown = |why: String| Problem::new(Code::OutcomeUnknown, why);
     match answer.map_err(|error| unknown(error.to_string()))?.flatten() {
         Some(SeedsResponseV1::Turned(ack)) => Ok(ack),
         Some(SeedsResponseV1::Problem(problem)) => Err(problem),
-        _ => Err(unknown(format!("node {node} did not say whether it has turned its key"))),
+        _ => Err(unknown(format!("node {node} did not report whether it rotated its cosigning key"))),
     }
 }
 
-/// Rotates this node's own key. The seed never leaves the node. It is used after the control group
-/// has recorded its public key.
+/// Rotates this node's cosigning key. The new seed never leaves the node, and is used only after
+/// the control group has recorded its public key.
 async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
     let seeds = &rotation.signer.seeds;
     let node = rotation.options.node.0;
@@ -463,7 +477,7 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     let before = cosigner_public_key(&rotation.signer)
         .ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
     let generation = turned as u32 + 1;
-    // Reuses a seed from before a crash or a failed request.
+    // Reuse the seed if an earlier attempt stored it and then crashed or failed.
     let public = match seeds.cosigner_seed(generation) {
         Some((public, _)) => public,
         None => {
@@ -482,15 +496,15 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
 }
 
 fn broken(error: std::io::Error) -> Problem {
-    Problem::new(Code::Internal, format!("the signing seeds: {error}"))
+    Problem::new(Code::Internal, format!("failed to update the signing seeds: {error}"))
 }
 
-/// Registers the handlers of its operations.
+/// Registers the API handlers for listing and rotating keys.
 pub fn register(rotation: &Arc<KeyRotation>, handlers: &mut Handlers) {
     handlers.of(rotation).on(|rotation, _, GetVerifierKeys {}| verifier_keys(rotation)).on(rotate_keys);
 }
 
-/// Returns all verifier keys, including those with which running nodes vouch.
+/// Returns all verifier keys, including the cosigning keys of the nodes that are reachable.
 async fn verifier_keys(rotation: Arc<KeyRotation>) -> Result<VerifierKeys, Problem> {
     let awaiting_nodes = awaited(&rotation).await;
     let mut keys = known_keys(&rotation, &awaiting_nodes)?;
@@ -524,8 +538,9 @@ async fn rotate_keys(
     verifier_keys(rotation).await
 }
 
-/// Verifier keys of all partition logs and of the cluster log, current and earlier. Contains the
-/// keys of those nodes that ever rotated theirs.
+/// Returns the verifier keys that are known without contacting other nodes. These are the current
+/// and retired keys of the partition logs and the cluster log, the witness keys, and the cosigning
+/// keys of nodes that have rotated their key at least once.
 fn known_keys(rotation: &KeyRotation, awaiting_nodes: &[u64]) -> Result<VerifierKeys, Problem> {
     let cluster = rotation.options.cluster.clone();
     let view = rotation.rules.view();
@@ -553,7 +568,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_that_sign_get_seeds_and_a_certificate_alone_gets_nothing() {
+    fn only_signing_nodes_get_seeds_and_non_members_are_refused() {
         let members: Vec<RingNode> = (1..=4).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
         let part = |node| {
             let logs = [(GroupId::CONTROL, [1, 2]), (GroupId(GroupId::FIRST_PARTITION), [2, 3])];

@@ -1,5 +1,6 @@
-//! Supports the segment writers of this node's logs: fetches records and segments from other
-//! replicas, signs checkpoints and evaluates the written records. Gives segments to other nodes.
+//! Connects the segment writers of this node's audit logs to the cluster. It fetches records and
+//! segments from other replicas, signs checkpoints, and passes written records to the overshoot
+//! check and the correlator. It also serves segments to other nodes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -36,12 +37,13 @@ use crate::runtime::topology::TopologyWatch;
 pub mod correlation;
 pub mod overshoot;
 
-/// Time limit for another replica to return records.
+/// Timeout for fetching records from another replica.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for a part of a segment's file. Several are on their way at once.
+/// Timeout for fetching one part of a segment file. Several parts are in flight concurrently.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves the segment writers of this node's logs, and checks what they write.
+/// Provides cluster services to the segment writers on this node, and inspects the records that
+/// they write.
 pub struct SegmentWriterHost {
     pub env: Env,
     pub options: Arc<Options>,
@@ -51,45 +53,45 @@ pub struct SegmentWriterHost {
     pub signer: Arc<CheckpointSigner>,
     /// Limits the combined rate at which this node copies audit segments from other nodes.
     pub copy_limiter: RateLimiter<()>,
-    /// Called when the disk fails. In production it ends the process, because nothing is retried on
-    /// a failed disk.
+    /// Called on a disk error. In production it exits the process, because operations on a failed
+    /// disk are never retried.
     pub on_fatal: OnFatal,
-    /// Independent check of limits.
+    /// Verifies, independently of the ledger, that no limit was exceeded.
     pub overshoot: Mutex<Overshoot>,
-    /// Correlation of many agents' behaviour.
+    /// Detects suspicious patterns across the actions of many agents.
     pub correlation: Mutex<Correlation>,
 }
 
 message! {
-    /// Asks for the hashes of a closed audit segment.
+    /// Requests the hashes of a closed audit segment.
     struct SegmentRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Era of the log.
+        /// The era of the log.
         pub era: u32,
-        /// First leaf of the segment.
+        /// Index of the segment's first leaf.
         pub first: u64,
-        /// Number of leaves of the tree that the sender trusts.
+        /// Size, in leaves, of the Merkle tree whose root the requester trusts.
         pub size: u64,
     }
 
-    /// Asks for a part of a segment's file.
+    /// Requests one part of a segment file.
     struct SegmentPartRequestV1 {
-        /// The group.
+        /// The Raft group that owns the log.
         pub group: u32,
-        /// Era of the log.
+        /// The era of the log.
         pub era: u32,
-        /// First leaf of the segment.
+        /// Index of the segment's first leaf.
         pub first: u64,
-        /// Digest of the file, from its seal.
+        /// Digest of the file, as recorded in the segment's seal.
         pub digest: [u8; 32],
-        /// Offset of the part.
+        /// Byte offset of the part within the file.
         pub at: u64,
     }
 
-    /// A part of a segment's file.
+    /// One part of a segment file.
     struct SegmentPartResponseV1 {
-        /// The bytes. Fewer than others only at the end of the file.
+        /// The content of the part. Only the last part of a file can be shorter than the others.
         pub bytes: Vec<u8>,
     }
 }
@@ -157,7 +159,7 @@ impl Host for SegmentWriterHost {
     }
 }
 
-/// This node's copy of a log.
+/// Returns the local store of a group's audit log, if that log is in the given era.
 fn store(host: &SegmentWriterHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
     host.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }
@@ -173,7 +175,7 @@ impl SegmentPartRequestV1 {
         let part = store(&host, self.group, self.era)?.part(self.first, self.digest, self.at).await;
         let mut bytes = part.ok().flatten()?.to_vec();
         if buggify!("copy.other-bytes") && !bytes.is_empty() {
-            // Simulates a faulty node. The receiver must notice this.
+            // Simulate a faulty node by flipping a bit. The receiver must detect the corruption.
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
         }
@@ -181,11 +183,13 @@ impl SegmentPartRequestV1 {
     }
 }
 
-/// Adds up the amounts allowed by limits. Any excess is a defect.
+/// Passes newly written records to the overshoot check. Usage that was allowed beyond a limit
+/// indicates a bug, and is logged and counted.
 fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
     let Some(replica) = host.replicas.partition(group) else { return };
     let mut overshoot = host.overshoot.lock();
-    // A round's records name few limits many times, so each is copied from the ledger once.
+    // The records of a batch refer to the same few limits many times, so copy each limit from the
+    // ledger only once.
     let limits = RefCell::new(BTreeMap::new());
     let limit_of = |number| {
         let from_ledger = || replica.machine.lock().ledger.limit(number).cloned().map(Rc::new);
@@ -196,7 +200,7 @@ fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Reco
     always!(beyond == 0, "no-overshoot", "partition {group} let through {beyond} units more than its limits allow");
     if beyond > 0 {
         metrics::counter!(OVERSHOOT_TOTAL).increment(beyond);
-        tracing::error!(partition = %group, beyond, "more was let through than limits allow: a defect, please report it");
+        tracing::error!(partition = %group, beyond, "allowed usage exceeded a limit; please report this bug");
     }
 }
 

@@ -1,4 +1,5 @@
-//! Signs checkpoints with the cluster's current keys, and vouches for them with the node's own key.
+//! Signs checkpoints with the cluster's active signing keys, and cosigns them with this node's
+//! cosigning key.
 
 use std::sync::Arc;
 
@@ -28,19 +29,20 @@ pub struct CheckpointSigner {
     pub options: Arc<Options>,
     pub rules: Arc<Rules>,
     pub backup: Arc<BackupState>,
-    /// Seeds of the keys with which this node signs and vouches.
+    /// The seeds (private keys) that this node uses to sign and cosign.
     pub seeds: SigningSeeds,
-    /// Signer with which this node last vouched, with its public key.
+    /// The most recently used cosigner, cached together with its public key.
     pub cosigner: Mutex<Option<(Public, Arc<Cosigner>)>>,
 }
 
-/// Verifier key with which this node vouches.
+/// Returns the verifier key for this node's cosignatures, in text form.
 pub fn vkey(signer: &CheckpointSigner) -> Option<String> {
     let name = own_name(signer, signer.options.node);
     VerifierKey::new(&name, KeyKind::Cosigner, cosigner_public_key(signer)?).ok().map(|key| key.to_string())
 }
 
-/// Current public keys of the cluster, newest first, as far as this node knows.
+/// Returns the public keys of the cluster's active signing keys, newest first, from this node's
+/// copy of the control state.
 pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     let view = signer.rules.view();
     let Generations(generations) = view.signing().generations();
@@ -48,17 +50,18 @@ pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     in_force.map(|generation| generation.public).collect()
 }
 
-/// Current verifier keys of a log, newest first.
+/// Returns the active verifier keys of the log named `origin`, newest first.
 pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
     let keys = in_force(signer).into_iter();
     keys.filter_map(|public| VerifierKey::new(origin, KeyKind::Log, public).ok()).collect()
 }
 
-/// Signers for a log's checkpoints, one per current key.
+/// Returns the signers for a log's checkpoints, one per active signing key.
 ///
 /// # Errors
-/// `not-ready` if a current seed is missing or if the node does not sign. `control-group-unreachable` if it has
-/// not confirmed the current keys recently.
+/// Returns `not-ready` if this node is missing the seed of an active key, or if the replica has not
+/// passed the startup check against the backup. Returns `control-group-unreachable` if the node has
+/// not recently confirmed which keys are active.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
     signer.rules.check_caught_up()?;
     signer.backup.require_backup_checked(store.log().group)?;
@@ -74,10 +77,12 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
     Ok(made)
 }
 
-/// Signers under a name that is no log's, one per current key.
+/// Returns one signer per active signing key, for signing under a `name` that is not the origin of
+/// a log.
 ///
 /// # Errors
-/// Fails like [`signers`].
+/// Returns `not-ready` if this node is missing the seed of an active key. Returns
+/// `control-group-unreachable` if the node has not recently confirmed which keys are active.
 pub fn signers_named(signer: &CheckpointSigner, name: &str) -> Result<Vec<Signer>, Problem> {
     signer.rules.check_caught_up()?;
     signers_of(signer, &in_force(signer), name)
@@ -85,15 +90,15 @@ pub fn signers_named(signer: &CheckpointSigner, name: &str) -> Result<Vec<Signer
 
 fn signers_of(signer: &CheckpointSigner, keys: &[Public], name: &str) -> Result<Vec<Signer>, Problem> {
     let signer_of = |public: &Public| {
-        let lacking = || Problem::new(Code::NotReady, "a signing key that is in force is on its way to this node");
+        let lacking = || Problem::new(Code::NotReady, "this node has not received an active signing key yet");
         let held = signer.seeds.cluster(public).ok_or_else(lacking)?;
         Signer::from_seed(name, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
     };
     if keys.is_empty() { Err(no_key()) } else { keys.iter().map(signer_of).collect() }
 }
 
-/// Signer with which this node vouches. `None` if its seed is missing or if the node has not
-/// confirmed the current key recently.
+/// Returns this node's cosigner, or `None` if the seed is missing or the node has not recently
+/// confirmed which cosigning key is active.
 pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
     signer.rules.check_caught_up().ok()?;
     let public = cosigner_public_key(signer)?;
@@ -107,25 +112,26 @@ pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
     Some(made)
 }
 
-/// Public key with which this node vouches.
+/// Returns the public key of this node's active cosigning key.
 pub fn cosigner_public_key(signer: &CheckpointSigner) -> Option<Public> {
     let view = signer.rules.view();
     let turned = view.signing().cosigner(signer.options.node.0).map(|key| key.public);
     turned.or_else(|| signer.seeds.first_own())
 }
 
-/// Name under which a node vouches.
+/// Returns the key name that appears in the cosignatures of `node`.
 pub fn own_name(signer: &CheckpointSigner, node: NodeId) -> String {
     format!("{}/n/{node}", signer.options.cluster)
 }
 
-/// Signs a checkpoint over stored leaves with the cluster's current keys, under the log's origin.
+/// Signs a checkpoint of the log in `store` with the cluster's active signing keys. Returns `None`
+/// if this node cannot sign at the moment.
 pub fn sign(signer: &CheckpointSigner, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let signers = signers(signer, store).ok()?;
     sign_with(signer, store, &signers, size, root).ok()
 }
 
-/// Signs like [`sign`], with the given signers.
+/// Signs a checkpoint like [`sign`], but uses the given signers.
 pub fn sign_with(
     signer: &CheckpointSigner,
     store: &AuditStore,
@@ -137,7 +143,7 @@ pub fn sign_with(
     Checkpoint { origin, size, root }.sign_by(&signers.signers).ok_or_else(no_key)
 }
 
-/// This node has not heard of the cluster's first key.
+/// Returns the error for a node that has not yet received the cluster's first signing key.
 pub(crate) fn no_key() -> Problem {
-    Problem::new(Code::NotReady, "this node does not know the cluster's signing key yet")
+    Problem::new(Code::NotReady, "this node has not received the cluster's signing key yet")
 }

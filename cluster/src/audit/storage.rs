@@ -1,4 +1,4 @@
-//! Tiers, text indexes and the scrubber of closed audit segments.
+//! Background maintenance of closed audit segments: storage tiers, text indexes and scrubbing.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub mod segment_ages;
 pub mod text_index;
 pub mod warm_tier;
 
-/// Number of records that maintenance reads at once.
+/// Number of records that a maintenance task reads per batch.
 const READ_LEAVES: u64 = 256;
 
 /// Moves, indexes and repairs closed audit segments.
@@ -44,13 +44,14 @@ pub struct AuditStorage {
     pub fsck: Fsck,
 }
 
-/// Reads the next records from leaf `at` on, at least one, and none from `next` on.
+/// Reads a batch of records from the index range `at..next`, starting at `at`. Fails if it cannot
+/// read at least one record.
 async fn read_batch(store: &AuditStore, at: u64, next: u64) -> Result<Vec<Pair>, Failure> {
     let found = store.read(at, READ_LEAVES.min(next - at)).await?;
-    if found.is_empty() { Err(format!("leaf {at} is not here").into()) } else { Ok(found) }
+    if found.is_empty() { Err(format!("leaf {at} is missing on this node").into()) } else { Ok(found) }
 }
 
-/// Registers the handlers of its operations.
+/// Registers the API handlers for storage tiers and fsck.
 pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
     handlers
         .of(storage)

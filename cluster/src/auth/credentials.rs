@@ -1,7 +1,7 @@
-//! Creates, rotates, revokes and lists credentials, and recognises callers by them.
+//! Creates, rotates, revokes and lists credentials, and authenticates callers with them.
 //!
-//! Keys are made here and leave only in the answer. The control group and all nodes know their
-//! digests.
+//! API keys are generated in this module and leave the node only in the response to the request
+//! that created them. The control group and the nodes store only their digests.
 
 use std::sync::Arc;
 
@@ -22,12 +22,13 @@ use crate::rules::{self, ControlCommandV1};
 
 pub mod issuers;
 
-/// The caller that a credential proves.
+/// Authenticates a credential and returns the caller that it identifies.
 pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
     identify_in(auth, &*auth.rules.view_for_admission()?, proof)
 }
 
-/// The caller that a credential proves by a view of the rules, however old that is.
+/// Authenticates a credential against the given view of the control state, even if that view is
+/// stale.
 pub fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller, Problem> {
     match proof {
         Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
@@ -35,7 +36,7 @@ pub fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Cal
     }
 }
 
-/// Fails if a credential has been revoked or has ended.
+/// Fails if the caller's credential has been revoked or has expired.
 pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     let view = auth.rules.view_for_admission()?;
     match &caller.token {
@@ -44,16 +45,16 @@ pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     }
 }
 
-/// Fails unless a credential was found and is in force.
+/// Fails unless the credential was found and has not expired.
 fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
     match found {
         Some(held) if held.is_valid(auth.env.clock.wall_ns()) => Ok(held),
-        Some(_) => Err(refused("the credential has ended")),
+        Some(_) => Err(refused("the credential has expired")),
         None => Err(refused("the credential is unknown or revoked")),
     }
 }
 
-/// Credentials in force, by tenant and name.
+/// Lists the active credentials, sorted by tenant and name.
 pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
     let view = auth.rules.view();
     let now_ns = auth.env.clock.wall_ns();
@@ -66,7 +67,8 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
     KeyList { credentials }
 }
 
-/// Creates a credential, after its agents have got the home that it names.
+/// Creates a credential. If `spec` specifies a home, the credential's agents are assigned to that
+/// home first.
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
     let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate } = spec;
     let (id, key) = fresh(&auth);
@@ -83,17 +85,18 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
     put(&auth, credential, key, ttl_s, None).await
 }
 
-/// Gives the agents of a credential a home. That changes their tenant, and takes the same right: a
-/// tenant's administrator could otherwise take agents out of a residency, or into any home.
+/// Assigns the agents of a credential to a home. This changes the tenant's settings and requires
+/// the same permission as any such change. Otherwise a tenant administrator could move agents out
+/// of their data residency, or into any home.
 async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
     if caller.check_in(Permission::Operate, None).is_err() {
-        return Err(forbidden("only a cluster_admin gives agents a home; leave it out, and they have their tenant's"));
+        return Err(forbidden("only a cluster_admin can assign agents to a home; omit it to use the tenant's home"));
     }
     if credential.tenant.is_empty() || credential.agents.is_empty() {
-        let detail = "a home belongs to agents, not to a key: name their tenant, and the agents or their patterns";
+        let detail = "a home applies to agents, not to a key: also specify a tenant and agent names or patterns";
         return Err(Problem::new(Code::InvalidChange, detail));
     }
-    // Rules stay for ever, so a key that will be refused must add none.
+    // Home assignment rules are permanent, so validate the credential before adding any.
     rules::credentials::check(None, credential)?;
     let placement = auth.rules.tenant(&credential.tenant)?.spec.placement;
     let rules = credential.agents.iter().map(|agents| AgentHome { agents: agents.clone(), home: home.to_owned() });
@@ -101,13 +104,14 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
     homes::put_tenant(&auth.agents, caller, spec).await.map(drop)
 }
 
-/// Creates a key in place of another one, with the same rights. The old key stays for the overlap.
+/// Replaces an API key with a new key that has the same permissions. The old key remains valid for
+/// the overlap period.
 pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec) -> Result<NewKey, Problem> {
     let view = auth.rules.view();
     let none = || Problem::new(Code::NotFound, format!("there is no credential {old:?}"));
     let held = view.credentials().get(&old).ok_or_else(none)?.clone();
     if let CredentialMatch::Certificate(name) = &held.mark {
-        let detail = format!("credential {old} stands for the certificate {name:?}, which is renewed by its issuer");
+        let detail = format!("cannot rotate credential {old}: it is the certificate {name:?}, which its CA must renew");
         return Err(Problem::new(Code::InvalidChange, detail));
     }
     let clock = &auth.env.clock;
@@ -118,7 +122,8 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
     put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await
 }
 
-/// Returns the answer to a revocation that this node has seen. `cause` is as in
+/// Builds the response to a revocation that this node has applied, listing the credentials that
+/// were revoked along with it. `cause` has the same meaning as in
 /// [`crate::rules::EventV1::CredentialRevoked`].
 pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
     let view = auth.rules.view();
@@ -141,13 +146,13 @@ async fn put(
         ControlCommandV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
     )
     .await?;
-    // The leader has set the credential's times, and this node may not have heard of them yet.
+    // The leader sets the credential's timestamps, so wait until this node has applied the change.
     await_revision(&auth.control, ack.revision).await;
     let held = auth.rules.view().credentials().get(&credential.id).cloned();
     Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
 }
 
-/// Returns a new id, and a key that contains it.
+/// Generates a random credential id and an API key that contains the id.
 fn fresh(auth: &Auth) -> (String, String) {
     let mut id = [0; 6];
     let mut secret = [0; 32];

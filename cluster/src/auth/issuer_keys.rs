@@ -1,9 +1,10 @@
-//! Fetches the keys of declared issuers, so that no caller's request waits for a place outside the
-//! cluster.
+//! Fetches the signing keys (JWKS) of registered issuers in the background, so that request
+//! handling does not call services outside the cluster.
 //!
-//! Each node asks for itself. An issuer is asked every few minutes, and at once if a token names a
-//! key that it did not have; unknown keys cause one question in [`REFRESH_INTERVAL_MIN`] at most. While the
-//! issuer does not answer, its last keys go on to count for a bounded time.
+//! Each node fetches keys independently. Keys are refreshed every few minutes, and immediately when
+//! a token refers to an unknown key. Unknown keys trigger at most one fetch per
+//! [`REFRESH_INTERVAL_MIN`]. While an issuer is unreachable, its last known keys are still accepted
+//! for a limited time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use crate::auth::Auth;
 use crate::auth::tokens::{IssuerKeys, REFRESH_INTERVAL_MIN};
 use crate::rules::credentials::issuers::RegisteredIssuer;
 
-/// Interval between checks for new declarations.
+/// Interval between checks for newly registered issuers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between questions to an issuer that answers.
+/// Interval between key refreshes while the issuer is responding.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-/// Interval between questions to an issuer that was never reached.
+/// Interval between attempts for an issuer whose keys have never been fetched.
 const FIRST_FETCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Time limit of a question. Finding out the keys' address and reading them takes two.
+/// Timeout for one HTTP request. A fetch that uses OIDC discovery makes two requests.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
@@ -36,8 +37,8 @@ pub async fn run(auth: Arc<Auth>) {
         for issuer in fetched {
             let known = auth.tokens.known(issuer);
             if is_due(&known, now) {
-                // Noted before the answer, so that one question is under way at most, and a silent
-                // issuer delays no other one.
+                // Mark the fetch as in flight and run it in its own task. Each issuer then has at
+                // most one fetch in flight, and an unresponsive issuer does not delay the others.
                 auth.tokens.learn(IssuerKeys { asked: Some(now), is_in_flight: true, ..known });
                 auth.env.scope.spawn(refresh(auth.clone(), issuer.clone()));
             }
@@ -64,15 +65,15 @@ async fn refresh(auth: Arc<Auth>, issuer: Arc<RegisteredIssuer>) {
     let known = IssuerKeys { is_in_flight: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
-        tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");
+        tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "failed to fetch the issuer's signing keys");
     }
     let failure = Some(learnt.why.clone()).filter(|why| !why.is_empty());
     auth.machine.record_service_result(format!("the issuer {}", issuer.spec.name), failure, clock.now());
     auth.tokens.learn(learnt);
 }
 
-/// Returns an issuer's key set. Asks the issuer for its address, if the declaration does not have
-/// it.
+/// Downloads an issuer's key set. Uses OIDC discovery to find the URL if the issuer has no
+/// `jwks_url` configured.
 async fn fetch(http: &dyn HttpClient, issuer: &RegisteredIssuer) -> Result<bytes::Bytes, String> {
     let spec = &issuer.spec;
     if !spec.jwks_url.is_empty() {
@@ -82,18 +83,18 @@ async fn fetch(http: &dyn HttpClient, issuer: &RegisteredIssuer) -> Result<bytes
     let text = read(http, &place).await?;
     let about: Value = serde_json::from_slice(&text).map_err(|error| format!("{place} is not JSON: {error}"))?;
     if about["issuer"].as_str() != Some(spec.url.as_str()) {
-        return Err(format!("{place} is about the issuer {}, not {:?}", about["issuer"], spec.url));
+        return Err(format!("{place} describes the issuer {}, but {:?} was expected", about["issuer"], spec.url));
     }
     let keys = about["jwks_uri"].as_str().ok_or_else(|| format!("{place} has no jwks_uri"))?;
     let is_safe = keys.starts_with("https://") || spec.url.starts_with("http://");
-    if is_safe { read(http, keys).await } else { Err(format!("the keys' address {keys:?} is not https://")) }
+    if is_safe { read(http, keys).await } else { Err(format!("jwks_uri {keys:?} must use https://")) }
 }
 
 async fn read(http: &dyn HttpClient, url: &str) -> Result<bytes::Bytes, String> {
     let answer = http.get(url, TIMEOUT).await?;
     match answer.status {
         200 if answer.body.len() <= JWKS_BYTES_MAX => Ok(answer.body),
-        200 => Err(format!("{url} has more than {JWKS_BYTES_MAX} bytes")),
-        status => Err(format!("{url} answers with status {status}")),
+        200 => Err(format!("the response from {url} exceeds {JWKS_BYTES_MAX} bytes")),
+        status => Err(format!("{url} returned HTTP status {status}")),
     }
 }

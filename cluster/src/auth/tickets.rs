@@ -1,7 +1,8 @@
-//! Tickets that can be exchanged once for a secret, at any node. Login links have one.
+//! Single-use tickets that any node can exchange for a secret. Login links contain such a ticket.
 //!
-//! The node that issues a ticket keeps its secret in memory, and the ticket names that node. There is
-//! one copy, so it is handed out at most once without any consensus. A restart voids the ticket.
+//! The node that issues a ticket keeps the secret in memory, and the ticket contains that node's
+//! id. Because there is only one copy, the secret is returned at most once without any need for
+//! consensus. Restarting the issuing node invalidates its tickets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,26 +19,27 @@ use crate::auth::tokens::refused;
 use crate::runtime::message::message;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Time for which a ticket counts.
+/// How long a ticket remains valid.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(600);
-/// Most tickets of one credential, and of a node. A further one displaces the oldest.
+/// Maximum number of tickets per credential, and per node. Issuing a ticket beyond either limit
+/// evicts the oldest ticket.
 const TICKETS_MAX: (usize, usize) = (8, 4_096);
 
 message! {
-    /// Hands in a ticket at the node that issued it.
+    /// Redeems a ticket at the node that issued it.
     struct RedeemRequestV1 {
         /// SHA-256 of the ticket.
         pub digest: [u8; 32],
     }
 
-    /// The answer to that.
+    /// The result of redeeming a ticket.
     struct RedeemResponseV1 {
-        /// The secret; `None` if the ticket does not count.
+        /// The secret, or `None` if the ticket is unknown, already used or expired.
         pub secret: Option<String>,
     }
 }
 
-/// The tickets that this node has issued, the oldest first.
+/// The unredeemed tickets that this node has issued, oldest first.
 #[derive(Default)]
 pub struct Tickets(Mutex<VecDeque<Ticket>>);
 
@@ -45,7 +47,7 @@ struct Ticket {
     digest: [u8; 32],
     credential: String,
     secret: String,
-    /// Monotonic time of its end.
+    /// Monotonic time at which the ticket expires.
     until: Duration,
 }
 
@@ -69,7 +71,8 @@ impl Tickets {
     }
 }
 
-/// Returns a new ticket for a secret of the caller with this credential.
+/// Issues a ticket that can be exchanged for `secret`. The ticket counts against the per-credential
+/// limit of `credential`.
 pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
     let mut random = [0; 16];
     auth.env.scope.fill(&mut random);
@@ -80,16 +83,17 @@ pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
     text
 }
 
-/// Returns the secret of a ticket, which counts no more afterwards.
+/// Exchanges a ticket for its secret and invalidates the ticket.
 ///
 /// # Errors
-/// `unauthenticated` if the ticket does not count, or its node does not answer.
+/// Returns `unauthenticated` if the ticket is not valid or the node that issued it does not
+/// respond.
 pub async fn redeem(auth: &Auth, ticket: &str) -> Result<String, Problem> {
-    let void = || refused("the link was used or has expired; `nethical console` makes a new one");
+    let void = || refused("the link was used or has expired; run `nethical console` to get a new one");
     let node = ticket.split_once('-').and_then(|(node, _)| node.parse().ok()).map(NodeId).ok_or_else(void)?;
     let request = RedeemRequestV1 { digest: Sha256::digest(ticket).into() };
     let answer = auth.control.rpc.call_any(node, &request, REQUEST_TIMEOUT).await;
-    answer.ok_or_else(|| refused(format!("node {node}, which made the link, does not answer")))?.secret.ok_or_else(void)
+    answer.ok_or_else(|| refused(format!("node {node} issued the link but is unreachable")))?.secret.ok_or_else(void)
 }
 
 impl RedeemRequestV1 {
@@ -103,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_counts_once_until_its_end_and_a_flood_displaces_only_its_own() {
+    fn a_ticket_is_single_use_and_expires_and_a_credential_evicts_only_its_own_tickets() {
         let tickets = Tickets::default();
         let at = Duration::from_secs;
         let keep = |number: u8, credential: &str| {

@@ -1,8 +1,8 @@
-//! Recognises callers by tokens of declared issuers.
+//! Authenticates callers that present a JSON Web Token (JWT) from a registered OIDC issuer.
 //!
-//! Nothing here waits for an issuer: its keys are fetched beside ([`crate::auth::issuer_keys`]),
-//! and a token whose key is not known yet is refused for the moment. A token that was checked once
-//! is remembered, so that later requests cost one hash.
+//! This module never waits for an issuer. Signing keys are fetched in the background
+//! ([`crate::auth::issuer_keys`]), and a token whose key has not been fetched yet gets a retryable
+//! error. Verified tokens are cached, so later requests with the same token cost only one hash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,52 +27,53 @@ use crate::rules::view::ControlView;
 
 pub mod jwt;
 
-/// Maximum length of a token.
+/// Maximum length of a token, in bytes.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of remembered tokens. Beyond it, the ones that end first are forgotten, and
-/// checked again when they return.
+/// Maximum number of cached tokens. When the cache is full, the tokens that expire first are
+/// evicted. An evicted token is verified again the next time it is presented.
 const SEEN_MAX: usize = 4_096;
-/// Minimum interval between two questions to an issuer because of keys that it did not have.
+/// Minimum interval between key fetches that are triggered by tokens with unknown signing keys.
 pub const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// Maximum time for which keys count without a confirmation by their issuer.
+/// How long an issuer's keys are accepted after the last successful fetch.
 const KEPT_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// Maximum time by which an issuer's clock may be ahead.
+/// Maximum number of seconds by which an issuer's clock may be ahead of this node's clock.
 const AHEAD_S: u64 = 60;
-/// Longest lifetime of a token, unless its issuer's declaration says another one.
+/// Maximum token lifetime in seconds, unless the issuer's configuration overrides it.
 const LIFETIME_S_DEFAULT: u64 = 24 * 3_600;
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Keys of issuers, and the tokens that were checked with them.
+/// Cache of issuer signing keys and of the tokens verified with them.
 #[derive(Default)]
 pub struct Tokens {
     issuers: Mutex<BTreeMap<String, IssuerKeys>>,
     seen: Mutex<BTreeMap<[u8; 32], VerifiedToken>>,
-    /// Notified when an issuer should be asked for its keys soon.
+    /// Notified when an issuer's keys should be refreshed early.
     pub wanted: Notify,
-    /// Changes after each answer of an issuer, and after each failure.
+    /// Incremented whenever the key state of an issuer is updated, such as after a successful or
+    /// failed fetch.
     answered: watch::Sender<u64>,
 }
 
-/// Knowledge about an issuer.
+/// The cached signing keys of one issuer, and the status of fetching them.
 #[derive(Clone)]
 pub struct IssuerKeys {
-    /// Declaration by which it was asked.
+    /// The issuer configuration that was used to fetch the keys.
     pub issuer: Arc<RegisteredIssuer>,
-    /// Its keys.
+    /// The issuer's public signing keys.
     pub keys: Arc<Vec<Key>>,
-    /// Text from which they were read.
+    /// The JWKS document from which the keys were parsed.
     pub text: Bytes,
-    /// Monotonic time of its last good answer.
+    /// Monotonic time of the last successful fetch.
     pub fetched: Option<Duration>,
-    /// Monotonic time of the last question.
+    /// Monotonic time of the last fetch attempt.
     pub asked: Option<Duration>,
-    /// Reason why the last question failed. Empty if it did not.
+    /// Why the last fetch failed. Empty if it succeeded.
     pub why: String,
-    /// Monotonic time at which a token last named a key that it did not have.
+    /// Monotonic time at which a token with an unknown signing key last triggered a refresh.
     pub missed: Option<Duration>,
-    /// True if that key is to be looked for.
+    /// Whether a refresh has been requested to look for an unknown signing key.
     pub is_wanted: bool,
-    /// True while a question is under way.
+    /// Whether a fetch is in progress.
     pub is_in_flight: bool,
 }
 
@@ -84,8 +85,8 @@ impl IssuerKeys {
         Self { issuer: issuer.clone(), keys, text, fetched, asked, why, missed, is_wanted, is_in_flight }
     }
 
-    /// Takes the issuer's answer. A key set without a usable key withdraws all keys. After any
-    /// other failure, the last keys stay.
+    /// Applies the result of a fetch. A well-formed key set without a usable key withdraws all
+    /// cached keys. Any other failure leaves the cached keys in place.
     pub fn with_answer(self, answer: Result<Bytes, String>, now: Duration) -> Self {
         let text = match answer {
             Ok(text) => text,
@@ -100,12 +101,12 @@ impl IssuerKeys {
         Self { keys, text, fetched: Some(now), why, ..self }
     }
 
-    /// True if the keys are part of the declaration, or their issuer has confirmed them lately.
+    /// Returns `true` if the keys are configured inline or were fetched within the last 24 hours.
     fn is_fresh(&self, now: Duration) -> bool {
         !self.issuer.spec.jwks.is_empty() || self.fetched.is_some_and(|fetched| now.saturating_sub(fetched) < KEPT_MAX)
     }
 
-    /// True if the keys come from the place that a declaration names.
+    /// Returns `true` if the keys came from the source that `issuer` currently specifies.
     fn is_of(&self, issuer: &RegisteredIssuer) -> bool {
         let place = |issuer: &RegisteredIssuer| {
             let IssuerSpec { url, jwks_url, jwks, .. } = issuer.spec.clone();
@@ -115,7 +116,7 @@ impl IssuerKeys {
     }
 }
 
-/// A token that was checked.
+/// A cache entry for a verified token.
 struct VerifiedToken {
     revision: ControlRevision,
     keys: Arc<Vec<Key>>,
@@ -123,27 +124,27 @@ struct VerifiedToken {
     until_ns: u64,
 }
 
-/// True if a text has the form of a token. Keys never have it.
+/// Returns `true` if `text` looks like a JWT. An API key never does.
 pub fn is_token(text: &str) -> bool {
     text.starts_with("ey") && text.matches('.').count() == 2
 }
 
 impl Tokens {
-    /// Returns the caller that a token stands for.
+    /// Verifies a token and returns the caller that it identifies.
     ///
     /// # Errors
-    /// `unauthenticated` if the token does not count. `not-ready` if its issuer's keys are not
-    /// known yet.
+    /// Returns `unauthenticated` if the token is not valid, and `not-ready` if its issuer's keys
+    /// have not been fetched yet.
     pub fn caller(&self, view: &ControlView, clock: &dyn Clock, text: &str) -> Result<Caller, Problem> {
         if text.len() > TOKEN_BYTES_MAX {
-            return Err(refused(format!("a token has at most {TOKEN_BYTES_MAX} bytes")));
+            return Err(refused(format!("the token exceeds the maximum length of {TOKEN_BYTES_MAX} bytes")));
         }
         let digest: [u8; 32] = Sha256::digest(text).into();
         if let Some(caller) = self.remembered(view, clock, &digest) {
             return Ok(caller);
         }
-        let claimed = jwt::claimed(text).ok_or_else(|| refused("the credential is not a token that can be read"))?;
-        let none = || refused(format!("no issuer is declared for tokens of {:?}", short(&claimed.issuer)));
+        let claimed = jwt::claimed(text).ok_or_else(|| refused("the credential is not a well-formed JWT"))?;
+        let none = || refused(format!("no issuer is registered with the URL {:?}", short(&claimed.issuer)));
         let issuer = view.issuers().of_url(&claimed.issuer).ok_or_else(none)?;
         let (key, keys) = self.key_of(issuer, &claimed, clock.now())?;
         let claims = jwt::check(text, &key, &issuer.spec).map_err(refused)?;
@@ -160,47 +161,49 @@ impl Tokens {
         Ok(caller)
     }
 
-    /// Fails if a caller's token has ended, or does not give the same rights any more.
+    /// Fails if the caller's token has expired or no longer grants the same permissions.
     ///
     /// # Errors
-    /// As [`Tokens::caller`].
+    /// Returns the same errors as [`Tokens::caller`].
     pub fn check(&self, view: &ControlView, clock: &dyn Clock, caller: &Caller, token: &Token) -> Result<(), Problem> {
         if clock.wall_ns() >= token.until_ns {
-            return Err(refused("the token has ended"));
+            return Err(refused("the token has expired"));
         }
         if self.remembered(view, clock, &token.digest).is_some_and(|known| known == *caller) {
             return Ok(());
         }
         match self.caller(view, clock, &token.text)? == *caller {
             true => Ok(()),
-            false => Err(refused("the token gives other rights by now; show it again")),
+            false => Err(refused("the token's permissions have changed; authenticate again")),
         }
     }
 
-    /// True if a text is a token of a declared issuer, valid or not.
+    /// Returns `true` if `text` is a token that claims to come from a registered issuer. The token
+    /// is not verified.
     pub fn is_issuer_token(&self, view: &ControlView, text: &str) -> bool {
         is_token(text) && jwt::issuer_of(text).is_some_and(|issuer| view.issuers().of_url(&issuer).is_some())
     }
 
-    /// Knowledge about an issuer. Empty if it was declared with other keys before.
+    /// Returns the cached keys and fetch status of an issuer. The result is empty if the issuer's
+    /// key source has changed since the keys were cached.
     pub fn known(&self, issuer: &Arc<RegisteredIssuer>) -> IssuerKeys {
         let held = self.issuers.lock();
         let known = held.get(&issuer.spec.name).filter(|known| known.is_of(issuer));
         known.cloned().unwrap_or_else(|| IssuerKeys::nothing(issuer))
     }
 
-    /// Keeps what is known about an issuer now.
+    /// Stores an issuer's keys and fetch status, and wakes the callers that are waiting for keys.
     pub fn learn(&self, known: IssuerKeys) {
         self.issuers.lock().insert(known.issuer.spec.name.clone(), known);
         self.answered.send_modify(|count| *count += 1);
     }
 
-    /// Forgets issuers that are no longer declared.
+    /// Evicts the keys of issuers that are no longer registered.
     pub fn retain(&self, view: &ControlView) {
         self.issuers.lock().retain(|name, _| view.issuers().get(name).is_some());
     }
 
-    /// Changes whenever an issuer was asked.
+    /// Returns a receiver that is notified whenever a key fetch starts or finishes.
     pub fn answered(&self) -> watch::Receiver<u64> {
         self.answered.subscribe()
     }
@@ -223,15 +226,15 @@ impl Tokens {
             let first = *middle;
             seen.retain(|_, seen| seen.until_ns > first);
         }
-        // All of them may end at the same time.
+        // As a fallback, clear the whole cache if the eviction above did not make room.
         if seen.len() >= SEEN_MAX {
             seen.clear();
         }
         seen.insert(digest, token);
     }
 
-    /// Returns the key that must have signed a token, with the whole set. Wants newer keys if it is
-    /// not there.
+    /// Returns the key that must have signed the token, together with the issuer's full key set.
+    /// Requests a key refresh if the key is not in the set.
     fn key_of(
         &self,
         issuer: &Arc<RegisteredIssuer>,
@@ -252,7 +255,7 @@ impl Tokens {
         let is_fresh = known.is_fresh(now);
         let lacks = match claimed.key_among(&known.keys) {
             Ok(key) if is_fresh => return Ok((key.clone(), known.keys.clone())),
-            Ok(_) => "its keys were not confirmed for a day".to_owned(),
+            Ok(_) => "its signing keys have not been refreshed for a day".to_owned(),
             Err(why) => why,
         };
         let has_looked =
@@ -264,11 +267,11 @@ impl Tokens {
             self.want(issuer, now);
         }
         let why = if known.why.is_empty() { "they are being fetched" } else { known.why.as_str() };
-        let detail = format!("the keys of issuer {name} are not known: {why}");
+        let detail = format!("the signing keys of issuer {name} are not available: {why}");
         Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
     }
 
-    /// Has the issuer asked for a key that it did not have.
+    /// Requests an early refresh of the issuer's keys, because a token referred to an unknown key.
     fn want(&self, issuer: &Arc<RegisteredIssuer>, now: Duration) {
         let mut held = self.issuers.lock();
         let known = held.entry(issuer.spec.name.clone()).or_insert_with(|| IssuerKeys::nothing(issuer));
@@ -280,20 +283,21 @@ impl Tokens {
     }
 }
 
-/// Returns the time at which a token ends, in nanoseconds since 1970.
+/// Validates the `exp`, `nbf` and `iat` claims and the token's lifetime. Returns the expiry time in
+/// nanoseconds since the Unix epoch.
 fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Problem> {
     let seconds = |name: &str| {
         let value = claims.get(name)?;
         value.as_u64().or_else(|| value.as_f64().filter(|seconds| *seconds >= 0.0).map(|seconds| seconds as u64))
     };
     let until_ns = seconds("exp").map(|exp| exp.saturating_mul(SECOND_NS));
-    let until_ns = until_ns.ok_or_else(|| refused("the token must say in `exp` when it ends"))?;
+    let until_ns = until_ns.ok_or_else(|| refused("the token must have a valid expiry time in its `exp` claim"))?;
     if now_ns >= until_ns {
-        return Err(refused("the token has ended"));
+        return Err(refused("the token has expired"));
     }
     let from = ["nbf", "iat"].into_iter().filter(|name| claims.contains_key(*name));
     for name in from {
-        let from_s = seconds(name).ok_or_else(|| refused(format!("the token's `{name}` is not a time")))?;
+        let from_s = seconds(name).ok_or_else(|| refused(format!("the token's `{name}` is not a timestamp")))?;
         if from_s > now_ns / SECOND_NS + AHEAD_S {
             return Err(refused("the token is not valid yet"));
         }
@@ -301,20 +305,21 @@ fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Probl
     // Without `iat`, only the remaining lifetime is known.
     let issued_s = seconds("iat").unwrap_or(now_ns / SECOND_NS + AHEAD_S);
     if (until_ns / SECOND_NS).saturating_sub(issued_s) > lifetime_s_max {
-        return Err(refused(format!("the token's lifetime is longer than the {lifetime_s_max} s that are accepted")));
+        return Err(refused(format!("the token's lifetime exceeds the maximum of {lifetime_s_max} s")));
     }
     Ok(until_ns)
 }
 
-/// Refuses a token that is not meant for whoever bears it here: one that is bound to a key (`cnf`,
-/// RFC 7800), and one that was issued to an unknown client (`azp`, OpenID Connect Core 1.0, 2).
+/// Refuses a token that must not be accepted as a bearer token by this cluster. This applies to a
+/// token that is bound to a key (`cnf`, RFC 7800), and to a token that was issued to an unknown
+/// client (`azp`, OpenID Connect Core 1.0, section 2).
 fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
     if claims.contains_key("cnf") {
-        return Err(refused("the token is bound to a key by `cnf`, and no proof of possession is checked here"));
+        return Err(refused("the token has a `cnf` claim, but proof-of-possession tokens are not supported"));
     }
     let Some(party) = claims.get("azp") else { return Ok(()) };
     let party = party.as_str().filter(|party| !party.is_empty());
-    let party = party.ok_or_else(|| refused("the token's `azp` names no client"))?;
+    let party = party.ok_or_else(|| refused("the token's `azp` claim must be a non-empty string"))?;
     let is_own = issuer.client_id == party || issuer.audience.iter().any(|audience| audience == party);
     match is_own || issuer.authorized_parties.iter().any(|pattern| wildcard::matches(pattern, party)) {
         true => Ok(()),
@@ -322,7 +327,7 @@ fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
     }
 }
 
-/// Problem of a credential that does not count.
+/// Returns an `unauthenticated` error with the given reason.
 pub(super) fn refused(why: impl Into<String>) -> Problem {
     Problem::new(Code::Unauthenticated, why)
 }

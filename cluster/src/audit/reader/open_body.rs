@@ -1,10 +1,11 @@
-//! Decrypts stored bodies for readers. Only the group's leader does this, after a quorum has
-//! confirmed its leadership.
+//! Decrypts the bodies of audit records for readers. Only the group's leader decrypts, and only
+//! after a quorum has confirmed its leadership.
 //!
-//! Such a leader has applied every acknowledged erasure, so an erased body is never shown. Expiry
-//! is judged by the group's log time, which never goes back. If log time stands still but a body
-//! has expired by the clock, the leader first advances log time. A body is accepted only if it
-//! matches the commitment in its leaf. Decrypted bodies are not kept here.
+//! A confirmed leader has applied every acknowledged erasure, so an erased body is never returned.
+//! Expiry is evaluated against the group's log time, which never decreases. If a body has expired
+//! by the wall clock but log time has not advanced that far, the leader advances log time first. A
+//! body is accepted only if it matches the commitment in its leaf. This module does not cache
+//! decrypted bodies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,34 +32,34 @@ use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
-/// Maximum bytes of decrypted bodies in one answer.
+/// A response is ended once its decrypted bodies exceed this many bytes.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
-/// Time limit for a quorum to confirm the leader.
+/// Timeout for a quorum to confirm that this node is still the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for one request, including the wait for an election.
+/// Timeout for one request, including any wait for a leader election.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time after which the next group is asked for its bodies although the last one has not answered.
+/// How long to wait for a group's bodies before also sending the request to the next group.
 const STAGGER: Duration = Duration::from_millis(100);
 
-/// Result of opening a body.
+/// The result of decrypting a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "made for one reader and never kept in numbers")]
 pub enum Opened {
-    /// There never was a body, or it contains no personal data.
+    /// The record never had a body, or its body contains no personal data.
     None,
     /// The decrypted body.
     Body(BodyV1),
-    /// The subject was erased.
+    /// The data subject was erased, so the body's key no longer exists.
     Erased,
-    /// The tenant's retention period is over.
+    /// The tenant's retention period for the body has expired.
     Expired,
-    /// The body cannot be decrypted now. Contains the reason.
+    /// The body cannot be decrypted at the moment, for the given reason.
     Unavailable(String),
 }
 
 impl Opened {
-    /// The body, if it was decrypted.
+    /// Returns the body if it was decrypted.
     pub fn body(self) -> Option<BodyV1> {
         match self {
             Self::Body(body) => Some(body),
@@ -76,8 +77,8 @@ impl Opened {
     }
 }
 
-/// Opens the bodies of one group's records, given as (leaf index, stored body) in ascending order.
-/// Returns one result for each.
+/// Decrypts the bodies of records from one group and returns one result per record. `records`
+/// contains pairs of leaf index and stored body, in ascending index order.
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let sealed: Vec<usize> = (0..records.len()).filter(|at| body::sealed_for(records[*at].1).is_some()).collect();
@@ -92,7 +93,7 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
             }
             answer => {
                 let why =
-                    answer.err().map_or_else(|| "the partition's leader opened nothing".to_owned(), |it| it.detail);
+                    answer.err().map_or_else(|| "the partition leader returned no bodies".to_owned(), |it| it.detail);
                 left.iter().for_each(|at| opened[*at] = Opened::Unavailable(why.clone()));
                 break;
             }
@@ -101,7 +102,8 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
     opened
 }
 
-/// Bodies of records, in the same order, decrypted by the leaders of their groups.
+/// Decrypts the bodies of records from any number of groups, through the leader of each group. The
+/// results are in the order of `found`.
 pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
@@ -112,8 +114,8 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
         let opened = open(reader, group, &records).await;
         positions.into_iter().zip(opened)
     });
-    // Groups take turns, so that one page does not occupy all cores. A slow group does not hold up
-    // the next one, so that groups without a leader do not add up their time limits.
+    // Query the groups one after another, so that a single page does not occupy all cores. Do not
+    // wait long for a slow group, because the timeouts of leaderless groups would add up.
     let mut pending = FuturesUnordered::new();
     let mut all = BTreeMap::new();
     for next in asked {
@@ -126,7 +128,7 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
     all.into_values().collect()
 }
 
-/// Result for a record that never had an encrypted body, or has none any more.
+/// Returns the result for a record whose body was dropped or that never had an encrypted body.
 fn without_body(stored: &[u8]) -> Opened {
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => Opened::Erased,
@@ -147,7 +149,7 @@ impl OpenBodiesRequestV1 {
                 Ok((leaf, stored)) => {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
-                        // If this fails, log time stays unchanged.
+                        // A failure can be ignored. Log time then stays unchanged.
                         let _ = replica.propose(&leader_state, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
                     }
                     opened(&reader, &replica, &leaf, &stored)
@@ -167,12 +169,12 @@ impl OpenBodiesRequestV1 {
 
 async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), Failure> {
     let found = reader.record(GroupId(group), index).await.map_err(|problem| problem.detail)?;
-    let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not here yet")?;
+    let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not available yet")?;
     Ok((LeafV1::decode(&leaf)?, stored))
 }
 
-/// True if a body has expired by this node's clock but not by log time. Either log time has stood
-/// still, or the clock is wrong.
+/// Returns `true` if a body has expired according to this node's wall clock but not according to
+/// log time. That happens if log time has not advanced recently, or if the clock is wrong.
 fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> bool {
     let Some(body) = expiry::facts_of(leaf, body::sealed_for(stored)) else { return false };
     let machine = replica.machine.lock();
@@ -180,22 +182,22 @@ fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, store
     !is_past(machine.ledger.now_ns()) && is_past(reader.env.clock.wall_ns())
 }
 
-/// Opens one body with the keys and retention periods in the current state. Accepts it only if it
-/// matches the commitment in its leaf.
+/// Decrypts one body, using the keys and retention periods in the replica's current state. Fails if
+/// the body does not match the commitment in its leaf.
 fn opened(
     reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
     stored: &[u8],
 ) -> Result<OpenedBodyV1, Failure> {
-    // This replica may have dropped a body that another one still has.
+    // This replica may already have dropped a body that the requester's replica still stores.
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => return Ok(OpenedBodyV1::Erased),
         Some(body::Reason::Expired) => return Ok(OpenedBodyV1::Expired),
         None => {}
     }
     let sealed_for = body::sealed_for(stored).filter(|_| leaf.event.agent().is_some());
-    let sealed_for = sealed_for.ok_or("the leaf names no agent under whose key a body could be sealed")?;
+    let sealed_for = sealed_for.ok_or("the record has no encrypted body or no agent whose key could decrypt it")?;
     let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
         return Ok(OpenedBodyV1::Erased);
     };
@@ -208,7 +210,7 @@ fn opened(
         always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
     })?;
     if commitment != leaf.body_commitment {
-        return Err("the body is not the one that the leaf commits to".into());
+        return Err("the body does not match the commitment in its leaf".into());
     }
     Ok(OpenedBodyV1::Body(plaintext))
 }

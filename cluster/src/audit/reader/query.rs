@@ -1,9 +1,10 @@
-//! Queries over the audit trails of all groups: asks the replicas and combines their answers into
-//! pages with cursors.
+//! Searches the audit logs of all partitions and merges the results into pages with cursors
+//! (scatter-gather).
 //!
-//! One replica of each group searches its own segments ([`nethical_audit_store::search`]). Only
-//! pages are sent between nodes, never whole logs. If no replica of a group answers, the page names
-//! that group. This node converts names to keyed ids; the replicas search only by these.
+//! One replica of each group searches its local segments ([`nethical_audit_store::search`]), so
+//! nodes exchange only pages of results and never whole logs. If no replica of a group responds,
+//! the page lists that group as missing. The coordinating node converts names to keyed ids, and the
+//! replicas search by keyed id only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,33 +39,36 @@ mod text;
 
 /// Default number of entries per page.
 const LIMIT_DEFAULT: usize = 50;
-/// Approximate maximum of leaf and body bytes that all groups together send for one page.
+/// Approximate limit on the total size of the leaves and bodies that all groups return for one
+/// page, in bytes.
 const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Number of groups asked at the same time.
+/// Maximum number of groups that are queried concurrently.
 const GROUPS_AT_ONCE: usize = 64;
-/// Time limit for a replica's part of a page.
+/// Timeout for one replica to return its results for a page.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait of a search until its replica has applied the entries that it has received.
+/// Maximum time that a search waits for the replica to apply the Raft entries that it has received.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
-/// Maximum time for using text indexes. After it, the replica returns its current position.
+/// Maximum time that a replica spends on text indexes. After that, it returns the results so far
+/// and the position that it has reached.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Overlap for queries that start now. If a group does not answer at the start, its later entries
-/// include this much of the past. Clocks differ by less, so no new entry is missed.
+/// How far a `from_end` query looks back in a group that did not respond to the first request.
+/// Clock skew between nodes is smaller than this, so no new entry is missed.
 const NOW_SLACK: Duration = Duration::from_secs(60);
 
-/// One page of entries.
+/// Returns one page of the entries that match `query`.
 ///
 /// # Errors
-/// `malformed-request` for invalid parameters. `unknown-tenant` for a tenant that does not exist.
-/// `residency-redirect` if the query is about one home, and this node is outside of it.
+/// Returns `malformed-request` for invalid parameters, and `unknown-tenant` if the tenant does not
+/// exist. Returns `residency-redirect` if the query targets a single home and this node is outside
+/// that home's residency.
 pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
     let reach = reach_of(&reader, &query)?;
     let page = page_of(reader, query, reach.partitions.clone()).await?;
     Ok(EntryPage { missing_partitions: reach.missing(page.missing_partitions), remote_homes: reach.elsewhere, ..page })
 }
 
-/// One page of these groups. Its cursor keeps the positions of all others, so that nodes in
-/// different homes can advance it in turn.
+/// Returns one page of entries from `groups`. The cursor retains the positions of all other groups,
+/// so that a client can pass the same cursor to nodes in different homes.
 async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupId>) -> Result<EntryPage, Problem> {
     let view = reader.rules.view();
     let mut filter = filter_of(&reader, &view, &query)?;
@@ -89,12 +93,12 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     };
     if (cursor.ascending, cursor.query_hash) != (ascending, query_hash) {
         return Err(malformed(
-            "the cursor belongs to another question: filters, partition and order must stay as they were",
+            "the cursor belongs to a different query: use the same filters, partition and order for every page",
         ));
     }
     if cursor.since_ns > 0 {
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
-        filter.times().ok_or_else(|| malformed("what is asked for was over when it was first asked"))?;
+        filter.times().ok_or_else(|| malformed("the time range ended before this from_end query started"))?;
     }
     let request = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..request };
     let with_cursors = query.cursors && ascending;
@@ -109,8 +113,8 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     };
     cursor.positions.extend(merged.positions);
     let cursor = cursor.to_text();
-    // The cursor after the last entry is the page's own, which also includes the entries skipped
-    // after it.
+    // Use the page's cursor for the last entry, because it also skips the non-matching entries that
+    // were scanned after that entry.
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&cursor);
     }
@@ -119,7 +123,7 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     Ok(EntryPage { entries, cursor, more: merged.more, missing_partitions, remote_homes: Vec::new(), cursors })
 }
 
-/// Parameters of a page.
+/// The parameters for building one page.
 struct Page {
     groups: Vec<GroupId>,
     request: SearchRequestV1,
@@ -134,8 +138,8 @@ fn record_of_hit(group: u32, hit: Hit) -> Result<StoredRecord, Problem> {
     Ok(StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }
 
-/// Cursor after the newest entry of every group. A group that does not answer gets no position; its
-/// new entries appear when it answers again.
+/// Returns a cursor that points just past the newest entry of every group. A group that does not
+/// respond gets no position, and its new entries are found by log time once it responds again.
 async fn end(
     reader: &Arc<AuditReader>,
     groups: &[GroupId],
@@ -147,14 +151,15 @@ async fn end(
     }
     let since_ns = reader.env.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
     let answers = newest_of(reader, groups, Filter::default(), 1, 1).await;
-    // If nothing was found, there is no entry from the reached position on.
+    // If the search found nothing, the group has no entries at or after the position that the
+    // search reached.
     let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
     let positions = answers.into_iter().map(|(group, found)| (group, behind(found))).collect();
     Ok(Cursor { ascending, query_hash, since_ns, positions })
 }
 
-/// Asks every group from its position on, several at a time. Returns the answers, and the groups
-/// that gave none.
+/// Searches each group from its entry in `positions`, several groups at a time. Returns the results
+/// by group, and the groups that did not respond.
 async fn all(
     reader: &AuditReader,
     groups: &[GroupId],
@@ -183,7 +188,7 @@ async fn all(
     (answers, incomplete)
 }
 
-/// Asks every group for its newest entries that match. Leaves out groups that do not answer.
+/// Queries each group for its newest matching entries. Groups that do not respond are omitted.
 async fn newest_of(
     reader: &AuditReader,
     groups: &[GroupId],
@@ -195,13 +200,13 @@ async fn newest_of(
     all(reader, groups, &request, &BTreeMap::new()).await.0
 }
 
-/// Bytes that each group may send for a page.
+/// Returns the maximum number of bytes that each group may return for one page.
 fn bytes_of_each(groups: &[GroupId]) -> u32 {
     (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32
 }
 
-/// Newest matching entries of all groups that this node may read and that answer, about `count` in
-/// total.
+/// Returns about `count` of the newest matching entries, divided evenly among the groups that this
+/// node may read. Groups that do not respond are omitted.
 pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<StoredRecord> {
     let groups = reader.replicas.reach(None, None).unwrap_or_default().partitions;
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
@@ -216,7 +221,7 @@ fn malformed(detail: impl Into<String>) -> Problem {
     Problem::new(Code::MalformedRequest, detail)
 }
 
-/// Checksum of a query. A cursor is valid only for the query for which it was created.
+/// Computes the checksum that ties a cursor to the query that it was created for.
 fn query_hash_of(request: &SearchRequestV1, group: Option<u32>) -> u32 {
     let asked = SearchRequestV1 { group: group.unwrap_or(0), limit: 0, ..request.clone() };
     crc32c::crc32c(&asked.to_bytes())
@@ -225,7 +230,7 @@ fn query_hash_of(request: &SearchRequestV1, group: Option<u32>) -> u32 {
 fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<VisiblePartitions, Problem> {
     match query.group.map(GroupId) {
         None => reader.replicas.reach(query.tenant.as_deref(), query.home.as_deref()),
-        Some(_) if query.home.is_some() => Err(malformed("name a partition or a home, not both")),
+        Some(_) if query.home.is_some() => Err(malformed("specify a partition or a home, not both")),
         Some(group) if reader.topology.has_partition(group) => {
             reader.replicas.residency().check_partition(group)?;
             Ok(VisiblePartitions { partitions: vec![group], elsewhere: Vec::new() })
@@ -241,14 +246,14 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
     };
     let keyed = |purpose: &str, name: &Option<String>| match (name, tenant) {
         (None, _) => Ok(None),
-        (Some(_), None) => Err(malformed(format!("{purpose} is a name within a tenant: give both"))),
+        (Some(_), None) => Err(malformed(format!("filtering by {purpose} requires a tenant"))),
         (Some(name), Some(_)) if name.is_empty() || name.len() > NAME_BYTES_MAX => {
-            Err(malformed(format!("{purpose} must have 1 to {NAME_BYTES_MAX} bytes")))
+            Err(malformed(format!("{purpose} must be 1 to {NAME_BYTES_MAX} bytes long")))
         }
         (Some(name), Some(tenant)) => Ok(Some(tenant.keys.keyed_id(purpose, name))),
     };
     let risk = |risk: Option<u16>| match risk {
-        Some(risk) if risk > RISK_MAX => Err(malformed(format!("a risk is 0 to {RISK_MAX}"))),
+        Some(risk) if risk > RISK_MAX => Err(malformed(format!("a risk score must be between 0 and {RISK_MAX}"))),
         risk => Ok(risk),
     };
     let filter = Filter {
@@ -267,7 +272,7 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
         kind: query.kind.as_deref().map(kind_of).transpose()?,
     };
     if filter.risks().0 > filter.risks().1 {
-        return Err(malformed("risk_min is above risk_max"));
+        return Err(malformed("risk_min must not be greater than risk_max"));
     }
     if filter.times().is_none() {
         return Err(malformed("from must be before to"));
@@ -286,8 +291,9 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
     position.map(|position| position as u8 + 1).ok_or_else(unknown)
 }
 
-/// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
-/// from their own data, so no two ask each other in a loop. `None` if none answered.
+/// Tries the local replica and then the other replicas until one of them can search the whole
+/// range. Returns `None` if no replica could. Replicas respond only from their local data, so
+/// requests cannot be forwarded in a loop.
 async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
     if let Some(found) = here(reader, request).await {
         return Some(found);
@@ -302,11 +308,13 @@ async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Op
     None
 }
 
-/// Searches this node's replica. `None` if there is none or if it is incomplete.
+/// Searches the local replica. Returns `None` if this node has no replica, or if the search fails
+/// or times out, for example because leaves are missing.
 async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
     let replica = reader.replicas.partition(GroupId(request.group))?;
     if request.from.is_none() {
-        // A follower hears of a commit a little after the caller, who may now look for its record.
+        // A follower learns of a commit slightly later than the client, which may already be
+        // searching for its record. Wait briefly for the received entries to be applied.
         let last = replica.group.log().last_index();
         let mut position = replica.machine.lock().position();
         timeout(&*reader.env.clock, APPLY_TIMEOUT, position.wait_for(|(_, applied)| *applied >= last).map(drop)).await;
@@ -324,7 +332,7 @@ async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchR
     match timeout(&*reader.env.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
-            tracing::warn!(partition = request.group, %error, "this replica cannot answer a question about its log");
+            tracing::warn!(partition = request.group, %error, "failed to search the local audit log");
             None
         }
     }

@@ -1,7 +1,7 @@
-//! Records who sees an entry without masks, before the entry is shown.
+//! Returns an audit entry without masking, after recording who requested it.
 //!
-//! The record is a notice in the entry's own log. Its body is encrypted under the agent's key, so it
-//! is erased with the data that was seen.
+//! The access is recorded as a notice in the same audit log as the entry. The notice's body is
+//! encrypted with the agent's key, so it is erased together with the data that was revealed.
 
 use std::sync::Arc;
 
@@ -20,11 +20,13 @@ use crate::decide::actor::seal::BodyEncryptor;
 use crate::replicas::leaders::{call_leader, local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Time in which one credential's reveals of one entry share a record.
+/// If a credential reveals the same entry again within this many nanoseconds, no further notice is
+/// recorded.
 const SHARED_FOR_NS: u64 = 60_000_000_000;
 
-/// Returns an entry once the trail says that the caller has seen it. An entry that is about no
-/// agent, or whose body is gone, has nothing to reveal and leaves no record.
+/// Records the caller's access in the audit trail and then returns the unmasked entry. No access is
+/// recorded if the entry concerns no agent or its body can no longer be read, because there is
+/// nothing to reveal.
 pub async fn reveal(reader: Arc<AuditReader>, caller: Arc<Caller>, id: DecisionId) -> Result<EntryView, Problem> {
     let view = entry::one(reader.clone(), id).await?;
     if view.details.tenant.is_some() && (view.body.is_some() || view.details.action.is_some()) {
@@ -35,12 +37,12 @@ pub async fn reveal(reader: Arc<AuditReader>, caller: Arc<Caller>, id: DecisionI
 }
 
 impl RevealRequestV1 {
-    /// Records the reveal, if this node leads the entry's partition.
+    /// Records the access. Fails if this node does not lead the entry's partition.
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> RevealResponseV1 {
         let Self { id, by, credential } = self;
         let (replica, leader) = local_leader(&reader.replicas, id.log.group)?;
         let about = entry::stored(&reader, id).await?.leaf.event.agent();
-        let (slot, tenant, agent) = about.ok_or_else(|| entry::internal("the entry is about no agent"))?;
+        let (slot, tenant, agent) = about.ok_or_else(|| entry::internal("the entry has no agent"))?;
         let mark = reader.rules.view().tenant_of(tenant)?.keys.keyed_id("reveal", format!("{id} {credential}"));
         let is_recorded = || {
             let ledger = &replica.machine.lock().ledger;

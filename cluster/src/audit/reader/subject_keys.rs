@@ -1,4 +1,5 @@
-//! Finds the keys of a stored body: the agent's, and the person's if it names one.
+//! Looks up the keys that decrypt a stored body: the agent's key, and the person's key if the body
+//! concerns a person.
 
 use nethical_audit::body::BodyKeyIds;
 use nethical_audit::keys::BodyKeys;
@@ -11,8 +12,8 @@ use crate::audit::reader::AuditReader;
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
 
-/// Encrypted secrets that give the keys of a body's agent and person. `None` if one of them was
-/// erased, or if their tenant has ended.
+/// Returns the wrapped secrets from which the agent's key and the person's key are derived. Returns
+/// `None` if either data subject was erased or the tenant was deleted.
 fn held(replica: &PartitionReplica, leaf: &LeafV1, of: BodyKeyIds) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
     let (_, tenant, agent) = leaf.event.agent()?;
     let machine = replica.machine.lock();
@@ -28,10 +29,10 @@ fn held(replica: &PartitionReplica, leaf: &LeafV1, of: BodyKeyIds) -> Option<(Wr
     }
 }
 
-/// Keys of a leaf's body. `None` if one of them was erased.
+/// Returns the keys that decrypt a leaf's body, or `None` if one of them was erased.
 ///
 /// # Errors
-/// `not-ready` if the group's key-encryption key is not on this node.
+/// Returns `not-ready` if this node does not have the group's key-encryption key.
 pub(crate) fn keys_for(
     reader: &AuditReader,
     replica: &PartitionReplica,

@@ -1,5 +1,5 @@
-//! Messages about seeds of signing keys. They carry secrets and use only mutually authenticated
-//! streams.
+//! RPC messages for the seeds (private keys) of signing keys. They carry secrets and are sent only
+//! over mutually authenticated streams.
 
 use nethical_audit::keys::seeds::ClusterSeed;
 use nethical_protocol::control::ControlAck;
@@ -8,47 +8,49 @@ use nethical_protocol::error::Problem;
 use crate::runtime::message::message;
 
 message! {
-    /// Requests about seeds of the cluster's signing key and of a node's own key.
+    /// A request that concerns the cluster's signing key or a node's cosigning key.
     enum SeedsRequestV1 {
-        /// Store this seed durably. It will be used soon.
+        /// Asks the receiver to store a new seed durably before the seed is activated.
         Put(ClusterSeed),
-        /// Send the seed with this public key.
+        /// Requests the seed that has the given public key.
         Get {
-            /// The public key.
+            /// The public key of the requested seed.
             public: [u8; 32],
         },
-        /// List which of these seeds are still stored. A node without any of them promises to
-        /// accept no generation below `least`.
+        /// Asks which of the given retired seeds the receiver still stores. If it stores none of
+        /// them, it commits to reject all generations below `least`.
         Held {
-            /// Public keys of the seeds.
+            /// The public keys of the retired seeds.
             past: Vec<[u8; 32]>,
-            /// First generation after them.
+            /// The first generation after the retired seeds.
             least: u32,
         },
-        /// List the nodes that the control group's leader waits for.
+        /// Asks the control group's leader which nodes it is waiting for to complete a key
+        /// rotation.
         Awaited,
-        /// Rotate the key with which this node vouches.
+        /// Asks the receiver to rotate its cosigning key.
         TurnOwn {
-            /// Reason.
+            /// The reason that the administrator gave for the rotation.
             reason: String,
-            /// Id of the credential that asks.
+            /// Id of the credential that requested the rotation.
             by: String,
         },
     }
 
-    /// Answer about seeds.
+    /// The response to a [`SeedsRequestV1`].
     enum SeedsResponseV1 {
         /// The seed is stored durably.
         Kept,
-        /// A seed.
+        /// The requested seed.
         Seed(ClusterSeed),
-        /// Requested seeds that are still stored.
+        /// The public keys of the retired seeds that the node still stores.
         Held(Vec<[u8; 32]>),
-        /// Awaited nodes.
+        /// The ids of the nodes that the leader is waiting for.
         Awaited(Vec<u64>),
-        /// The key was rotated.
+        /// The cosigning key was rotated.
         Turned(ControlAck),
-        /// The seed is missing or cannot be stored, or the key was not rotated.
+        /// The request failed: the seed is missing or could not be stored, or the key was not
+        /// rotated.
         Problem(Problem),
     }
 }

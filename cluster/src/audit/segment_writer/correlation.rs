@@ -1,4 +1,4 @@
-//! Correlates the behaviour of a tenant's agents and raises alarms.
+//! Correlates the actions of a tenant's agents and raises alarms for suspicious patterns.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -9,25 +9,26 @@ use nethical_ledger::correlate::{Alarm, Correlator, DecidedAction, Pattern};
 use nethical_policy::{BUILT_IN, rule_hash};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
-/// Number of raised alarms, by pattern.
+/// Metric: the number of alarms raised, by pattern.
 pub const ALARMS_TOTAL: &str = "nethical_correlation_alarms_total";
 
-/// Index of the severity term in the risk sum.
+/// Index of the severity term in a decision's `risk_terms`.
 const SEVERITY_TERM: usize = 1;
 
-/// Hash of the rule that protects Nethical itself.
+/// Hash of the built-in rule that protects Nethical itself from tampering.
 static TAMPERING: LazyLock<[u8; 8]> = LazyLock::new(|| rule_hash(BUILT_IN[0].1));
 
-/// Correlation data of a node.
+/// The correlation state of one node.
 #[derive(Debug, Default)]
 pub struct Correlation {
     sketch: Correlator,
-    /// Index of the next leaf, by group.
+    /// For each group, the index of the next leaf to process.
     next: BTreeMap<GroupId, u64>,
 }
 
 impl Correlation {
-    /// Adds leaves of a group in order. Skips those already seen.
+    /// Processes a group's leaves, which must be in index order. Leaves that were already processed
+    /// are skipped.
     pub fn note<'a>(&mut self, group: GroupId, leaves: impl Iterator<Item = &'a LeafV1>) {
         for leaf in leaves {
             let next = self.next.entry(group).or_default();
@@ -44,12 +45,12 @@ impl Correlation {
         }
     }
 
-    /// Raises the alarm that the hook of an agent no longer asks.
+    /// Raises the `hook-bypassed` alarm for an agent whose hook has stopped requesting decisions.
     pub fn report_missing_hook(&mut self, tenant: KeyedId, agent: KeyedId, now_ns: u64) {
         count(&self.sketch.raise(Pattern::HookBypassed, tenant, agent, now_ns));
     }
 
-    /// All remembered alarms, oldest first.
+    /// Returns all retained alarms, oldest first.
     pub fn alarms(&mut self) -> Vec<Alarm> {
         count(&self.sketch.catch_up());
         self.sketch.alarms(None).cloned().collect()
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leaf_counts_once_and_violates_by_its_severity() {
+    fn a_leaf_is_counted_once_and_is_a_violation_only_from_the_severity_threshold() {
         let mut correlation = Correlation::default();
         let minute = 60_000_000_000;
         let mut index = 0;

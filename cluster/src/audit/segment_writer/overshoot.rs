@@ -1,14 +1,21 @@
-//! Checks limits independently while the node runs: adds up all allowed amounts from the sealed
-//! leaves and reports any excess over a limit. The metric `nethical_quota_overshoot_units_total`
-//! must always be 0.
+//! Verifies at run time that no limit is exceeded. It sums the allowed amounts in the leaves that
+//! the segment writers store, and reports any excess over a limit. The metric
+//! `nethical_quota_overshoot_units_total` must always be 0.
 //!
-//! Shares no arithmetic with the ledger: compares plain sums per counter. Covers all groups on this
-//! node, so a limit shared by partitions is checked completely only if the node hosts all of them.
-//! Amounts that may be returned are added up per group, because the leaves of several groups arrive
-//! in no common order. So are exact limits, whose agents may move from one group to another. Memory
-//! is bounded, and unknown amounts count as zero: those before the start, beyond the bounds, or
-//! before a change of the limit. The check may therefore miss an excess, but never reports a false
-//! one. It influences no decision and delays nothing.
+//! The check deliberately shares no arithmetic with the ledger, and only compares simple sums per
+//! counter. It sees the groups on this node, so a shared limit is checked completely only if the
+//! node has a replica of every partition that uses the limit.
+//!
+//! Two kinds of usage are summed per group instead of across groups:
+//!
+//! - Amounts that can be released again, because the leaves of different groups arrive in no
+//!   defined order.
+//! - Usage of exact (non-leased) limits, because their agents may move from one group to another.
+//!
+//! Memory use is bounded, and unknown usage is treated as zero. That applies to usage from before
+//! the node started, usage discarded at the memory bound, and usage from before the limit was
+//! changed. The check can therefore miss an excess, but never reports a false one. It does not
+//! affect or delay decisions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -21,39 +28,41 @@ use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{OVERSHOOT_COUNTERS_MAX, OVERSHOOT_HOLDS_MAX};
 
-/// Name of the metric that must stay 0.
+/// Metric: the number of units allowed beyond a limit. It must always be 0.
 pub const OVERSHOOT_TOTAL: &str = "nethical_quota_overshoot_units_total";
 const SECOND_NS: u64 = 1_000_000_000;
-/// Number of time slots of a rate (one second each) or of a rolling window.
+/// Number of time slots kept per counter. A slot is one second for a rate limit, and 1/32 of the
+/// window for a rolling window.
 const SLOTS: usize = 32;
 
-/// Counter: the limit, the revision of its amounts, the keyed id of those counted together, and the
-/// group if only its part is counted.
+/// Identifies a counter by its limit, the revision at which the limit's amounts last changed, the
+/// keyed id of the counter's key, and the group if usage is summed per group.
 type Key = (LimitNumber, ControlRevision, KeyedId, Option<GroupId>);
-/// A reservation: its group and the leaf index of its decision.
+/// Identifies a reservation by its group and the leaf index of its decision.
 type ReservationId = (GroupId, u64);
 
-/// Allowed amounts of one counter.
+/// The usage that has been allowed for one counter.
 #[derive(Debug, Default)]
 struct Sum {
-    /// (slot, units), oldest first. Budgets use one slot per window, lifetime caps only slot 0.
+    /// Pairs of time slot and units, oldest first. A budget uses one slot per window, and a
+    /// lifetime cap uses only slot 0.
     slots: VecDeque<(u64, u64)>,
     live: u64,
 }
 
-/// All sums of a node.
+/// The state of the overshoot check on one node.
 #[derive(Debug, Default)]
 pub struct Overshoot {
     sums: BTreeMap<Key, Sum>,
-    /// Amounts held by reservations: (counter, slot, units).
+    /// The amounts reserved by each open reservation, as (counter, time slot, units).
     held: BTreeMap<ReservationId, Vec<(Key, u64, u64)>>,
-    /// Number of leaves seen, by group.
+    /// For each group, the index of the next expected leaf.
     seen: BTreeMap<GroupId, u64>,
 }
 
 impl Overshoot {
-    /// Adds a leaf of a group. Returns the units allowed beyond a limit. `limit_of` gives the
-    /// current limits.
+    /// Processes one leaf of a group and returns the number of units that it allowed beyond a
+    /// limit. `limit_of` looks up the current definition of a limit.
     pub fn note(&mut self, group: GroupId, leaf: &LeafV1, limit_of: impl Fn(LimitNumber) -> Option<Rc<Limit>>) -> u64 {
         let next = leaf.leaf_index + 1;
         let seen = std::mem::replace(self.seen.entry(group).or_insert(leaf.leaf_index), next);
@@ -62,8 +71,9 @@ impl Overshoot {
             return 0;
         }
         if leaf.leaf_index > seen {
-            // After a snapshot, leaves come from other replicas and skip this check. Ends of
-            // reservations may be among them.
+            // Leaves were skipped: after a snapshot is installed, leaves are copied from other
+            // replicas and bypass this check. They may have ended reservations, so the sums are no
+            // longer reliable.
             self.forget();
         }
         match &leaf.event {
@@ -88,8 +98,8 @@ impl Overshoot {
         let mut beyond = 0;
         for quota in decision.quota.iter().filter(|quota| quota.flags >> 1 == 0) {
             let Some(limit) = limit_of(LimitNumber(quota.limit)) else { continue };
-            // The decision used other amounts than the current ones, or the counter is that of a
-            // person, whom leaves do not name.
+            // Skip the limit if its amounts have changed since the decision, or if it counts per
+            // user, because leaves do not identify users.
             if limit.changed.0 > decision.control_rev || limit.fact.key.contains(&KeyPart::User) {
                 continue;
             }
@@ -126,7 +136,8 @@ impl Overshoot {
         }
     }
 
-    /// Drops all sums together. Missing earlier amounts only make a sum too small.
+    /// Discards all sums and reservations. This is safe because missing usage can only make a sum
+    /// too small.
     fn forget(&mut self) {
         self.sums.clear();
         self.held.clear();
@@ -139,8 +150,8 @@ impl Overshoot {
         self.held.entry(reservation).or_default().push(what);
     }
 
-    /// Subtracts the unused part of a reservation. Usage beyond the reservation is only the
-    /// client's claim and was never allowed.
+    /// Subtracts the unused part of a reservation that has ended. Usage beyond the reserved amount
+    /// is not added, because it is only reported by the client and was never allowed.
     fn ended(
         &mut self,
         reservation: ReservationId,
@@ -160,8 +171,8 @@ impl Overshoot {
 }
 
 impl Sum {
-    /// Adds units to a slot. Leaves of several groups arrive in no common order; those older than
-    /// all slots are ignored.
+    /// Adds units to a time slot. Slots may arrive out of order, because the leaves of different
+    /// groups are interleaved arbitrarily. Only the newest [`SLOTS`] slots are kept.
     fn add(&mut self, slot: u64, units: u64) {
         let at = self.slots.partition_point(|(known, _)| *known < slot);
         match self.slots.get_mut(at) {
@@ -179,7 +190,7 @@ impl Sum {
         }
     }
 
-    /// Largest excess over the limit in any range of slots.
+    /// Returns the largest amount by which the usage in any range of time slots exceeds the limit.
     fn beyond(&self, kind: &LimitKind) -> u64 {
         let over = |sum: u64, cap: u64| sum.saturating_sub(cap);
         match *kind {
@@ -192,10 +203,11 @@ impl Sum {
         }
     }
 
-    /// Most units by which any range of slots exceeds what a rate earns in that range.
+    /// Returns the smallest burst that permits the recorded usage, which is the largest amount by
+    /// which the usage in any range of slots exceeds the refill during that range.
     ///
     /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. Units are
-    /// multiplied by the period, so that a slot earns exactly `amount`.
+    /// multiplied by the period, so that each slot refills exactly `amount`.
     fn burst_needed(&self, amount: u64, period_s: u64) -> u64 {
         let amount = u128::from(amount);
         let period_s = u128::from(period_s.max(1));
@@ -211,7 +223,9 @@ impl Sum {
         u64::try_from(highest.saturating_sub(amount) / period_s).unwrap_or(u64::MAX)
     }
 
-    /// Largest excess in any range of slots. `allowed` gives the limit for a number of slots.
+    /// Returns the largest excess in any range of time slots, by trying all ranges. `allowed`
+    /// returns the permitted usage for a range of the given length, or `None` if the range is too
+    /// long to check.
     fn worst(&self, allowed: impl Fn(u64) -> Option<u64>) -> u64 {
         let mut worst = 0;
         for (first, (from, _)) in self.slots.iter().enumerate() {
@@ -226,8 +240,8 @@ impl Sum {
     }
 }
 
-/// Slot of a time. The slots of a rolling window are so short that all 32 together never exceed the
-/// window.
+/// Returns the time slot that contains `now_ns`. For a rolling window, the slot length is rounded
+/// down so that 32 slots never span more than the window.
 fn slot_of(limit: &Limit, now_ns: u64) -> u64 {
     match limit.fact.kind {
         LimitKind::Rate { .. } => now_ns / SECOND_NS,
@@ -260,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_may_be_used_with_its_burst_in_any_stretch_and_not_beyond() {
+    fn a_rate_limit_allows_its_refill_plus_its_burst_in_any_interval() {
         let kind = LimitKind::Rate { amount: 2, period_s: 1, burst: 5 };
         assert_eq!(sum(&[(1, 5), (2, 2), (3, 2), (4, 2)]).beyond(&kind), 0);
         assert_eq!(sum(&[(1, 8), (9, 9)]).beyond(&kind), 2, "eight in one second, nine in another: 5 + 2 may");
@@ -281,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn budgets_count_by_window_and_rolling_caps_by_any_stretch() {
+    fn budgets_are_checked_per_window_and_rolling_caps_in_any_interval() {
         let budget = LimitKind::Budget { cap: 5, window_s: 60 };
         assert_eq!((sum(&[(1, 5), (2, 5)]).beyond(&budget), sum(&[(1, 5), (1, 1)]).beyond(&budget)), (0, 1));
         let rolling = LimitKind::Rolling { cap: 5, window_s: 32 };
@@ -299,7 +313,7 @@ mod tests {
     const UNIT: KeyedId = KeyedId([9; 16]);
     const GROUP: GroupId = GroupId(2);
 
-    /// A limit of one live reservation for a tenant, shared by partitions.
+    /// Returns a shared concurrency limit that allows one open reservation per tenant.
     fn hall() -> Limit {
         let fact = LimitFact::new(LimitNumber(1), KeyedId([1; 16]), UNIT, LimitKind::Concurrency { cap: 1 });
         let fact = LimitFact { key: vec![KeyPart::Tenant], ..fact };
@@ -326,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_seen_is_held_against_nobody() {
+    fn duplicate_or_skipped_leaves_cause_no_false_overshoot() {
         assert_eq!(noted(&[reserved(0), reserved(1)]), 1, "two live under a cap of one");
         assert_eq!(noted(&[reserved(0), reserved(0)]), 0, "the same leaf again");
         assert_eq!(noted(&[reserved(0), reserved(2)]), 0, "its end may have been the leaf between");

@@ -1,4 +1,5 @@
-//! Lists the public keys for verifying checkpoints, of all generations, and requested rotations.
+//! Builds the API views of the public keys that verify checkpoints, including retired keys and
+//! pending rotations.
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::Generation;
@@ -6,7 +7,8 @@ use nethical_protocol::api::{ClusterKeyView, CosignerKeyView};
 
 use crate::rules::signing_keys::{ClusterKey, CosignerKey, Signing};
 
-/// Lists all generations of the cluster's signing key, and a requested one after `newest`.
+/// Lists all generations of the cluster's signing key. If a rotation is pending, the list ends with
+/// a placeholder for the generation after `newest`.
 pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaiting_nodes: &[u64]) -> Vec<ClusterKeyView> {
     let mut views: Vec<_> =
         signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
@@ -51,7 +53,7 @@ fn bare(generation: Generation, state: &str) -> ClusterKeyView {
     }
 }
 
-/// Lists all current and earlier keys with which a node vouches.
+/// Lists the current and retired cosigning keys of a node.
 pub(crate) fn cosigner_keys(node: u64, name: &str, keys: &[CosignerKey]) -> Vec<CosignerKeyView> {
     let view = |(at, key): (usize, &CosignerKey)| {
         let vkey = VerifierKey::new(name, KeyKind::Cosigner, key.public).ok()?.to_string();

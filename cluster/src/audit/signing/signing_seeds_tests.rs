@@ -1,4 +1,5 @@
-//! Tests seeds on a disk that loses power: stored seeds survive, and destroyed ones leave no trace.
+//! Tests the seed file under power loss: stored seeds must survive, and destroyed seeds must leave
+//! no trace.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,7 +11,7 @@ use nethical_fakes::{DiskImage, MemoryDisk};
 
 use super::*;
 
-/// A keyring file with only its seed.
+/// An in-memory keyring file.
 #[derive(Clone)]
 struct File(Arc<Mutex<Keyring>>);
 
@@ -51,7 +52,7 @@ fn public(byte: u8) -> Public {
 }
 
 #[tokio::test]
-async fn a_node_makes_its_own_first_seed_once_and_keeps_it_when_its_disk_is_lost() {
+async fn the_first_cosigning_seed_is_generated_once_and_survives_the_loss_of_the_disk() {
     let disk = MemoryDisk::new();
     let file = File(Arc::new(Mutex::new(Keyring { cosigning_seed: None, ..keyring() })));
     let made = open(&disk, &file).await.first_own().expect("a new seed");
@@ -62,7 +63,7 @@ async fn a_node_makes_its_own_first_seed_once_and_keeps_it_when_its_disk_is_lost
 }
 
 #[tokio::test]
-async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_other_way_round() {
+async fn a_seed_from_a_later_term_replaces_an_earlier_seed_but_not_the_reverse() {
     let disk = MemoryDisk::new();
     let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
@@ -77,7 +78,7 @@ async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_o
 }
 
 #[tokio::test]
-async fn what_is_destroyed_is_in_no_slot_and_not_in_the_keyring_file() {
+async fn destroyed_seeds_are_removed_from_both_slots_and_the_keyring_file() {
     let disk = MemoryDisk::new();
     let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
@@ -94,7 +95,7 @@ async fn what_is_destroyed_is_in_no_slot_and_not_in_the_keyring_file() {
     assert_eq!(file.0.lock().cosigning_seed, None);
 }
 
-/// All disks that a power failure during the work could leave.
+/// Runs `work` and returns every disk image that a power failure during it could have left behind.
 async fn cut_off(disk: &MemoryDisk, work: impl Future<Output = ()>) -> Vec<DiskImage> {
     let images = Arc::new(Mutex::new(Vec::new()));
     let kept = images.clone();
@@ -105,7 +106,7 @@ async fn cut_off(disk: &MemoryDisk, work: impl Future<Output = ()>) -> Vec<DiskI
 }
 
 #[tokio::test]
-async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start_forgets_what_was_to_go() {
+async fn a_power_loss_at_any_step_keeps_stored_seeds_and_a_restart_wipes_destroyed_seeds() {
     let disk = MemoryDisk::new();
     let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
@@ -125,8 +126,8 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
             let disk = disk.reincarnate();
             let seeds = open(&disk, &file).await;
             assert!(seeds.cluster(&public(number)).is_some(), "generation {number} was kept before the power went");
-            // After a start, the two slots contain exactly the stored seeds. The older slot hides
-            // nothing more.
+            // After a restart, neither slot may contain a seed that the node no longer reports as
+            // stored.
             let left = remembered(&disk, &file).await;
             assert!(left.iter().all(|public| seeds.cluster(public).is_some()), "a slot remembers more than is held");
         }
@@ -134,7 +135,7 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
 }
 
 #[tokio::test]
-async fn who_says_that_it_has_no_retired_seed_takes_none_that_was_on_its_way() {
+async fn a_node_that_reported_a_retired_seed_as_destroyed_rejects_a_delayed_copy() {
     let disk = MemoryDisk::new();
     let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;

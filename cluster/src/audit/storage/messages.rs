@@ -1,17 +1,17 @@
-//! Messages about storage tiers and damaged segments.
+//! RPC messages for the status of storage tiers and of the scrubber.
 
 use nethical_protocol::api::{FsckNode, TierList};
 
 use crate::runtime::message::{encoded, message};
 
 message! {
-    /// Asks for the state of a node's segments.
+    /// Requests a node's scrubber status, including its corrupt segments.
     struct FsckRequestV1 {
-        /// True to start reading all segments again.
+        /// If `true`, the node also starts a new scan of all its segments.
         pub begin: bool,
     }
 
-    /// Asks for the state of a node's storage tiers.
+    /// Requests the status of a node's storage tiers.
     struct TiersRequestV1 {}
 }
 

@@ -1,8 +1,8 @@
-//! The scrubber: regularly reads all closed audit segments of a node, repairs damaged ones and
-//! reports their state. One task per node handles one segment at a time, at a bounded rate.
+//! The scrubber periodically reads all closed audit segments on this node, repairs corrupt segments
+//! and reports the results. One task per node processes one segment at a time, at a limited rate.
 //!
-//! Each pass covers all segments. After a restart, a new pass begins. The store of each log knows
-//! the expected content.
+//! Each pass covers all segments, and a restart begins a new pass. The store of each log provides
+//! the expected content of its segments.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,21 +25,21 @@ use crate::audit::storage::messages::FsckRequestV1;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
-/// Time from a node's start to its first pass.
+/// Delay between node startup and the first pass.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
-/// Interval between checks for damage to repair.
+/// How often to check for corrupt segments that need repair.
 const REPAIR_EVERY: Duration = Duration::from_secs(2);
-/// Pause after a failed repair.
+/// Delay before a failed repair is retried.
 const REPAIR_AGAIN: Duration = Duration::from_secs(30);
-/// Maximum bytes read per second in a regular pass.
+/// Maximum read rate of a scheduled pass, in bytes per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
-/// Maximum bytes read per second in a pass requested by an administrator.
+/// Maximum read rate of repairs and of a pass requested by an administrator, in bytes per second.
 const ASKED_BYTES_PER_S: u64 = 64 * 1024 * 1024;
-/// Time limit for another node's answer.
+/// Timeout for a status request to another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of damaged segments in one answer.
+/// Maximum number of corrupt segments listed in one response.
 const DAMAGE_MAX: usize = 1_000;
-/// Maximum bytes of records in one answer. A single record may be larger.
+/// Maximum total size of the records in one response, in bytes. A single record may exceed it.
 const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Runs the scrubber until the node stops.
@@ -65,7 +65,8 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
-/// Reads every closed segment once and repairs damage. A requested pass reads faster.
+/// Reads every closed segment once and repairs any corruption. A pass that an administrator
+/// requested (`is_asked`) uses a higher read rate.
 async fn pass(storage: &AuditStorage, is_asked: bool) {
     let bytes_per_s = if is_asked { ASKED_BYTES_PER_S } else { BYTES_PER_S };
     let fsck = &storage.fsck;
@@ -84,7 +85,8 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
     fsck.done.store(number, Ordering::SeqCst);
 }
 
-/// Checks recorded damage again and repairs it. Returns false if a repair failed.
+/// Checks the segments that are marked as corrupt again and repairs them. Returns `false` if any
+/// repair failed.
 async fn repair_all(storage: &AuditStorage) -> bool {
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: ASKED_BYTES_PER_S };
     let mut is_whole = true;
@@ -115,7 +117,7 @@ async fn try_repair(
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
         }
         Err(why) => {
-            tracing::warn!(partition = %store.log().group, first, why, "a damaged segment cannot be repaired yet")
+            tracing::warn!(partition = %store.log().group, first, why, "failed to repair a corrupt segment; will retry")
         }
     }
     after_repair.is_ok()
@@ -130,7 +132,7 @@ impl FsckRequestV1 {
     }
 }
 
-/// State of this node's segments.
+/// Returns the scrubber's progress and the corrupt or missing segments on this node.
 pub fn report(storage: &AuditStorage) -> FsckNode {
     let fsck = &storage.fsck;
     let mut segments = 0;
@@ -173,7 +175,7 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
     }
 }
 
-/// State of all nodes' segments. With `begin`, starts a new pass on every node.
+/// Collects the scrubber status of all nodes. If `begin` is set, every node also starts a new pass.
 pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
     let (answers, missing_nodes) = storage.rpc.gather(&FsckRequestV1 { begin }, TIMEOUT).await;
     let nodes: Vec<FsckNode> = answers.into_values().collect();
@@ -182,15 +184,14 @@ pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
 }
 
 impl RecordsRequestV1 {
-    /// Answers another replica's request for records from this node's own copy, as many as fit into
-    /// one answer.
+    /// Returns records from the local replica to another replica, as many as fit into one response.
     pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> Option<LeavesV1> {
         let store = storage.replicas.audit(GroupId(self.group)).filter(|store| store.log().era == self.era)?;
         let count = self.count.min(nethical_audit::tree::TILE_LEAVES);
         let mut records = store.read_within(self.from, count, RECORDS_BYTES_MAX).await.ok()?;
         if let Some((leaf, body)) = records.first_mut().filter(|_| buggify!("repair.other-bytes")) {
-            // Simulates a faulty node that changes records. The receiver must notice this in leaves
-            // and bodies.
+            // Simulate a faulty node that alters records. The receiver must detect the change in
+            // both leaves and bodies.
             let changed = if self.from.is_multiple_of(2) || body.is_empty() { leaf } else { body };
             changed[0] ^= 1;
         }

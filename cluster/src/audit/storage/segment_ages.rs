@@ -1,10 +1,10 @@
-//! Computes the age at which a segment moves to the next tier, from the node's settings and the
-//! tenants' own ones.
+//! Computes the age at which a segment moves to the next storage tier, from the node's settings and
+//! per-tenant overrides.
 //!
-//! A segment contains records of many tenants and moves as a whole. It therefore stays as long as
-//! any of its tenants requires. There is one exception: expired bodies can be dropped only in the
-//! warm tier, so the segment moves there at the latest when the first tenant's bodies expire. If
-//! the tenants of a segment are unknown, the settings of all tenants count.
+//! A segment contains records of many tenants and moves as a unit, so it stays in a tier for as
+//! long as any of its tenants requires. There is one exception. Expired bodies can only be dropped
+//! in the warm tier, so a segment moves there no later than when the bodies of any of its tenants
+//! expire. If the tenants of a segment are unknown, the settings of all tenants apply.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use crate::audit::storage::AuditStorage;
 use crate::rules::view::ControlView;
 use crate::runtime::options::Options;
 
-/// A node's ages for the cold and archive tiers, in nanoseconds of log time. `None` disables a
-/// tier.
+/// The ages at which this node moves segments to the cold and archive tiers, in nanoseconds of log
+/// time. `None` disables a tier.
 ///
-/// Both tiers keep a segment's file in the object store only. They differ in what stays on the
-/// node: a cold segment keeps its text index, and a segment in the archive tier does not.
+/// In both tiers, the segment file exists only in the object store. The difference is that the node
+/// keeps the text index of a cold segment, but not of an archived segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectStoreAges {
     /// Age at which a segment becomes cold.
@@ -40,25 +40,25 @@ impl ObjectStoreAges {
         }
     }
 
-    /// Age at which a segment leaves the node's disk, unless its tenants have their own ages.
-    /// `None` if both tiers are disabled.
+    /// Returns the age at which a segment is removed from the local disk, unless its tenants
+    /// override that age. Returns `None` if both tiers are disabled.
     pub fn offload_ns(self) -> Option<u64> {
         self.cold_ns.into_iter().chain(self.archive_ns).min()
     }
 
-    /// A segment in the object store is in the archive tier if its newest leaf is older than the
-    /// returned log time.
+    /// Returns the cutoff for the archive tier. An offloaded segment is in the archive tier if its
+    /// newest leaf is older than this log time.
     pub fn archive_before_ns(self, now_ns: u64) -> u64 {
         self.archive_ns.map_or(0, |age_ns| now_ns.saturating_sub(age_ns))
     }
 }
 
-/// Ages for one tier in nanoseconds of log time, as known to a node at one moment.
+/// A snapshot of the ages at which segments leave one tier, in nanoseconds of log time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ages {
-    /// Age for tenants without their own setting.
+    /// The age for tenants without an override.
     default_ns: u64,
-    /// Ages of tenants with their own settings, by their key in the search index.
+    /// Per-tenant overrides, keyed by the tenant's key in the search index.
     own: BTreeMap<u64, Wanted>,
 }
 
@@ -66,12 +66,13 @@ pub struct Ages {
 struct Wanted {
     /// Minimum age before the records may move.
     stay_ns: u64,
-    /// Age at which the records must move, whatever other tenants require.
+    /// Age at which the records must move, even if other tenants in the segment require a longer
+    /// stay.
     go_ns: u64,
 }
 
 impl Ages {
-    /// Ages at which segments leave the hot tier.
+    /// Returns the ages at which segments leave the hot tier.
     pub fn hot(view: &ControlView, default_ns: u64) -> Self {
         let wanted = view.tenants().map(|tenant| {
             let stay_ns = tenant.tier_ages().hot.map_or(default_ns, |age| age.ns());
@@ -80,7 +81,7 @@ impl Ages {
         Self::of(default_ns, wanted)
     }
 
-    /// Ages at which segments leave the nodes' disks.
+    /// Returns the ages at which segments leave the warm tier and are removed from the local disk.
     pub fn warm(view: &ControlView, default_ns: u64) -> Self {
         let stay_ns = |ages: TierAges| ages.warm.map_or(default_ns, |age| age.ns());
         let wanted = view.tenants().map(|tenant| (key_of(tenant.id), stay_ns(tenant.tier_ages()), u64::MAX));
@@ -93,13 +94,13 @@ impl Ages {
         Self { default_ns, own }
     }
 
-    /// Smallest possible age. Younger segments are never due.
+    /// Returns the lowest age at which any segment can be due to move.
     pub fn least_ns(&self) -> u64 {
         self.own.values().map(|own| own.stay_ns.min(own.go_ns)).fold(self.default_ns, u64::min)
     }
 
-    /// Age at which a segment with these tenants must move. `None` means that the tenants are
-    /// unknown.
+    /// Returns the age at which a segment with records of `tenants` is due to move. Pass `None` if
+    /// the segment's tenants are unknown.
     pub fn due_ns(&self, tenants: Option<&[u64]>) -> u64 {
         let default = Wanted { stay_ns: self.default_ns, go_ns: u64::MAX };
         let wanted: Vec<&Wanted> = match tenants {
@@ -110,7 +111,7 @@ impl Ages {
         wanted.iter().map(|wanted| wanted.go_ns).fold(stay_ns, u64::min)
     }
 
-    /// Selects the segments that are due at a log time.
+    /// Returns the `segments` that are due to move at log time `now_ns`.
     pub async fn due(
         &self,
         storage: &AuditStorage,
@@ -122,7 +123,7 @@ impl Ages {
         for segment in segments {
             let age_ns = match self.own.is_empty() {
                 true => self.default_ns,
-                // An unreadable index counts as unknown tenants.
+                // If the search index cannot be read, treat the segment's tenants as unknown.
                 false => self.due_ns(
                     store.tenants_in(&storage.reader.index_cache, segment.first).await.ok().flatten().as_deref(),
                 ),
@@ -163,26 +164,26 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_waits_for_the_tenant_that_wants_its_records_to_stay_longest() {
+    fn a_segment_moves_at_the_highest_age_among_its_tenants() {
         let ages = ages();
         assert_eq!(ages.due_ns(Some(&[1])), 10);
-        assert_eq!(ages.due_ns(Some(&[1, 4])), 30, "one that has said nothing has the node's");
-        assert_eq!(ages.due_ns(Some(&[1, 9])), 30, "and so has one that is not known yet");
+        assert_eq!(ages.due_ns(Some(&[1, 4])), 30, "a tenant without an override uses the node's setting");
+        assert_eq!(ages.due_ns(Some(&[1, 9])), 30, "an unknown tenant uses the node's setting");
         assert_eq!(ages.due_ns(Some(&[1, 2])), u64::MAX);
         assert_eq!(ages.due_ns(Some(&[])), 30, "records of no tenant");
     }
 
     #[test]
-    fn and_for_no_longer_than_the_one_whose_bodies_expire_first() {
+    fn a_segment_moves_no_later_than_the_shortest_retention_among_its_tenants() {
         let ages = ages();
         assert_eq!(ages.due_ns(Some(&[3])), 20);
         assert_eq!(ages.due_ns(Some(&[2, 3])), 20);
-        assert_eq!(ages.due_ns(None), 20, "of all tenants, where nobody knows");
+        assert_eq!(ages.due_ns(None), 20, "the settings of all tenants apply if the tenants are unknown");
         assert_eq!(ages.least_ns(), 10);
     }
 
     #[test]
-    fn where_nobody_has_said_anything_the_nodes_setting_is_all_there_is() {
+    fn the_node_setting_applies_if_no_tenant_overrides_it() {
         let ages = Ages::of(30, [(1, 30, u64::MAX), (2, 30, 30)].into_iter());
         assert!(ages.own.is_empty());
         assert_eq!((ages.least_ns(), ages.due_ns(None), ages.due_ns(Some(&[1, 2]))), (30, 30, 30));

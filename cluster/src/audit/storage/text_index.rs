@@ -1,12 +1,13 @@
-//! Maintains text indexes: indexes closed segments for tenants that enabled text search, and
-//! removes words that nobody may read any more.
+//! Maintains the full-text indexes. It indexes closed segments for tenants that have enabled text
+//! search, and removes the words of erased and expired bodies.
 //!
-//! An erasure is complete on a node only after no index file contains words of the subject. Old
-//! key-encryption keys are destroyed after that ([`is_clean`]). Words of expired bodies are removed
-//! later, like the bodies. Searches never wait for an index; without one, bodies are decrypted one
-//! by one.
+//! An erasure is complete on a node only when no index file contains words of the erased data
+//! subject ([`is_clean`]). The old key-encryption keys are destroyed only after that. The words of
+//! expired bodies are removed lazily, like the bodies themselves. A search never waits for an
+//! index: if there is none, it decrypts the bodies one by one.
 //!
-//! Hot, warm and cold segments have an index. It is removed when the segment enters the archive tier.
+//! Hot, warm and cold segments have an index. The index is removed when the segment enters the
+//! archive tier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,23 +35,24 @@ use crate::audit::storage::segment_ages::ObjectStoreAges;
 use crate::audit::storage::{AuditStorage, READ_LEAVES, read_batch};
 use crate::decide::replica::PartitionReplica;
 
-/// Number of bodies indexed since the start.
+/// Metric: the number of bodies indexed since the node started.
 pub const INDEXED_TOTAL: &str = "nethical_audit_text_indexed_total";
-/// Number of failed attempts to index a segment since the start.
+/// Metric: the number of failed indexing attempts since the node started.
 pub const FAILED_TOTAL: &str = "nethical_audit_text_failed_total";
-/// Bytes of all text indexes on this node.
+/// Metric: the total size of the text indexes on this node, in bytes.
 pub const BYTES: &str = "nethical_audit_text_bytes";
 
-/// Interval between two rounds, in milliseconds.
+/// Interval between indexing rounds, in milliseconds.
 const EVERY_MS: u64 = 30 * 1_000;
-/// Number of rounds for which a replica pauses after a failure.
+/// Number of rounds for which a replica is skipped after an indexing failure.
 const BACKOFF_ROUNDS: u32 = 10;
-/// Maximum bytes read from segments per second.
+/// Maximum rate at which segments are read, in bytes per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
-/// Interval between checks for erased words.
+/// How often to check whether an index contains words of erased data subjects.
 const CLEAN_EVERY: Duration = Duration::from_millis(500);
 
-/// A body to be indexed: its place, its leaf, the keys that it needs and its plaintext.
+/// A body to be indexed: its position in the segment, its leaf, the ids of its keys and its
+/// plaintext.
 type Opened = (u32, LeafV1, BodyKeyIds, Vec<u8>);
 
 struct Indexer<'a> {
@@ -60,7 +62,7 @@ struct Indexer<'a> {
     state: Arc<TextState>,
 }
 
-/// Runs the maintenance until the node stops.
+/// Builds and prunes the text indexes of this node's partitions. Runs until the node stops.
 pub async fn run(storage: Arc<AuditStorage>) {
     let clock = storage.env.clock.clone();
     let every = Duration::from_millis(probe::knob("text.every-ms", EVERY_MS));
@@ -75,7 +77,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
             }
             if let Err(why) = Indexer::of(&storage, &replica).reconcile().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %replica.group.id(), %why, "a text index could not be made; it is tried again");
+                tracing::warn!(partition = %replica.group.id(), %why, "failed to build a text index; will retry");
                 *left = BACKOFF_ROUNDS;
             }
         }
@@ -92,21 +94,25 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
-/// Keeps a replica's index files free of erased words until the replica is retired.
+/// Continuously removes the words of erased data subjects from a replica's index files. Runs until
+/// the replica is retired.
 pub async fn run_purge(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         if let Err(why) = purge(&storage, &replica).await {
-            tracing::warn!(partition = %replica.group.id(), %why, "erased words are still in text indexes; it is tried again");
+            tracing::warn!(
+                partition = %replica.group.id(), %why,
+                "failed to remove erased data from text indexes; will retry"
+            );
         }
         storage.env.clock.tick(CLEAN_EVERY).await;
     }
 }
 
-/// Removes erased subjects from all indexes of a replica. On return, no readable file contains
-/// their words.
+/// Removes erased data subjects from all indexes of a replica. On success, no readable file
+/// contains their words.
 ///
 /// # Errors
-/// Fails if the disk fails. Some files may then still contain such words.
+/// Fails on a disk error. Some files may then still contain erased words.
 async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(), Failure> {
     if is_clean(storage, replica) {
         return Ok(());
@@ -124,7 +130,8 @@ async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(),
     Ok(())
 }
 
-/// True if no index file contains words of subjects that are erased in the replica's state.
+/// Returns `true` if the replica's index files have been purged of every erasure that the replica
+/// has applied.
 pub fn is_clean(storage: &AuditStorage, replica: &PartitionReplica) -> bool {
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
     *storage.reader.texts.state(replica.store.log()).clean.lock() >= Some(erased)
@@ -144,8 +151,8 @@ impl<'a> Indexer<'a> {
         RateLimit { clock: &*self.storage.env.clock, bytes_per_s: BYTES_PER_S }
     }
 
-    /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
-    /// one segment does not stop the others.
+    /// Brings the replica's indexes up to date by pruning existing indexes and then building
+    /// missing ones. A failure in one segment does not stop the work on the other segments.
     async fn reconcile(&self) -> Result<(), Failure> {
         let log = self.replica.store.log();
         let mut came = Ok(());
@@ -160,29 +167,33 @@ impl<'a> Indexer<'a> {
         came
     }
 
-    /// The hot, warm and cold segments, each as its first leaf and the index after its last.
+    /// Returns the leaf index range of each hot, warm and cold segment. The end of a range is
+    /// exclusive.
     fn indexable_segments(&self) -> Vec<(u64, u64)> {
         let store = &self.replica.store;
         let now_ns = self.replica.machine.lock().ledger.now_ns();
         let archive_before_ns = ObjectStoreAges::of(&self.storage.options).archive_before_ns(now_ns);
 
-        // Segments on the disk come first, so that an unreachable object store does not delay them.
+        // Local segments come first, so that an unreachable object store does not delay their
+        // indexing.
         let mut segments = store.whole_segments();
         let cold = store.offloaded_segments().into_iter().filter(|segment| segment.last_ns >= archive_before_ns);
         segments.extend(cold.map(|segment| (segment.first, segment.next)));
         segments
     }
 
-    /// Tenants with text search. `None` if this replica cannot judge which subjects are erased: it
-    /// is retired, or its applied state is older than its stored segments.
+    /// Returns the tenants that have enabled text search.
+    ///
+    /// Returns `None` if this replica cannot tell which data subjects are erased, because it is
+    /// retired or its applied state lags behind its stored segments.
     fn wanted(&self) -> Option<BTreeSet<KeyedId>> {
         let view = self.storage.rules.view();
         let is_current = self.replica.machine.lock().tree().0 >= self.replica.store.stored().0;
         (view.revision().0 > 0 && is_current && !self.replica.has_retired()).then(|| view.text_tenants())
     }
 
-    /// Removes an index that no tenant needs or that covers another range. Otherwise removes
-    /// outdated words from it.
+    /// Deletes a segment's index if no tenant needs it or if its leaf range no longer matches the
+    /// segment. Otherwise removes outdated words from the index.
     async fn prune(&self, first: u64, next: Option<u64>) -> Result<(), Failure> {
         let _alone = self.state.alone.lock().await;
         let Some(wanted) = self.wanted() else { return Ok(()) };
@@ -203,7 +214,7 @@ impl<'a> Indexer<'a> {
         }
     }
 
-    /// Creates a segment's index from its bodies.
+    /// Builds a segment's index from the bodies that belong to `tenants`.
     async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         sometimes!(self.replica.store.is_offloaded(first), "a cold segment was read for its text index");
@@ -223,23 +234,24 @@ impl<'a> Indexer<'a> {
                 builder.add(docs_of(opened)?)?;
                 Ok::<_, Failure>(builder)
             });
-            builder = added.await.ok_or("reading bodies did not end")??;
+            builder = added.await.ok_or("the task that indexes bodies did not complete")??;
             at += found.len() as u64;
             rate_limit.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
         let made = run_blocking(&*self.storage.env.blocking_pool, move || builder.finish()).await;
-        let index = made.ok_or("indexing it did not end")??;
+        let index = made.ok_or("the task that builds the text index did not complete")??;
         let indexed = index.len() as u64;
         self.put(first, IndexCoverage { next, tenants }, index).await?;
         self.state.swept.note(first, &rule);
-        // A subject may have been erased meanwhile.
+        // A data subject may have been erased while the index was being built.
         self.remove_erased(first).await?;
         metrics::counter!(INDEXED_TOTAL).increment(indexed);
         sometimes!(indexed > 0, "bodies of a segment were indexed");
         Ok(())
     }
 
-    /// Decrypts a body if it may be indexed.
+    /// Decrypts a body for indexing. Returns `None` if there is no encrypted body, if it is erased
+    /// or expired, or if its tenant is not in `tenants`.
     fn open(
         &self,
         rule: &Rule,
@@ -258,14 +270,15 @@ impl<'a> Indexer<'a> {
             if self.is_erased(&leaf, of) {
                 return Ok(None);
             }
-            return Err(format!("the keys of leaf {} are not known here yet", leaf.leaf_index).into());
+            return Err(format!("this node does not have the keys for leaf {} yet", leaf.leaf_index).into());
         };
         let opened = body::open(&keys, stored);
         let (opened_body, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         Ok(Some((leaf, of, opened_body)))
     }
 
-    /// Removes tenants that disabled text search, and bodies that expired since the last check.
+    /// Removes two kinds of bodies from an index: bodies of tenants that have disabled text search,
+    /// and bodies that have expired since the last sweep.
     async fn sweep(&self, first: u64, covers: IndexCoverage, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let is_swept = self.state.swept.is_checked(first, &rule);
@@ -278,7 +291,8 @@ impl<'a> Indexer<'a> {
         for tenant in covers.tenants.difference(wanted) {
             dead |= index.of_tenant(*tenant)?;
         }
-        // Reading a cold segment costs a download, which its stub can often show to be unnecessary.
+        // Reading a cold segment requires a download. Skip it if the local stub shows that no body
+        // has expired.
         if !is_swept && !self.replica.store.is_offloaded_and_retained(first, &rule) {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
         }
@@ -290,7 +304,7 @@ impl<'a> Indexer<'a> {
         Ok(())
     }
 
-    /// Places of bodies that may be dropped according to their leaves.
+    /// Returns the positions of the indexed bodies that have expired or been erased.
     async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, Failure> {
         let rate_limit = self.rate_limit();
         let mut dead = RoaringBitmap::new();
@@ -319,19 +333,22 @@ impl<'a> Indexer<'a> {
         Ok(is_kept || (rule.may_drop(&leaf, Some(of)).is_none() && !self.is_erased(&leaf, of)))
     }
 
-    /// True if a key of the body is destroyed. A key that is missing from the state may still
-    /// arrive and does not count.
+    /// Returns `true` if one of the body's keys has been destroyed. A key that is merely absent
+    /// from the ledger is not treated as destroyed, because it may still arrive.
     fn is_erased(&self, leaf: &LeafV1, of: BodyKeyIds) -> bool {
         let machine = self.replica.machine.lock();
         let is_gone = |(id, generation): (SubjectId, u32)| generation < machine.ledger.subjects().key(&id).0;
         subjects_of(leaf, of).into_iter().any(is_gone)
     }
 
-    /// Removes bodies whose keys are destroyed. If this fails, removes the whole index, which can
-    /// be rebuilt.
+    /// Removes the bodies of erased data subjects from a segment's index. If that fails, the whole
+    /// index is deleted, since it can be rebuilt.
     async fn remove_erased(&self, first: u64) -> Result<(), Failure> {
         let Err(why) = self.try_remove_erased(first).await else { return Ok(()) };
-        tracing::warn!(partition = %self.replica.group.id(), first, %why, "a text index is removed: erased words could not be taken out");
+        tracing::warn!(
+            partition = %self.replica.group.id(), first, %why,
+            "failed to remove erased data from a text index; deleting the index"
+        );
         Ok(self.texts.remove(self.key(first)).await?)
     }
 
@@ -362,7 +379,7 @@ impl<'a> Indexer<'a> {
         dead: RoaringBitmap,
     ) -> Result<(), Failure> {
         let left = run_blocking(&*self.storage.env.blocking_pool, move || index.without(&dead)).await;
-        let left = left.ok_or("rebuilding it did not end")??;
+        let left = left.ok_or("the task that rebuilds the text index did not complete")??;
         self.put(first, covers, left).await
     }
 
@@ -381,12 +398,14 @@ fn docs_of(opened: Vec<Opened>) -> Result<Vec<Doc>, Failure> {
     opened.into_iter().filter_map(|opened| doc(opened).transpose()).collect()
 }
 
-/// Encodes a subject's key for the index: tenant 16, subject 16, generation 4 bytes.
+/// Encodes the identity of a data subject's key for the index: 16 bytes of tenant id, 16 bytes of
+/// subject id and 4 bytes of key generation.
 fn subject_bytes(id: &SubjectId, generation: u32) -> Vec<u8> {
     [&id.tenant.0[..], &id.subject.0, &generation.to_le_bytes()].concat()
 }
 
-/// Keys that a body needs: the agent's, and that of the person whom it concerns.
+/// Returns the data subject and key generation of each key that a body needs: the agent's key, and
+/// the person's key if the body concerns a person.
 fn subjects_of(leaf: &LeafV1, of: BodyKeyIds) -> Vec<(SubjectId, u32)> {
     let Some((_, tenant, agent)) = leaf.event.agent() else { return Vec::new() };
     let id = |subject: KeyedId| SubjectId { tenant, subject };
@@ -394,7 +413,7 @@ fn subjects_of(leaf: &LeafV1, of: BodyKeyIds) -> Vec<(SubjectId, u32)> {
     [(id(agent), of.generation)].into_iter().chain(person).collect()
 }
 
-/// Reverses `subject_bytes`. `None` if the bytes are invalid.
+/// Decodes the output of `subject_bytes`. Returns `None` if the bytes are invalid.
 pub fn read_subject(bytes: &[u8]) -> Option<(SubjectId, u32)> {
     let mut reader = Reader::new(bytes);
     let tenant = KeyedId(reader.array()?);
@@ -408,7 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_reads_back() {
+    fn an_encoded_subject_round_trips() {
         let tenant = KeyedId([1; 16]);
         let agent = KeyedId([2; 16]);
         let id = SubjectId { tenant, subject: agent };

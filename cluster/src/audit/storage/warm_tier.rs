@@ -1,10 +1,11 @@
-//! The warm tier: moves old closed audit segments there, and rewrites them when bodies may be
-//! dropped. Also reports the state of all tiers. One task per node handles one segment at a time,
-//! at a bounded rate.
+//! Moves old closed audit segments to the warm tier, and rewrites warm segments to drop erased or
+//! expired bodies. It also reports the status of all tiers. One task per node processes one segment
+//! at a time, at a limited rate.
 //!
-//! A failure is logged, shown in the status and retried later. It never delays sealing or
-//! decisions. [`nethical_audit_store::warm`] moves the segments, and [`Rule`] decides which bodies
-//! may be dropped. The cluster log always stays hot, because it is short and has no log time.
+//! A failure is logged, shown in the status and retried later. It never delays decisions or the
+//! sealing of segments. [`nethical_audit_store::warm`] performs the move, and [`Rule`] decides
+//! which bodies may be dropped. The cluster log always stays in the hot tier, because it is short
+//! and has no log time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,32 +25,33 @@ use crate::audit::storage::segment_ages::{Ages, ObjectStoreAges};
 
 pub use nethical_audit_store::drop_rule::Rule;
 
-/// Bytes of a tier's files on this node.
+/// Metric: the total size of the segment files on this node, in bytes, by tier.
 pub const TIER_BYTES: &str = "nethical_audit_tier_bytes";
-/// Number of closed segments of a tier on this node.
+/// Metric: the number of closed segments on this node, by tier.
 pub const TIER_SEGMENTS: &str = "nethical_audit_tier_segments";
 
-/// Interval between two rounds, in milliseconds.
+/// Interval between maintenance rounds, in milliseconds.
 const EVERY_MS: u64 = 60 * 1_000;
-/// Number of rounds for which a log pauses after a failed move.
+/// Number of rounds for which a log is skipped after a failed move.
 const BACKOFF_ROUNDS: u32 = 10;
-/// Maximum bytes read and written per second.
+/// Maximum rate of reads and writes, in bytes per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
-/// Time limit for another node's answer.
+/// Timeout for a status request to another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of failed moves in one answer.
+/// Maximum number of failed moves listed in one response.
 const FAILED_MAX: usize = 100;
 
 fn interval() -> Duration {
     Duration::from_millis(probe::knob("warm.every-ms", EVERY_MS))
 }
 
-/// Longest pause between two rounds over a log, which is the one after a failed move.
+/// Returns the longest interval between two maintenance rounds for a log, which occurs after a
+/// failed move.
 pub fn pause_max() -> Duration {
     interval() * (BACKOFF_ROUNDS + 1)
 }
 
-/// Runs the moves until the node stops.
+/// Periodically moves and rewrites the segments of this node's logs. Runs until the node stops.
 pub async fn run(storage: Arc<AuditStorage>) {
     let clock = storage.env.clock.clone();
     let every = interval();
@@ -68,7 +70,8 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
-/// Does all due work for a log. Returns false after a failure.
+/// Moves or rewrites all segments of a log that are due. Stops and returns `false` at the first
+/// failure.
 async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     let Some(old) = old(storage, store).await else { return true };
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
@@ -76,12 +79,18 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     for first in old.into_iter().chain(store.unswept(&rule)) {
         match store.maintain(first, &rule, &rate_limit).await {
             Ok(Some(moved)) => {
-                tracing::info!(partition = %store.log().group, first, dropped = moved.dropped, "an audit segment is warm");
+                tracing::info!(
+                    partition = %store.log().group, first, dropped = moved.dropped,
+                    "wrote a warm audit segment"
+                );
             }
             Ok(None) => {}
             Err(why) => {
                 metrics::counter!(MOVES_FAILED_TOTAL).increment(1);
-                tracing::error!(partition = %store.log().group, first, why, "an audit segment could not be moved; it is tried again");
+                tracing::error!(
+                    partition = %store.log().group, first, why,
+                    "failed to move an audit segment to the warm tier; will retry"
+                );
                 return false;
             }
         }
@@ -89,8 +98,11 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     true
 }
 
-/// First leaves of the hot segments that are old enough to move. Empty if moving is disabled, as
-/// warm segments must still be rewritten. `None` if the log has no log time.
+/// Returns the first leaf index of each hot segment that is old enough to move, or `None` if the
+/// log has no log time.
+///
+/// If moving is disabled, the result is an empty list rather than `None`, because existing warm
+/// segments must still be rewritten.
 async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
     let after_ms = probe::knob("warm.after-ms", storage.options.warm_after_s.saturating_mul(1_000));
     let replica = storage.replicas.partition(store.log().group)?;
@@ -111,7 +123,7 @@ fn publish_metrics(storage: &AuditStorage) {
     }
 }
 
-/// Adds up the tiers of all logs on this node.
+/// Computes the totals per tier over all logs on this node.
 fn tiers_of(storage: &AuditStorage) -> Tiers {
     let ages = ObjectStoreAges::of(&storage.options);
     let mut tiers = Tiers::default();
@@ -129,7 +141,7 @@ impl TiersRequestV1 {
     }
 }
 
-/// State of this node's tiers.
+/// Returns the status of this node's tiers.
 fn report(storage: &AuditStorage) -> TierList {
     let Tiers { hot, warm, cold, archive, under_way, failed } = tiers_of(storage);
     let node = storage.options.node.0;
@@ -151,7 +163,7 @@ fn report(storage: &AuditStorage) -> TierList {
     TierList { tiers, under_way, failed, kept_on_nodes, missing_nodes: Vec::new() }
 }
 
-/// State of all nodes' tiers.
+/// Collects the tier status of all nodes.
 pub async fn list(storage: Arc<AuditStorage>) -> TierList {
     let (answers, missing_nodes) = storage.rpc.gather(&TiersRequestV1 {}, TIMEOUT).await;
     let mut list = TierList { missing_nodes, ..TierList::default() };

@@ -1,4 +1,5 @@
-//! Lists issuers of tokens with the state of their keys, and waits for these keys.
+//! Lists OIDC token issuers with the status of their signing keys, and lets authentication wait for
+//! those keys.
 
 use std::time::Duration;
 
@@ -12,10 +13,11 @@ use crate::auth::Auth;
 use crate::auth::credentials::identify;
 use crate::auth::tokens::jwt;
 
-/// Maximum wait of a caller for its issuer's keys.
+/// Maximum time that a caller waits for the signing keys of its token's issuer.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The caller that a credential proves. Waits a moment if its issuer is being asked for keys.
+/// Authenticates a credential and returns the caller. Waits up to 3 seconds if the signing keys of
+/// the token's issuer are still being fetched.
 pub async fn identify_or_wait(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
     let clock = &auth.env.clock;
     let until = clock.now() + KEYS_TIMEOUT;
@@ -30,7 +32,7 @@ pub async fn identify_or_wait(auth: &Auth, proof: &Proof) -> Result<Caller, Prob
     }
 }
 
-/// All issuers in order of name.
+/// Lists all issuers, sorted by name.
 pub fn list(auth: &Auth) -> IssuerList {
     let view = auth.rules.view();
     let issuers = view.issuers().all().map(|issuer| {
@@ -42,7 +44,7 @@ pub fn list(auth: &Auth) -> IssuerList {
     IssuerList { issuers: issuers.collect() }
 }
 
-/// Issuers at which people can log in.
+/// Lists the issuers that users can log in with, which are those that have a client id.
 pub fn offers(auth: &Auth) -> LoginProviderList {
     let view = auth.rules.view();
     let offers = view.issuers().all().filter(|issuer| !issuer.spec.client_id.is_empty()).map(|issuer| {
@@ -52,7 +54,8 @@ pub fn offers(auth: &Auth) -> LoginProviderList {
     LoginProviderList { issuers: offers.collect() }
 }
 
-/// Refuses a key set without a usable key, which would admit nobody.
+/// Validates an issuer's inline key set (JWKS). A set without a usable key is refused, because no
+/// token could be verified with it.
 pub fn check(spec: &IssuerSpec) -> Result<(), Problem> {
     let is_given = !spec.jwks.is_empty();
     let why = is_given.then(|| jwt::keys_of(spec.jwks.as_bytes()).err()).flatten();

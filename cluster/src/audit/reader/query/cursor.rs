@@ -1,10 +1,17 @@
-//! Cursor of a page: the position reached in each group. Opaque to clients and validated when it
-//! comes back.
+//! The pagination cursor, which records the position that a query has reached in each group. It is
+//! opaque to clients, and is validated when a client sends it back.
 //!
-//! Format: version 1 or 2; 0 for newest first or 1 for oldest first; u32 checksum of the query; in
-//! version 2 the earliest wanted log time, not 0; a count; number and position of each group,
-//! ascending; CRC-32C of everything before. Numbers are LEB128, except the two checksums. The text
-//! form is base64url.
+//! The text form is the base64url encoding of these fields:
+//!
+//! 1. The version, 1 or 2.
+//! 2. The sort order: 0 for newest first, 1 for oldest first.
+//! 3. The `u32` checksum of the query.
+//! 4. In version 2 only, the earliest log time to return, which must not be 0.
+//! 5. The number of groups.
+//! 6. The id and position of each group, in ascending order of id.
+//! 7. The CRC-32C of all preceding bytes.
+//!
+//! All numbers except the two checksums are encoded as LEB128.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +20,22 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 const VERSION: u8 = 1;
 const VERSION_SINCE: u8 = 2;
-/// Maximum number of groups in a cursor. With the largest numbers, it then has 20 KB.
+/// Maximum number of groups in a cursor. In the worst case, such a cursor is 20 KB long.
 const GROUPS_MAX: u64 = 1_024;
-/// Maximum length of the text form.
+/// Maximum length of an encoded cursor, in bytes.
 const TEXT_MAX: usize = 32 * 1024;
 
-/// Positions by group, each like `Search::from`.
+/// The position of a query in each group. A position has the same meaning as `Search::from`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor {
-    /// True for oldest first.
+    /// `true` if the query returns the oldest entries first.
     pub(super) ascending: bool,
     /// CRC-32C of the query.
     pub(super) query_hash: u32,
-    /// Earliest wanted log time, in addition to the query's own limits. 0 means none.
+    /// The earliest log time to return, applied in addition to the query's time range. 0 means no
+    /// restriction.
     pub(super) since_ns: u64,
-    /// Position of each group that has one.
+    /// The position in each group. A group that is absent is searched from the start.
     pub(super) positions: BTreeMap<u32, u64>,
 }
 
@@ -49,7 +57,7 @@ impl Cursor {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Decodes a client's cursor. `None` if it is invalid.
+    /// Decodes a cursor sent by a client. Returns `None` if it is invalid.
     pub(super) fn parse(text: &str) -> Option<Self> {
         if text.len() > TEXT_MAX {
             return None;
@@ -79,9 +87,9 @@ impl Cursor {
         rest.is_empty().then_some(Self { ascending: *ascending == 1, query_hash, since_ns, positions })
     }
 
-    /// Cursors after each of the given entries, which are (group, leaf index) with the oldest
-    /// first. A group without an entry so far keeps its position, so that none of its entries is
-    /// skipped.
+    /// Returns one cursor per entry, each pointing just past that entry. `entries` yields pairs of
+    /// group and leaf index, oldest first. A group keeps its position until one of its entries
+    /// appears, so that none of its entries is skipped.
     pub(super) fn after_each(&self, entries: impl Iterator<Item = (u32, u64)>) -> Vec<String> {
         let mut at = self.clone();
         let mut step = |(group, leaf_index): (u32, u64)| {
@@ -125,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_cursor_reads_back_as_given_and_a_changed_one_is_refused(
+        fn a_cursor_round_trips_and_a_modified_cursor_is_rejected(
             ascending: bool, query_hash: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
             at in any::<prop::sample::Index>(),
         ) {
@@ -139,7 +147,7 @@ mod tests {
         }
 
         #[test]
-        fn the_cursor_behind_an_entry_is_where_it_was_asked_from_but_for_what_was_given(
+        fn the_cursor_after_an_entry_advances_only_past_the_returned_entries(
             given in prop::collection::vec((2u32..6, 0u64..9), 1..20), before in prop::collection::btree_map(2u32..8, 0u64..9, 0..5),
         ) {
             let begun = Cursor { ascending: true, query_hash: 7, since_ns: 5, positions: before.clone() };
@@ -154,7 +162,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_it_panic(text in ".{0,200}") {
+        fn parsing_arbitrary_text_never_panics(text in ".{0,200}") {
             let _ = Cursor::parse(&text);
         }
     }

@@ -1,8 +1,10 @@
-//! Merges the results of many groups into one page, and computes the next position of each group.
+//! Merges the search results of several groups into one page, and computes the next position in
+//! each group.
 //!
-//! Within a group, no entry is skipped or repeated, whatever happens between pages: a position is
-//! always that of the first entry not returned yet. Across groups, entries are in order of log time
-//! as far as all replicas have searched. Entries beyond that point wait for the next page.
+//! Within a group, no entry is skipped or repeated, regardless of what happens between pages,
+//! because the position always points to the first entry that has not been returned. Across groups,
+//! entries are ordered by log time up to the time that all replicas have searched. Entries beyond
+//! that time are deferred to the next page.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +13,24 @@ use nethical_audit_store::search::{Hit, SearchResult};
 /// One page of matches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Merged {
-    /// Matches as (group, entry), in order.
+    /// The matching entries in page order, each with its group.
     pub(super) hits: Vec<(u32, Hit)>,
-    /// Next position of each group that answered.
+    /// The position at which the next page starts, for each group that responded.
     pub(super) positions: BTreeMap<u32, u64>,
-    /// True if any group may have more entries.
+    /// `true` if any group may have more entries.
     pub(super) more: bool,
 }
 
-/// Merges the results of groups. Each was asked for `limit` entries.
+/// Merges the search results of several groups into a page of at most `limit` entries. Each group
+/// must have been searched with the same `limit`.
 pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, SearchResult>) -> Merged {
     let mut all = Vec::new();
     for (group, found) in &mut parts {
         let times = rising_times(ascending, found);
         all.extend(found.hits.iter().zip(times).map(|(hit, at_ns)| (at_ns, *group, hit.leaf_index)));
     }
-    // A replica that stopped early, before finding a full page, may have more entries from there
-    // on.
+    // A replica that stopped before it found a full page may have more matches beyond the time that
+    // it reached. The page must not extend past that time.
     let early = parts.values().filter(|found| !found.is_end && found.hits.len() < limit).map(|found| found.reached_ns);
     let horizon = if ascending { early.min() } else { early.max() };
     let is_known = |at_ns: u64| horizon.is_none_or(|at| if ascending { at_ns <= at } else { at_ns >= at });
@@ -51,8 +54,9 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     merged
 }
 
-/// The times by which a group's hits are merged. They rise with the leaves, even if a restore has set
-/// log time back: no entry counts as later than one after it. Corrects `reached_ns` in the same way.
+/// Returns the sort key of each of a group's hits: its log time, lowered where necessary so that
+/// times never decrease with the leaf index. Without this, a restore that set log time back would
+/// reorder the group's entries. `reached_ns` is adjusted in the same way.
 fn rising_times(ascending: bool, found: &mut SearchResult) -> Vec<u64> {
     let mut times: Vec<u64> = found.hits.iter().map(|hit| hit.at_ns).collect();
     let mut earliest_ns = if ascending && !found.is_end { found.reached_ns } else { u64::MAX };

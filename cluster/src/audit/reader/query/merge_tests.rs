@@ -5,10 +5,10 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Logs by group: (log time, matches).
+/// The log of each group. Each leaf is a pair of its log time and whether it matches the query.
 type Logs = BTreeMap<u32, Vec<(u64, bool)>>;
 
-/// Result of a replica that checks at most `budget` leaves.
+/// Simulates the search of a replica that scans at most `budget` leaves.
 fn search(log: &[(u64, bool)], ascending: bool, from: Option<u64>, limit: usize, budget: usize) -> SearchResult {
     let size = log.len() as u64;
     let mut reached = from.unwrap_or(if ascending { 0 } else { size });
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn pages_neither_skip_nor_repeat_while_logs_grow_and_groups_fall_silent(
+    fn pages_neither_skip_nor_repeat_while_logs_grow_and_groups_do_not_respond(
         logs in logs(), ascending: bool, limit in 1usize..9, budget in 1usize..30, grow in 0u64..3, silent in 0u64..7,
     ) {
         let mut grown = logs.clone();
@@ -93,8 +93,8 @@ proptest! {
                 }
             }
         }
-        // Newest first returns the entries that existed when a group was first asked. Oldest first
-        // returns all.
+        // A newest-first query returns the entries that existed when the group was first queried.
+        // An oldest-first query returns all entries.
         let unique: std::collections::BTreeSet<_> = given.iter().copied().collect();
         prop_assert_eq!(unique.len(), given.len(), "an entry came twice");
         for (group, log) in &grown {
@@ -105,15 +105,15 @@ proptest! {
             own.sort_unstable();
             match ascending || before.is_some() {
                 true => prop_assert_eq!(own, wanted),
-                // The results are a contiguous range from the first leaf on, whenever the group was
-                // first asked.
+                // It is unknown when the group first responded, but the results must be a
+                // contiguous range that starts at the first leaf.
                 false => prop_assert_eq!(&own[..], &wanted[..own.len()]),
             }
         }
     }
 
     #[test]
-    fn where_every_replica_looks_to_the_end_all_pages_together_are_in_order_of_time(logs in logs(), ascending: bool, limit in 1usize..9, budget in 4usize..30) {
+    fn entries_are_ordered_by_time_across_pages_if_every_group_responds(logs in logs(), ascending: bool, limit in 1usize..9, budget in 4usize..30) {
         let (mut times, mut positions): (Vec<u64>, BTreeMap<u32, u64>) = Default::default();
         loop {
             let found = |(group, log): (&u32, &Vec<(u64, bool)>)| {

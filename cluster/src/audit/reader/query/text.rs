@@ -1,10 +1,11 @@
-//! Pages of entries whose bodies match a text query. Finds candidates as usual, lets the leaders of
-//! their groups decrypt them, and keeps those that [`TextQuery::matches`] accepts.
+//! Full-text search over the bodies of audit entries. Candidates are found by the regular search,
+//! decrypted by the leaders of their groups, and then filtered with [`TextQuery::matches`].
 //!
-//! Indexes only suggest candidates, so a missing, outdated or damaged index costs time but does not
-//! change the result. Erased and expired bodies are never found. A body that cannot be decrypted
-//! now is returned and marked, never skipped. Each page is bounded in bodies and returns its
-//! position.
+//! Text indexes only narrow down the candidates, so a missing, outdated or corrupt index makes a
+//! search slower but does not change its result. Erased and expired bodies never match. An entry
+//! whose body cannot be decrypted at the moment is returned and marked as unavailable, so that no
+//! match is skipped silently. Each page decrypts a limited number of bodies and returns a cursor to
+//! continue from.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,35 +23,35 @@ use crate::audit::reader::query::{Page, all, malformed, merge, record_of_hit};
 use crate::audit::reader::{StoredRecord, entry};
 use crate::rules::view::ControlView;
 
-/// Number of bodies decrypted at once.
+/// Maximum number of bodies that are decrypted in one batch.
 const OPENED_AT_ONCE: usize = 256;
-/// Time limit for a page. After it, the page returns its current position.
+/// Time limit for building a page. After that, the page is returned with the entries found so far.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of rounds of asking replicas for one page.
+/// Maximum number of times that candidates are fetched from the replicas for one page.
 const ROUNDS_MAX: usize = 16;
 
 /// Parses the text query. The tenant must have enabled text search.
 pub(super) fn query_of(view: &ControlView, query: &EntryQuery) -> Result<Option<TextQuery>, Problem> {
     let Some(text) = &query.text else { return Ok(None) };
-    let Some(name) = &query.tenant else { return Err(malformed("text is searched within a tenant: give both")) };
+    let Some(name) = &query.tenant else { return Err(malformed("text search requires a tenant")) };
     if view.tenant(name).is_some_and(|tenant| !tenant.text_search()) {
-        let hint = format!("`nethical tenant put {name} --text-search on` turns it on");
-        return Err(malformed(format!("tenant {name:?} has no text search; {hint}")));
+        let hint = format!("enable it with `nethical tenant put {name} --text-search on`");
+        return Err(malformed(format!("text search is disabled for tenant {name:?}; {hint}")));
     }
     TextQuery::parse(text).map(Some).map_err(malformed)
 }
 
-/// Result of one round.
+/// The result of checking one set of candidates.
 struct Round {
-    /// Number of checked candidates.
+    /// Number of candidates that were checked.
     judged: usize,
-    /// Places of the matching candidates.
+    /// The positions of the matching candidates in the candidate list.
     matching: Vec<usize>,
-    /// Records that match or could not be checked, with their opened bodies.
+    /// The records that match or could not be checked, each with its decryption result.
     found: Vec<(StoredRecord, Opened)>,
 }
 
-/// Creates one page.
+/// Builds one page of entries whose bodies match `text`.
 pub(super) async fn page(
     reader: &Arc<AuditReader>,
     view: &ControlView,
@@ -71,8 +72,8 @@ pub(super) async fn page(
         whole.missing_partitions = missing_partitions;
         let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
-        // If the page is full before all candidates were checked, groups continue after the last
-        // checked one.
+        // If the page filled up before all candidates were checked, merge again so that the cursor
+        // points just past the last checked candidate.
         let merged = match round.judged < candidates.hits.len() {
             true => merge::merge(cursor.ascending, round.judged, responses),
             false => candidates,
@@ -101,7 +102,7 @@ pub(super) async fn page(
     Ok(whole)
 }
 
-/// Opens candidates in order until `limit` of them match.
+/// Decrypts and checks the candidates in order, until `limit` of them match.
 async fn judge(
     reader: &Arc<AuditReader>,
     hits: &[(u32, nethical_audit_store::search::Hit)],
