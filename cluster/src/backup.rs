@@ -1,9 +1,11 @@
-//! Continuous backup to object stores, and the restore from it (ARCHITECTURE 24).
+//! Continuous backup to object stores, and restore from that backup.
 //!
-//! - [`repository`] has the objects, and [`source`] turns a replica's state into them and back.
-//! - On a running node, [`writer`] writes them, `clearance` compares the disks with them, and
-//!   [`fetch`] reads what the node lacks. [`offload`] removes old segments that the backup has.
-//! - [`offline`] and [`restore`] run in a command, without a node.
+//! - [`repository`] defines the stored objects. [`source`] converts a replica's state to and from
+//!   these objects.
+//! - On a running node, [`writer`] uploads the objects, `clearance` checks that the data directory
+//!   is not older than the backup, and [`fetch`] downloads data that the node is missing.
+//!   [`offload`] removes old audit segments from the local disk once they are in the backup.
+//! - [`offline`] and [`restore`] are used by CLI commands and do not need a running node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,12 +39,13 @@ pub mod status;
 mod term;
 pub mod writer;
 
-/// Interval between two looks at what a starting node waits for.
+/// How often a starting node polls for a restored bootstrap record and for its peers' backup check
+/// results.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Pause after the backup could not give all segments that this node lacks.
+/// Delay before the next attempt if some missing segments could not be fetched from the backup.
 const FETCH_AGAIN: Duration = Duration::from_secs(30);
 
-/// Backs the cluster up.
+/// The state shared by this node's backup tasks and handlers.
 pub struct Backups {
     pub env: Env,
     pub options: Arc<Options>,
@@ -51,16 +54,17 @@ pub struct Backups {
     pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
     pub storage: Arc<AuditStorage>,
-    /// The backup in this node's settings, if there is one.
+    /// The backup repository, or `None` if this node has no backup configured.
     pub repository: Option<Repository>,
-    /// Monotonic time of this node's start.
+    /// The monotonic time at which this node started.
     pub started_at: Duration,
-    /// The last verification. Read while this node leads the control group.
+    /// When the backup was last verified. Only used while this node leads the control group.
     pub verified: Mutex<Verified>,
 }
 
 impl Backups {
-    /// The cluster's bootstrap record, for the tasks of groups.
+    /// Returns the cluster's bootstrap record. Call this only from the task of a Raft group, since
+    /// it panics if the record is not known yet.
     fn record(&self) -> BootstrapRecordV1 {
         BootstrapRecordV1::clone(&self.topology.bootstrap_record().expect("groups start after the record is known"))
     }
@@ -80,7 +84,7 @@ rpcs! {
     181: ProgressRequestV1 => ProgressResponseV1;
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for the backup status and for confirming disks.
 pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
     handlers
         .of(backups)
@@ -88,9 +92,10 @@ pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
         .on(async |backups, _, ConfirmDisks {}| Ok(Confirmed { partitions: clearance::confirm(&backups).await? }));
 }
 
-/// Does all that is not about one leader's term. Runs until the node stops.
+/// Runs the backup work that is not tied to a leader's term, until the node stops.
 ///
-/// Each part has a loop of its own, because any of them may wait long for a store.
+/// Each activity has its own loop, because any of them may block on an object store for a long
+/// time.
 pub async fn run(backups: Arc<Backups>) {
     let (backups, clock) = (&backups, &backups.env.clock);
     let start = async {
@@ -121,7 +126,7 @@ async fn fetch_segments(backups: &Backups) {
         for store in backups.replicas.audits() {
             let fetched = fetch::segments(backups, &store).await;
             let log =
-                |error: &_| tracing::warn!(partition = %store.log().group, %error, "audit segments are fetched later");
+                |error: &_| tracing::warn!(partition = %store.log().group, %error, "failed to fetch audit segments");
             is_done &= fetched.inspect_err(log).unwrap_or(false);
         }
         backups.env.clock.tick(if is_done { writer::INTERVAL } else { FETCH_AGAIN }).await;

@@ -1,4 +1,4 @@
-//! Commits changes to the control group, and distributes them to every partition.
+//! Commits configuration changes to the control group, and distributes them to every partition.
 
 use std::sync::Arc;
 
@@ -32,10 +32,10 @@ pub mod rate_limits;
 pub mod sync;
 mod undo;
 
-/// Maximum number of tenants waiting to be created.
+/// Maximum number of tenants that are queued for automatic creation.
 const TENANTS_ASKED_MAX: usize = 256;
 
-/// Commits changes to the control group, and fetches the rules from it.
+/// A node's client for the control group. It commits changes and fetches the control state.
 pub struct ControlClient {
     pub env: Env,
     pub options: Arc<Options>,
@@ -47,23 +47,26 @@ pub struct ControlClient {
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub(crate) asked_tenants: Mutex<Vec<String>>,
-    /// Reports of the partitions. Used while this node leads the control group.
+    /// The control revisions that partitions and nodes have reported. Used only while this node
+    /// leads the control group.
     pub heard: PartitionProgress,
-    /// Recent changes of each tenant's rules. Used while this node leads the control group.
+    /// Per-tenant rate limits on configuration changes. Used only while this node leads the control
+    /// group.
     pub rate_limits: RateLimits,
-    /// Notified when a new tenant is requested.
+    /// Notified when a tenant is queued for creation.
     pub tenants_wanted: Notify,
     /// Notified when the control group has new events.
     pub nudged: Notify,
 }
 
 impl ControlClient {
-    /// The validator for untrusted policy text.
+    /// Returns the validator for untrusted policy text.
     pub fn validator(&self) -> Validator<'_> {
         Validator { sandbox: &*self.env.policy_sandbox, prepared: &self.prepared }
     }
 
-    /// Requests the creation of a tenant in an open cluster. It happens in the background.
+    /// Queues a tenant for creation in the background, in a cluster that creates tenants
+    /// automatically. The request is dropped if the queue is full.
     pub fn request_tenant_creation(&self, name: &str) {
         let mut asked = self.asked_tenants.lock();
         if asked.len() < TENANTS_ASKED_MAX && !asked.iter().any(|known| known == name) {
@@ -72,7 +75,7 @@ impl ControlClient {
         }
     }
 
-    /// Tenants requested since the last call.
+    /// Removes and returns the names of all tenants that are queued for creation.
     pub fn take_requested_tenants(&self) -> Vec<String> {
         std::mem::take(&mut *self.asked_tenants.lock())
     }

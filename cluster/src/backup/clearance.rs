@@ -1,9 +1,14 @@
-//! Notices disks from the past: compares a group with its backup before it decides or signs.
+//! The startup check that detects rolled-back data directories. Each group is compared with its
+//! backup before it may make decisions or sign checkpoints.
 //!
-//! A replica is cleared by its own comparison as leader, by another replica that is cleared, or by
-//! an operator. One replica that keeps running therefore carries its group through an outage of the
-//! store. After a restart of all replicas, the group waits for the store, and for the comparisons of
-//! the other groups: disks are put back together, and its own backup may happen to know no more.
+//! A replica is *cleared*, meaning that it has passed the check, in one of three ways: it performs
+//! the comparison as leader, it learns that another replica of its group is cleared, or an operator
+//! confirms its disk. As long as one replica keeps running, a group therefore stays available
+//! during an outage of the object store.
+//!
+//! After all replicas have restarted, the group waits for the object store and also for the
+//! comparisons of the other groups. A rollback affects all groups on a disk, but may be visible
+//! only in the backups of some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,28 +26,30 @@ use crate::backup::term::Term;
 use crate::runtime::backup_state::BackupCheck;
 use crate::runtime::identity::short;
 
-/// Time limit for another node.
+/// Timeout for a request to another node.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Time by which a node must have started before another one, to count as having kept running.
+/// A node is considered to have kept running through another node's restart if it started at least
+/// this much earlier.
 const HEAD_START_MIN: Duration = Duration::from_secs(10);
-/// Maximum wait for the comparisons of other groups. One without a quorum must not stop all.
+/// Maximum time to wait for the comparisons of the other groups. The limit prevents one group
+/// without a quorum from blocking all groups.
 const OTHERS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Interval between two questions about them.
+/// How often to poll for the comparison results of the other groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The next step after a refusal.
+/// The recovery instructions that are appended to the error when the check fails.
 const WAY_OUT: &str =
-    "stop all nodes, and run `nethical init NEW --restore URL --cluster DIR` (docs/operations/disaster-recovery.md)";
+    "stop all nodes and run `nethical init NEW --restore URL --cluster DIR` (docs/operations/disaster-recovery.md)";
 
-/// Compares a new leader's state with its group's backup, and clears or refuses the replica.
-/// Returns the newest head.
+/// Compares a new leader's state with its group's backup and records whether the replica has passed
+/// the check. Returns the newest head of the backup.
 pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
     let state = &term.backups.replicas.backup;
     let compared = compare_heads(term, backup).await;
     let clearance = match &compared {
         Ok(_) => BackupCheck::Compared,
         Err(error) => BackupCheck::Pending(format!(
-            "all replicas have restarted, and cannot be compared with the backup: {error}. If their disks are the \
-             newest ones, run `nethical cluster confirm disks`"
+            "all replicas have restarted, and the startup check against the backup cannot run: {error}. If you are \
+             sure that their disks were not rolled back, run `nethical cluster confirm disks`"
         )),
     };
     state.set_backup_check(backup.group, clearance);
@@ -55,8 +62,8 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     Ok(newest)
 }
 
-/// Waits until all groups were compared, unless this replica is cleared. Returns the reason if one
-/// was refused.
+/// Waits until all groups have been compared with their backups, this replica is cleared, or
+/// [`OTHERS_WAIT_MAX`] has elapsed. If any group failed the check, returns the reason.
 async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
     let backups = term.backups;
     let clock = &term.backups.env.clock;
@@ -81,23 +88,22 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
     let is_cleared = term.backups.replicas.backup.require_backup_checked(backup.group).is_ok();
     let of_leader = match heads.iter().rfind(|id| id.serial != HeadId::SAVED) {
         Some(id) => match backup.head(*id).await {
-            // A replica that is known to be current writes a new backup over a damaged one.
+            // A replica that is already known to be current may replace a corrupt backup with a new
+            // one.
             Err(BackupError::Unreadable(_)) if is_cleared => return Ok(None),
             head => Some((*id, head?)),
         },
         None => None,
     };
-    // The head may be that of a later leader.
+    // Confirm leadership after reading the head, because a later leader may have written it.
     term.confirm().await?;
     if let Some((id, head)) = &of_leader {
         let is_behind = term.source.lacks(&head.summary).await;
-        // Only this leader can have written in this term, and it has not yet.
+        // Only this leader can write a head in this term, and it has not done so yet. A head from
+        // this term or a later term therefore also indicates a rollback.
         if (is_behind || id.position.0 >= term.number) && !probe::planted("old-disks-unnoticed") {
             sometimes!(true, "disks from the past were noticed");
-            return Err(refuse(
-                term,
-                format!("the disks are from the past: the backup knows more than they do; {WAY_OUT}"),
-            ));
+            return Err(refuse(term, format!("the data directory is older than the backup; {WAY_OUT}")));
         }
     }
     match heads.last() {
@@ -108,15 +114,15 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
 
 fn refuse(term: &Term<'_>, why: String) -> BackupError {
     if term.backups.replicas.backup.set_backup_check(term.group.id(), BackupCheck::Refused(why.clone())) {
-        tracing::error!(partition = %term.group.id(), why, "nothing is decided or signed");
+        tracing::error!(partition = %term.group.id(), why, "backup check failed; stopped making decisions and signing");
     }
     BackupError::Other(why)
 }
 
-/// Reads the catalog of this cluster's era. `None` if it is still to be written.
+/// Reads the catalog of this cluster's current era. Returns `None` if it has not been written yet.
 ///
 /// # Errors
-/// Fails if the store is another cluster's.
+/// Fails if the object store contains the backup of a different cluster.
 async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     let record = term.backups.record();
     let Some(catalog) = term.repository.catalog().await? else { return Ok(None) };
@@ -130,33 +136,36 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     }
     if catalog.record.topology.restores.iter().any(|restore| restore.former_cluster_id == own) {
         let era = catalog.record.topology.era();
-        let why = format!("this cluster was restored elsewhere, and goes on there in era {era}; stop these nodes");
+        let why = format!("this cluster was restored elsewhere and continues there in era {era}; stop these nodes");
         return Err(refuse(term, why));
     }
     let found = short(&found);
     let own = short(&own);
     let why = format!(
-        "the store has the backup of cluster {found}, and this is cluster {own} of the same name; give each its own \
-         backup.url. To continue the former cluster, {WAY_OUT}"
+        "the object store contains the backup of cluster {found}, but this is cluster {own} with the same name; give \
+         each cluster its own backup.url. To restore the other cluster instead, {WAY_OUT}"
     );
-    // A cluster that is known to be current only lacks a backup.
+    // If the replica is already known to be current, only its backup fails, and it continues to
+    // make decisions.
     let is_cleared = term.backups.replicas.backup.require_backup_checked(term.group.id()).is_ok();
     Err(if is_cleared { BackupError::Other(why) } else { refuse(term, why) })
 }
 
-/// Checks that the stores are this cluster's. The control leader writes the catalog if there is
-/// none, or if the settings have changed.
+/// Checks that the object stores belong to this cluster. On the control group's leader, it also
+/// writes the catalog if it is missing or the backup settings have changed.
 pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     let backups = term.backups;
     let own = &term.repository.location;
-    // Nodes may reach the main store by different paths.
+    // The main store's URL is not compared, because nodes may reach that store through different
+    // paths.
     let fits = |catalog: &CatalogV1| {
         (&catalog.location.keys_url, &catalog.location.home_urls) == (&own.keys_url, &own.home_urls)
     };
     let catalog = read_catalog(term).await?;
     if term.group.id() != GroupId::CONTROL {
         let why = "this node's backup.keys_url or backup.home_urls differs from that of the control group's leader";
-        // Without a catalog there is no backup of the control group either, for which heads wait.
+        // A missing catalog is harmless. The control group then has no backup yet, and partitions
+        // wait for that backup before they write a head.
         return if catalog.is_none_or(|catalog| fits(&catalog)) {
             Ok(())
         } else {
@@ -171,7 +180,8 @@ pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     Ok(())
 }
 
-/// Takes over the clearances of other replicas for those here that are not cleared.
+/// For each local replica whose check is still undecided, adopts the result from another replica of
+/// the same group.
 pub(super) async fn adopt_peer_checks(backups: &Arc<Backups>) {
     let state = &backups.replicas.backup;
     let mut waiting: Vec<GroupId> = backups.replicas.audits().iter().map(|store| store.log().group).collect();
@@ -203,7 +213,8 @@ impl BackupChecksRequestV1 {
     pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> BackupChecksResponseV1 {
         let state = &backups.replicas.backup;
         let mut answer = BackupChecksResponseV1::default();
-        // While a backup is set up node by node, those without one vouch for having kept running.
+        // Backups may be enabled through a rolling restart. A node that has no backup configured
+        // yet reports its replicas as cleared if it kept running while the requester restarted.
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();
         }
@@ -211,7 +222,7 @@ impl BackupChecksRequestV1 {
             match clearance {
                 BackupCheck::Cleared if backups.replicas.replica(group).is_some() => answer.cleared.push(group),
                 BackupCheck::Pending(_) if self.clears => {
-                    tracing::warn!(partition = %group, "an operator has confirmed that the disks are the newest ones");
+                    tracing::warn!(partition = %group, "an operator confirmed that the disks were not rolled back");
                     state.set_backup_check(group, BackupCheck::Cleared);
                     answer.confirmed.push(group);
                 }
@@ -224,10 +235,12 @@ impl BackupChecksRequestV1 {
     }
 }
 
-/// Clears the replicas on all nodes that could not reach the backup. Returns their groups.
+/// Applies an operator's confirmation that the disks are current. On all nodes, this clears the
+/// replicas that could not reach the backup. Returns the groups of these replicas.
 ///
 /// # Errors
-/// `invalid-change` if the backup has shown that disks are from the past. No word changes that.
+/// Returns `invalid-change` if a replica has failed the check, for example because its data
+/// directory is older than the backup. An operator cannot override that result.
 pub(super) async fn confirm(backups: &Backups) -> Result<Vec<GroupId>, Problem> {
     if let Some((_, why)) = ask(backups, false).await.into_values().flat_map(|answer| answer.refused).next() {
         return Err(Problem::new(Code::InvalidChange, why));

@@ -1,5 +1,5 @@
-//! Reads from the backup on a running node: the first state of a restored cluster, and the files
-//! of audit segments that are missing or damaged here.
+//! Downloads data from the backup on a running node: the initial state of a restored cluster, and
+//! audit segment files that are missing or corrupt locally.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ fn backup_of(backups: &Backups, group: GroupId) -> BackupResult<GroupBackup> {
     repository(backups)?.group(&backups.topology.now(), group).map_err(BackupError::Other)
 }
 
-/// Reads the bootstrap record of a restored cluster, unless this node has one.
+/// If this node belongs to a restored cluster and has no bootstrap record yet, reads the record
+/// from the backup's catalog.
 pub(super) async fn bootstrap_record(backups: &Backups) {
     let state = &backups.replicas.backup;
     let Some(cluster_id) = backups.options.restored else { return };
@@ -37,7 +38,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     let read = async {
         let catalog = repository(backups)?.catalog().await?.filter(|catalog| catalog.record.cluster_id == cluster_id);
         catalog
-            .ok_or_else(|| other("the backup's newest era is not this restore's: run `nethical init --restore` again"))
+            .ok_or_else(|| other("this restore is not the newest in the backup; run `nethical init --restore` again"))
     };
     match read.await {
         Ok(catalog) => drop(state.restored_record.set(catalog.record)),
@@ -45,16 +46,18 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     }
 }
 
-/// Reads the state with which a group of a restored cluster begins: the seed of its audit log, and
-/// its snapshot. Stores its key-encryption keys on this node.
+/// Downloads the initial state of a group in a restored cluster. Returns the data needed to
+/// continue the audit log, and the snapshot. The group's key-encryption keys are stored on this
+/// node.
 ///
 /// # Errors
-/// Also fails if the group has run since the restore. Beginning again would fork its log.
+/// Fails if the backup cannot be read. It also fails if the group has already run since the
+/// restore, because starting from the initial state again would fork its log.
 pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(Seed, Vec<u8>)> {
     let backup = backup_of(backups, group)?;
     let newest = backup.newest(backups.era()).await?;
     let (_, head) = newest.filter(|(id, _)| *id == backups.era().first_head).ok_or_else(|| {
-        other("the cluster has run since its restore, and all disks are empty: run `nethical init --restore` again")
+        other("all disks are empty, but the cluster has run since its restore; run `nethical init --restore` again")
     })?;
     let (_, seed, snapshot) = read_base(&backup, &head.base).await?;
     for number in head.summary.rings {
@@ -63,8 +66,8 @@ pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(See
     Ok((seed, snapshot))
 }
 
-/// Replaces the missing and damaged segments of a log by the backup's files, the newest first.
-/// Returns false if one is left.
+/// Replaces a log's missing and corrupt segments with the files from the backup, newest first.
+/// Returns `false` if any segment still needs to be fetched.
 pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> BackupResult<bool> {
     let group = store.log().group;
     let lacking = store.missing_files();
@@ -77,7 +80,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
     for first in lacking {
         let file = match manifest.segments.get(&first) {
             Some(segment) => read_file(&backup, segment).await,
-            None => Err(other("the backup does not have it yet")),
+            None => Err(other("the segment has not been backed up yet")),
         };
         let why = match file {
             Ok(file) => match store.install_file(first, file.clone(), &*backups.env.clock).await? {
@@ -86,12 +89,12 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
                     offload_if_due(backups, store, first, file).await;
                     continue;
                 }
-                false => other("the backup's file cannot replace it"),
+                false => other("the file in the backup cannot replace the local segment"),
             },
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             Err(error) => error,
         };
-        tracing::warn!(partition = %group, first, %why, "an audit segment does not come from the backup");
+        tracing::warn!(partition = %group, first, %why, "failed to fetch an audit segment from the backup");
         store.stop_awaiting(first);
     }
     Ok(store.missing_files().is_empty())

@@ -1,4 +1,4 @@
-//! Messages about clearances and the progress of backups.
+//! RPC messages for the startup check against the backup and for backup progress.
 
 use nethical_protocol::api::PartitionBackup;
 use nethical_protocol::ids::GroupId;
@@ -6,38 +6,42 @@ use nethical_protocol::ids::GroupId;
 use crate::runtime::message::message;
 
 message! {
-    /// Asks which replicas of a node may decide and sign.
+    /// Asks a node which of its replicas have passed the startup check against the backup, and may
+    /// therefore make decisions and sign.
     struct BackupChecksRequestV1 {
-        /// True if an operator clears those that cannot reach the backup.
+        /// `true` if an operator has confirmed that the disks are current. Replicas whose check is
+        /// pending because the backup is unreachable then pass the check.
         pub clears: bool,
-        /// Time since the sender has started, in milliseconds.
+        /// The sender's uptime, in milliseconds.
         pub uptime_ms: u64,
     }
 
-    /// The clearances of a node's replicas.
+    /// The results of the startup check for a node's replicas.
     #[derive(Default)]
     struct BackupChecksResponseV1 {
-        /// The groups that were cleared before.
+        /// Groups that had already passed the check.
         pub cleared: Vec<GroupId>,
-        /// Groups whose backups know no more than they do, and that wait for the other groups.
+        /// Groups that are at least as recent as their backup, but are waiting for the results of
+        /// the other groups.
         pub compared: Vec<GroupId>,
-        /// Those that this request has cleared.
+        /// Groups that passed the check because of the operator's confirmation in this request.
         pub confirmed: Vec<GroupId>,
-        /// Those that are refused, with the reason.
+        /// Groups that failed the check, each with the reason.
         pub refused: Vec<(GroupId, String)>,
     }
 
-    /// Asks for the backups of the groups that the receiver leads.
+    /// Requests the backup progress of the groups that the receiver leads.
     struct ProgressRequestV1 {
-        /// True to wait until they have all that is committed.
+        /// If `true`, the receiver first waits until the backups contain all committed entries.
         pub waits: bool,
     }
 
-    /// The backups of the groups that a node leads.
+    /// The backup progress of the groups that a node leads.
     struct ProgressResponseV1 {
         /// Each group's progress, with the leader's term.
         pub groups: Vec<(u64, PartitionBackup)>,
-        /// Time of the last verification in nanoseconds since 1970, if the node has read it.
+        /// When the backup was last verified, in nanoseconds since the Unix epoch, if the node has
+        /// read that time from the store.
         pub verified_ns: Option<u64>,
     }
 }

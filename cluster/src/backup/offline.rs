@@ -1,5 +1,5 @@
-//! Works on a backup without a running node: replays it, verifies it, and adds to it what the disk
-//! of a stopped node has.
+//! Operations on a backup that do not need a running node: replaying it, verifying it, and saving
+//! the data directory of a stopped node into it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,57 +30,59 @@ use crate::rules::view::ControlView;
 use crate::rules::{self, ControlMachine};
 use crate::runtime::{bootstrap, identity, topology};
 
-/// Number of heads of a group that are tried while a running leader replaces them.
+/// Maximum number of replay attempts per group. A replay has to be repeated if a running leader
+/// replaces the base during the replay.
 const ATTEMPTS: usize = 4;
 
-/// What a command needs to work on a backup.
+/// The resources that a CLI command needs to work on a backup.
 pub struct Offline {
-    /// The backup.
+    /// The backup to work on.
     pub repository: Repository,
-    /// The cluster's keys.
+    /// The cluster's keyring.
     pub keyring: Keyring,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Tasks and random numbers.
+    /// Spawns tasks and provides random numbers.
     pub scope: Scope,
-    /// Runs long computations.
+    /// The thread pool for CPU-intensive work.
     pub pool: Arc<dyn BlockingPool>,
-    /// An empty directory for replays. For [`Offline::save`], the node's data directory.
+    /// An empty scratch directory for replays. For [`Offline::save`], this is the node's data
+    /// directory instead.
     pub disk: Arc<dyn Disk>,
 }
 
-/// A group's state after all entries of its backup.
+/// The state of a group after its whole backup has been replayed.
 pub struct Replayed {
-    /// The state.
+    /// The replayed state machine and audit log.
     pub source: Source,
-    /// The head that named it.
+    /// The head that was replayed.
     pub head: HeadV1,
-    /// Its closed segments, whose files were not read.
+    /// The list of closed segments. Their files have not been loaded into the audit log.
     pub manifest: ManifestV1,
 }
 
-/// The replayed control group, with what follows from it.
+/// The replayed control group and the information derived from it.
 pub struct ReplayedControl {
     /// The catalog of the backup's newest era.
     pub catalog: CatalogV1,
-    /// The replay.
+    /// The result of replaying the control group.
     pub replayed: Replayed,
-    /// Its machine.
+    /// The control group's state machine.
     pub machine: Arc<parking_lot::Mutex<ControlMachine>>,
-    /// The newest topology.
+    /// The most recent topology in the backup.
     pub topology: Topology,
 }
 
-/// What a backup has of one group.
+/// The result of verifying or saving the backup of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GroupReport {
-    /// The group.
+    /// The id of the group.
     pub partition: GroupId,
-    /// Number of entries in its audit log.
+    /// Number of entries in the group's audit log in the backup.
     pub entries: u64,
-    /// What was found or done, in words.
+    /// A human-readable description of the result.
     pub result: String,
-    /// False if the backup cannot restore all of the group.
+    /// `false` if the group cannot be fully restored from the backup.
     pub ok: bool,
 }
 
@@ -89,18 +91,19 @@ pub(super) fn refused(why: impl Into<String>) -> BackupError {
 }
 
 impl Offline {
-    /// The catalog of the newest era.
+    /// Reads the catalog of the newest era.
     ///
     /// # Errors
-    /// Also fails if the store has no backup of this cluster.
+    /// Fails if the store cannot be read or has no backup of this cluster.
     pub async fn catalog(&self) -> BackupResult<CatalogV1> {
         let Repository { cluster, location, .. } = &self.repository;
-        let none = || refused(format!("{} has no backup of a cluster {cluster:?}", location.url));
+        let none = || refused(format!("{} has no backup of a cluster named {cluster:?}", location.url));
         self.repository.catalog().await?.ok_or_else(none)
     }
 
-    /// Replays the newest head of a group, and compares the result with it. With `reads_files`, also
-    /// reads every segment. `None` if the group has no head.
+    /// Replays a group's newest head and checks that the resulting state matches the head's
+    /// summary. If `reads_files` is set, every segment file is also downloaded. Returns `None` if
+    /// the group has no head.
     pub(super) async fn replay(
         &self,
         backup: &GroupBackup,
@@ -112,7 +115,10 @@ impl Offline {
         loop {
             let Some((_, head)) = backup.newest(era).await? else { return Ok(None) };
             if head.cluster_id != catalog.record.cluster_id {
-                return Err(refused(format!("the backup of partition {} is another cluster's", backup.group)));
+                return Err(refused(format!(
+                    "the backup of partition {} belongs to a different cluster",
+                    backup.group
+                )));
             }
             let base = head.base.clone();
             attempts += 1;
@@ -135,9 +141,9 @@ impl Offline {
         let group = backup.group;
         let (manifest, seed, snapshot) = read_base(backup, &head.base).await?;
         let store = AuditStore::restore(self.disk.clone(), cluster, LogId { group, era }, &seed, &*self.clock).await?;
-        let differs = |what| refused(format!("the backup of partition {group} contradicts itself: {what}"));
+        let differs = |what| refused(format!("the backup of partition {group} is inconsistent: {what}"));
         if store.stored() != head.base.summary.tree {
-            return Err(differs("its segments do not have the root of its snapshot"));
+            return Err(differs("the root hash of the audit segments does not match the snapshot"));
         }
         let source = Source::new(cluster, store)?;
         source.with(|machine| machine.restore(&snapshot))?;
@@ -149,7 +155,7 @@ impl Offline {
         }
         source.with(|machine| machine.passed(head.summary.position.0, head.summary.position.1));
         if source.summary() != head.summary {
-            return Err(differs("its entries do not lead to the state that its leader had"));
+            return Err(differs("replaying the entries does not produce the state that the leader recorded"));
         }
         for number in &head.summary.rings {
             backup.ring(*number).await?;
@@ -164,14 +170,15 @@ impl Offline {
     pub async fn replay_control(&self, reads_files: bool) -> BackupResult<ReplayedControl> {
         let catalog = self.catalog().await?;
         let replayed = self.replay(&self.repository.control(), &catalog, reads_files).await?;
-        let replayed = replayed.ok_or_else(|| refused("the backup lacks the control group, which has all rules"))?;
+        let replayed = replayed.ok_or_else(|| refused("the backup does not contain the control group"))?;
         let StateMachine::Control(machine) = replayed.source.machine.clone() else { unreachable!("it is group 1") };
         let changed = rules::topology::of(machine.lock().state.events());
         let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
         Ok(ReplayedControl { catalog, replayed, machine, topology })
     }
 
-    /// The rules of a control group with all names. This opens every tenant's key.
+    /// Builds the full view of the control state, including all names. This decrypts the key of
+    /// every tenant.
     pub(super) fn view_of(&self, machine: &ControlMachine) -> BackupResult<ControlView> {
         let mut view = ControlView::default();
         let page = machine.state.page_after(ControlRevision(0), usize::MAX);
@@ -179,10 +186,12 @@ impl Offline {
         Ok(view)
     }
 
-    /// Does all that a restore does before it writes, and reads every segment. Changes nothing.
+    /// Verifies the backup without modifying it. This replays every group as a restore would, and
+    /// also downloads every segment.
     ///
     /// # Errors
-    /// Fails if the control group cannot be read. Faults of partitions are in the report.
+    /// Fails if the control group's backup cannot be read. Failures of individual partitions are
+    /// returned in the reports.
     pub async fn verify(&self) -> BackupResult<Vec<GroupReport>> {
         let ReplayedControl { catalog, replayed, machine, topology } = self.replay_control(true).await?;
         let view = self.view_of(&machine.lock())?;
@@ -195,8 +204,9 @@ impl Offline {
             let verified = async {
                 let backup = self.repository.group(&topology, group).map_err(refused)?;
                 let replayed = self.replay(&backup, &catalog, true).await?;
-                let summary = replayed.ok_or_else(|| refused("it has no backup"))?.head.summary;
-                // The cluster may be running, so the control group's head is read again.
+                let summary = replayed.ok_or_else(|| refused("the partition has no backup"))?.head.summary;
+                // Read the control group's head again, because a running cluster may have advanced
+                // it since the replay.
                 let newest = self.repository.control().newest(Era::of(&catalog.record)).await?;
                 let is_ahead = newest.is_none_or(|(_, control)| control.summary.revision < summary.revision);
                 if is_ahead || (summary.revision < view.revision() && facts_after(&view, summary.revision).is_none()) {
@@ -209,19 +219,21 @@ impl Offline {
         Ok(reports)
     }
 
-    /// Adds each replica on a stopped node's disk to the backup, if it is newer than what is there.
+    /// Saves each replica in a stopped node's data directory to the backup, if the replica is newer
+    /// than the backup.
     ///
-    /// Takes all entries of the log, since a follower does not know which of the last ones have
-    /// committed. Removes nothing.
+    /// All entries in the Raft log are saved, because a follower cannot know which of its last
+    /// entries were committed. Nothing is deleted from the backup.
     ///
     /// # Errors
-    /// Fails if the disk cannot be opened, or if the store is another cluster's.
+    /// Fails if the data directory cannot be opened, or if the store contains the backup of a
+    /// different cluster.
     pub async fn save(&self, node: NodeId) -> BackupResult<Vec<GroupReport>> {
         let record = bootstrap::read(&*self.disk).await?.ok_or_else(|| refused("the data directory is empty"))?;
         match self.repository.catalog().await? {
             Some(catalog) if catalog.record.cluster_id != record.cluster_id => {
                 let [found, own] = [&catalog.record, &record].map(|record| identity::short(&record.cluster_id));
-                return Err(refused(format!("the store has the backup of cluster {found}, and this disk is of {own}")));
+                return Err(refused(format!("the backup belongs to cluster {found}, but this disk to cluster {own}")));
             }
             Some(_) => {}
             None => drop(self.repository.put_catalog(&record, self.clock.wall_ns()).await?),
@@ -234,8 +246,9 @@ impl Offline {
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
         }
-        // A replica whose log is missing may still have its snapshot. A damaged identity must not
-        // keep the others from being saved.
+        // A replica whose Raft log is missing may still have a snapshot. Errors from the identity
+        // file are ignored, so that a corrupt file does not prevent the other replicas from being
+        // saved.
         let identity = identity::Identity::load(&self.disk, node, &self.keyring).await;
         for group in identity.iter().flat_map(identity::Identity::live_groups) {
             if !recovered.groups.contains_key(&group) {
@@ -255,7 +268,8 @@ impl Offline {
             salvaged,
         };
         let mut reports = Vec::new();
-        // The control group comes first, because partitions must not be ahead of it.
+        // The control group is saved first, because the backup of a partition must not be ahead of
+        // it.
         for group in survivor.recovered.groups.keys().copied().filter(|group| *group != GroupId::META) {
             let failed =
                 |error: BackupError| GroupReport { partition: group, entries: 0, result: error.to_string(), ok: false };
@@ -265,15 +279,16 @@ impl Offline {
     }
 }
 
-/// The error for a partition at a control revision from which the backup's rules do not lead on.
+/// Returns the error for a partition whose control revision is not covered by the history in the
+/// control group's backup.
 pub(super) fn rules_mismatch_error(group: GroupId, revision: ControlRevision) -> BackupError {
     refused(format!(
-        "partition {group} is at revision {revision} of the rules, which the backup of the control group does not \
-         continue; run `nethical backup save` on the other nodes that are left"
+        "partition {group} is at control revision {revision}, which the control group's backup does not \
+         cover; run `nethical backup save` on the other surviving nodes"
     ))
 }
 
-/// The opened disk of a stopped node.
+/// The opened data directory of a stopped node.
 struct StoppedNode<'a> {
     offline: &'a Offline,
     cluster_id: [u8; 32],
@@ -282,7 +297,7 @@ struct StoppedNode<'a> {
     ring_keys: KekStore,
     wal: Wal,
     recovered: Recovered,
-    /// The whole records of the groups whose log is damaged.
+    /// For each group whose Raft log is corrupt, the intact records that could be salvaged.
     salvaged: BTreeMap<GroupId, Salvage>,
 }
 
@@ -297,17 +312,18 @@ impl StoppedNode<'_> {
         let summary = source.summary();
         let newest = backup.newest(era).await?;
         if let Some((_, head)) = newest.as_ref().filter(|(id, _)| id.position >= summary.position) {
-            let result = "the backup has as much already".to_owned();
+            let result = "the backup already contains this data".to_owned();
             return Ok(GroupReport { partition: group, entries: head.summary.tree.0, result, ok: true });
         }
         if group.is_partition() && summary.revision > revision_max {
             return Err(rules_mismatch_error(group, summary.revision));
         }
-        // A later term of the same history has all that was committed before it.
+        // A replica with a later term contains all previously committed entries. If it is missing
+        // entries that a leader backed up, its data directory must have been rolled back.
         if let Some(id) = backup.heads(era).await?.into_iter().rfind(|id| id.serial != HeadId::SAVED)
             && source.lacks(&backup.head(id).await?.summary).await
         {
-            return Err(refused("this disk is from the past: the backup knows more than it does"));
+            return Err(refused("the data directory is older than the backup"));
         }
         let mut manifest = match &newest {
             Some((_, head)) => backup.data.read(&head.base.manifest).await.unwrap_or_default(),
@@ -316,22 +332,24 @@ impl StoppedNode<'_> {
         let base = source.write_base(&backup, era.number, &mut manifest, (&**clock, &**pool)).await?;
         for number in &summary.rings {
             let key = self.ring_keys.find(group, *number);
-            backup.put_kek(*number, key.ok_or_else(|| refused("this node lacks the key-encryption key"))?).await?;
+            backup.put_kek(*number, key.ok_or_else(|| refused("a key-encryption key is not on this node"))?).await?;
         }
-        // Nobody knows how long this replica had been behind, so it vouches only for its log time.
+        // This replica may have been lagging for an unknown time, so the backup is only known to be
+        // complete up to the replica's log time.
         let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(source.now_ns());
         let id = HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED };
         let entries = summary.tree.0;
         backup.put_head(id, &HeadV1 { cluster_id: self.cluster_id, summary, at_ns, base, batches: Vec::new() }).await?;
-        let mut remark = left_out.map(|why| format!(", but not the end of its log: {why}")).unwrap_or_default();
+        let mut remark = left_out.map(|why| format!(", except for the end of the log: {why}")).unwrap_or_default();
         let lacking = manifest.segments.values().filter(|segment| segment.file.is_none()).count();
         if lacking > 0 {
-            remark += &format!("; {lacking} segments are whole neither on this disk nor in this store");
+            remark += &format!("; {lacking} segments have no intact copy on this disk or in the backup");
         }
         Ok(GroupReport { partition: group, entries, result: format!("saved{remark}"), ok: true })
     }
 
-    /// Replays a replica's snapshot and log in memory. Also returns why entries were left out.
+    /// Replays a replica's snapshot and Raft log in memory. If the end of the log could not be
+    /// replayed, the reason is returned along with the state.
     async fn replay(&self, group: GroupId, revision_max: ControlRevision) -> BackupResult<(Source, Option<String>)> {
         let Offline { repository, clock, pool, disk, .. } = self.offline;
         let store = AuditStore::open(disk.clone(), &repository.cluster, self.topology.log(group)).await?;
@@ -352,18 +370,19 @@ impl StoppedNode<'_> {
         };
         for (term, index, payload) in commands {
             if group.is_partition() && revision_in(&payload) > revision_max {
-                let why = "it has newer rules than the backup of the control group. Save the other nodes, and then \
-                           this one again";
+                let why = "it has newer control state than the control group's backup. Save the other nodes, and then \
+                           save this node again";
                 return Ok((source, Some(why.to_owned())));
             }
             source.with(|machine| machine.apply(term, index, &payload, false))?;
         }
         let is_damaged = salvage.is_some() || self.recovered.has_lost();
-        Ok((source, is_damaged.then(|| "the write-ahead log is damaged or missing".to_owned())))
+        Ok((source, is_damaged.then(|| "the write-ahead log is corrupt or missing".to_owned())))
     }
 }
 
-/// The highest control revision that a partition's entry brings.
+/// Returns the highest control revision that a partition's Raft entry applies, or 0 if the entry
+/// contains no control update.
 fn revision_in(payload: &Bytes) -> ControlRevision {
     let commands = rkyv::from_bytes::<EntryV1, rkyv::rancor::Error>(payload).map(|entry| entry.commands);
     let revision = |command: CommandV1| match command.header {
@@ -373,5 +392,5 @@ fn revision_in(payload: &Bytes) -> ControlRevision {
     commands.into_iter().flatten().filter_map(revision).max().unwrap_or_default()
 }
 
-/// Replayed partitions by their ids.
+/// The replayed partitions, keyed by group id.
 pub(super) type Partitions = BTreeMap<GroupId, Replayed>;

@@ -1,11 +1,13 @@
-//! Moves old audit segments to the cold and archive tiers, and fetches them from the backup for
-//! readers.
+//! Offloads old audit segments to the cold and archive tiers, where the backup has the only copy,
+//! and fetches them on demand for readers.
 //!
-//! Each replica decides alone, by reading the backup's file ([`nethical_audit_store::offload`]). No
-//! log records it: [`super::writer`] treats every segment of the backup as its only copy.
+//! Each replica decides independently to offload a segment, after reading the segment's file from
+//! the backup ([`nethical_audit_store::offload`]). That decision is not recorded in any log, so
+//! [`super::writer`] treats every segment in the backup as if it were the only copy.
 //!
-//! Expired bodies must leave the backup too. The leader takes a segment with such bodies back onto
-//! its disk. The warm tier rewrites it there, the next base stores it, and it is offloaded again.
+//! Expired bodies must also be removed from the backup. To do so, the leader recalls the segment to
+//! its local disk. The warm tier task rewrites the segment, the next base uploads it, and it is
+//! then offloaded again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,27 +34,29 @@ use crate::backup::source::{rank, read_file};
 use crate::decide::replica::PartitionReplica;
 use crate::runtime::topology::TopologyWatch;
 
-/// Interval between two rounds, in milliseconds.
+/// Interval between offload rounds, in milliseconds.
 const EVERY_MS: u64 = 60 * 1_000;
-/// Number of rounds after which a file that was refused is read again.
+/// Number of rounds to wait before retrying a segment whose file in the backup was rejected.
 const BACKOFF_ROUNDS: u32 = 60;
-/// Maximum bytes read from the backup per second.
+/// Maximum rate at which segments are read from the backup, in bytes per second.
 const BYTES_PER_S: u64 = 32 * 1024 * 1024;
-/// Maximum number of a log's segments that are back on this disk to lose their expired bodies.
+/// Maximum number of segments per log that can be recalled to the local disk at the same time to
+/// drop expired bodies.
 const RECALLED_MAX: usize = 16;
 
 fn interval() -> Duration {
     Duration::from_millis(probe::knob("archive.every-ms", EVERY_MS))
 }
 
-/// The segments that the newest head of a group names.
+/// Reads the segment manifest of a group's newest head. The manifest is empty if the group has no
+/// backup.
 async fn newest_manifest(backup: &GroupBackup, era: Era) -> BackupResult<ManifestV1> {
     let Some((_, head)) = backup.newest(era).await? else { return Ok(ManifestV1::default()) };
     backup.data.read(&head.base.manifest).await
 }
 
 async fn file_in(backup: &GroupBackup, manifest: &ManifestV1, first: u64) -> BackupResult<Bytes> {
-    let unnamed = || BackupError::Other("the backup does not name their segment".to_owned());
+    let unnamed = || BackupError::Other("the segment is not in the backup's manifest".to_owned());
     read_file(backup, manifest.segments.get(&first).ok_or_else(unnamed)?).await
 }
 
@@ -62,11 +66,12 @@ struct Reader {
     topology: Arc<TopologyWatch>,
     repository: Repository,
     group: GroupId,
-    /// The manifest that was read last.
+    /// The most recently read manifest, as a cache.
     manifest: Mutex<Arc<ManifestV1>>,
 }
 
-/// Lets a store read its offloaded segments, if the node has a backup.
+/// Allows `store` to fetch its offloaded segments from the backup. Does nothing if this node has no
+/// backup configured.
 pub fn attach(backups: &Backups, store: &Arc<AuditStore>) {
     if let Some(repository) = backups.repository.clone() {
         let env = backups.env.clone();
@@ -81,12 +86,14 @@ impl Reader {
         let backup = self.repository.group(&self.topology.now(), self.group).map_err(BackupError::Other)?;
         let known = self.manifest.lock().clone();
         match file_in(&backup, &known, first).await {
-            // The file was added or replaced since.
+            // The cached manifest may be outdated, because the file may have been added or replaced
+            // since it was read.
             Err(BackupError::Missing(_) | BackupError::Other(_)) => {}
             read => return read,
         }
         let record = self.topology.bootstrap_record().expect("groups start after the record is known");
-        // A leader may replace its base between two calls.
+        // The leader may replace the base between our reads of the head and the manifest. Retry
+        // once, and report a second failure as temporary.
         let again = |error| match error {
             BackupError::Missing(name) => BackupError::Unavailable(format!("{name} is missing, or was just replaced")),
             error => error,
@@ -119,14 +126,17 @@ impl SegmentSource for Reader {
     }
 }
 
-/// What this node remembers of a log between two rounds. Bounded by the number of segments.
+/// The offload state of one log, which is kept between rounds. Its size is bounded by the number of
+/// segments.
 #[derive(Default)]
 struct Memory {
-    /// Segments whose file in the backup was refused: its name, and the time of the next attempt.
+    /// Segments whose file in the backup was rejected, each with the file's name and the time of
+    /// the next attempt.
     refused: BTreeMap<u64, (String, Duration)>,
-    /// The drop rule with which offloaded segments were last searched for expired bodies.
+    /// For each offloaded segment, the drop rule that was used when it was last checked for expired
+    /// bodies.
     swept: Stamps,
-    /// Segments that are back on this disk to lose their expired bodies.
+    /// Segments that have been recalled to the local disk to drop their expired bodies.
     recalled: BTreeSet<u64>,
 }
 
@@ -141,13 +151,14 @@ pub(super) async fn run(backups: &Backups) {
             replica.store.release_fetched();
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %group, %error, "audit segments are offloaded later");
+                tracing::warn!(partition = %group, %error, "failed to offload audit segments; will retry");
             }
         }
     }
 }
 
-/// The segments on this disk that are old enough for this node and for their tenants.
+/// Returns the local segments that are old enough to offload according to the node's and the
+/// tenants' settings.
 async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     let settings = ObjectStoreAges::of(&backups.options);
     let Some(default_ns) = settings.offload_ns() else { return Vec::new() };
@@ -161,23 +172,25 @@ async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     }
 
     let ages = Ages::warm(&view, default_ns);
-    // A tenant's shorter age moves segments to the cold tier, so it counts only if that is enabled.
+    // A tenant's shorter age would move segments to the cold tier, so it applies only if that tier
+    // is enabled.
     let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
     let old = replica.store.offloadable_before(now_ns.saturating_sub(least_ns));
     ages.due(&backups.storage, &replica.store, now_ns, old).await
 }
 
-/// Offloads a segment that has just come from the backup as `bytes`, if it is old enough. The disks
-/// of a restored cluster then need no more space than those before it.
+/// Offloads a segment that was just downloaded from the backup as `bytes`, if it is old enough.
+/// This ensures that a restored cluster needs no more disk space than the original cluster.
 pub(super) async fn offload_if_due(backups: &Backups, store: &AuditStore, first: u64, bytes: Bytes) {
     let Some(replica) = backups.replicas.partition(store.log().group) else { return };
     if due(backups, &replica).await.iter().any(|segment| segment.first == first) {
-        // The next round tries again, and reports a failure.
+        // Errors can be ignored here, because the next round retries and reports them.
         let _ = store.offload(first, bytes, &backups.replicas.drop_rule(store), &*backups.env.clock).await;
     }
 }
 
-/// Does all due work for a log.
+/// Offloads the segments of a log that are due. On the leader, it also recalls offloaded segments
+/// that contain expired bodies.
 async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut Memory) -> BackupResult<()> {
     let group = replica.group.id();
     let store = &replica.store;
@@ -206,7 +219,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             state.request_base(group);
             continue;
         }
-        // A replica first drops by itself what the backup's file lacks.
+        // Offload only if the backup has a warm file, and only after this replica has dropped as
+        // many bodies locally as that file has.
         let is_ready = |rank: u64| rank > 0 && (was_offloaded || rank <= own_rank);
         let Some(blob) = stored.filter(|stored| is_ready(stored.rank)).and_then(|stored| stored.file.as_ref()) else {
             continue;
@@ -230,7 +244,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             refused => {
                 if let Err(error) = refused {
                     metrics::counter!(FAILED_TOTAL).increment(1);
-                    tracing::error!(partition = %group, first, %error, "an audit segment cannot be offloaded");
+                    tracing::error!(partition = %group, first, %error, "failed to offload an audit segment");
                 }
                 memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));
             }
@@ -243,13 +257,15 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
 /// Result of an attempt to offload a segment.
 enum Placed {
     Offloaded,
-    /// The backup's file has expired bodies, so the segment is on this disk.
+    /// The file in the backup contains expired bodies, so the segment stays on or was recalled to
+    /// the local disk.
     OnDisk,
     /// The segment was busy. The next round tries again.
     Later,
 }
 
-/// Offloads a segment, given its file in the backup.
+/// Tries to offload a segment, given the `file` that was downloaded from the backup. If the segment
+/// is already offloaded and the file contains expired bodies, the segment is recalled instead.
 async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<Placed> {
     let bytes = file?;
     let clock = &*backups.env.clock;

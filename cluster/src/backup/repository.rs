@@ -1,18 +1,19 @@
-//! The backup as objects in stores: their names, contents and encryption.
+//! Defines the names, contents and encryption of the objects that make up a backup.
 //!
 //! ```text
-//! CLUSTER/backup/eras/ERA                     catalog: the bootstrap record, and the stores
-//! CLUSTER/backup/GROUP/heads/ERA-TERM-INDEX-N head: names all objects that give the group's state
+//! CLUSTER/backup/eras/ERA                     catalog: the bootstrap record and the store locations
+//! CLUSTER/backup/GROUP/heads/ERA-TERM-INDEX-N head: references all objects needed to restore the group
 //! CLUSTER/backup/GROUP/state/ERA-RANDOM-PART  snapshots, batches of entries, tails, manifests
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  seals of closed audit segments
-//! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  their files
-//! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the store for keys
+//! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  files of closed audit segments
+//! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the key store
 //! CLUSTER/backup/verified                     time of the last verification
 //! ```
 //!
-//! A head is written after all that it names, and the one with the highest name counts. Stores
-//! therefore need no conditional writes, and a deposed leader overwrites nothing. Every object is
-//! encrypted with AES-256-GCM under a key from the keyring, with its name as associated data.
+//! A head is written after all objects that it references, and the head whose name sorts last is
+//! the current one. The object stores therefore do not need conditional writes, and a deposed
+//! leader cannot overwrite anything. Every object is encrypted with AES-256-GCM under a key derived
+//! from the keyring, with the object's name as associated data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,28 +35,29 @@ use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::{Message, message};
 use crate::runtime::options::{BackupLocation, Options};
 
-/// Maximum bytes of a blob in one object, so that each call ends within the store's time limit.
+/// Maximum size of one part of a blob, in bytes. Larger blobs are split, so that each request
+/// completes within the object store's timeout.
 const PART_BYTES: usize = 8 * 1024 * 1024;
-/// Maximum bytes of any object.
+/// Maximum size of any object, in bytes.
 const OBJECT_BYTES_MAX: u64 = 2 * PART_BYTES as u64;
 /// Purpose string for deriving the key that encrypts the objects.
 const PURPOSE: &[u8] = b"nethical backup 1";
-/// Version of the objects' layout. It is the first field of each.
+/// Version of the object format. It is the first field of every object.
 const VERSION: u32 = 1;
 
 /// Reasons why a backup cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// A store does not answer, or refuses.
-    #[error("the backup's store: {0}")]
+    /// An object store is unreachable or rejected the request.
+    #[error("the backup's object store is unavailable: {0}")]
     Unavailable(String),
-    /// An object is not in its store.
-    #[error("the backup lacks the object {0}")]
+    /// An object does not exist in the object store.
+    #[error("the backup is missing the object {0}")]
     Missing(String),
-    /// An object does not decrypt.
-    #[error("the object {0} was changed, or was written with another cluster's keys")]
+    /// An object could not be decrypted.
+    #[error("cannot decrypt the object {0}: it was modified, or was written with another cluster's keys")]
     Unreadable(String),
-    /// Any other reason, as a sentence.
+    /// Any other failure, with a human-readable message.
     #[error("{0}")]
     Other(String),
 }
@@ -76,127 +78,133 @@ impl From<std::io::Error> for BackupError {
 pub type BackupResult<T> = Result<T, BackupError>;
 
 message! {
-    /// Says whose backup an era is. A restore takes effect when it writes this object.
+    /// The catalog, which identifies the cluster that an era's backup belongs to. Writing the
+    /// catalog is the commit point of a restore.
     struct CatalogV1 {
         /// The cluster's bootstrap record.
         pub record: BootstrapRecordV1,
-        /// The stores.
+        /// The locations of the object stores.
         pub location: BackupLocation,
-        /// Time at which the catalog was written, in nanoseconds since 1970.
+        /// When the catalog was written, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
     }
 
-    /// Bytes in one or more objects.
+    /// A reference to a byte string that is stored in one or more objects, called parts.
     struct BlobV1 {
-        /// Name of the objects, without the number of the part.
+        /// The common name of the parts, without the part number.
         pub name: String,
-        /// Length before encryption.
+        /// Total length before encryption, in bytes.
         pub bytes: u64,
     }
 
-    /// What a state machine has applied.
+    /// A summary of the state that a state machine has applied.
     struct SummaryV1 {
-        /// Term and index of the last entry.
+        /// Term and index of the last applied Raft entry.
         pub position: (u64, u64),
-        /// Size and root of the audit log.
+        /// Size and Merkle root of the audit log.
         pub tree: (u64, Hash),
-        /// The control revision.
+        /// The applied control revision.
         pub revision: ControlRevision,
-        /// Revision of the last event that cleared a tenant's key. 0 for partitions.
+        /// Revision of the last event that erased the key of a deleted tenant. Always 0 for a
+        /// partition.
         pub cleared_revision: ControlRevision,
-        /// Numbers of the key-encryption keys under which other keys are encrypted.
+        /// Ids of the key-encryption keys that still wrap other keys in this state.
         pub rings: Vec<u64>,
     }
 
-    /// A snapshot, and the audit log up to it.
+    /// A base, which is a full backup of a group: a snapshot and the audit log up to that snapshot.
     struct BaseV1 {
-        /// The state in the snapshot.
+        /// A summary of the state in the snapshot.
         pub summary: SummaryV1,
-        /// Time of the snapshot, in nanoseconds since 1970.
+        /// When the snapshot was taken, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
-        /// The snapshot.
+        /// The encoded snapshot of the state machine.
         pub snapshot: BlobV1,
-        /// A [`ManifestV1`].
+        /// The list of closed audit segments, encoded as a [`ManifestV1`].
         pub manifest: BlobV1,
-        /// A [`TailV1`].
+        /// The audit records after the last closed segment, encoded as a [`TailV1`].
         pub tail: BlobV1,
     }
 
-    /// The backup of one group.
+    /// A head, which is the root object of a group's backup. It references a base and the batches
+    /// of Raft entries that follow the base.
     struct HeadV1 {
         /// Id of the cluster.
         pub cluster_id: [u8; 32],
-        /// The state after all batches.
+        /// A summary of the state after the base and all batches have been applied.
         pub summary: SummaryV1,
-        /// Time up to which the group had committed nothing else, in nanoseconds since 1970.
+        /// The backup contains everything that the group had committed by this time, in nanoseconds
+        /// since the Unix epoch.
         pub at_ns: u64,
-        /// The base.
+        /// The full backup that the batches are applied to.
         pub base: BaseV1,
-        /// The entries after the base, each a [`BatchV1`].
+        /// The Raft entries after the base, in order. Each blob is a [`BatchV1`].
         pub batches: Vec<BlobV1>,
     }
 
-    /// Consecutive commands of a log.
+    /// A batch of consecutive Raft log entries.
     struct BatchV1 {
-        /// Term, index and payload of each.
+        /// The term, index and payload of each entry.
         pub commands: Vec<(u64, u64, Vec<u8>)>,
     }
 
-    /// The records between the last closed segment and a snapshot.
+    /// The audit records between the end of the last closed segment and a snapshot.
     struct TailV1 {
-        /// Leaf and stored body of each.
+        /// The leaf and the stored body of each record.
         pub records: Vec<Pair>,
     }
 
-    /// The closed segments of an audit log.
+    /// The list of the closed audit segments in a backup.
     #[derive(Default)]
     struct ManifestV1 {
-        /// The segments by their first leaves.
+        /// The segments, keyed by the index of their first leaf.
         #[rkyv(with = AsVec)]
         pub segments: BTreeMap<u64, SegmentV1>,
     }
 
-    /// One closed segment.
+    /// The manifest entry for one closed segment.
     struct SegmentV1 {
-        /// Index after the last leaf.
+        /// The index after the segment's last leaf.
         pub next: u64,
-        /// 0 for a hot file. For a warm one, 1 and the number of bodies that it lacks.
+        /// Orders the versions of a segment's file, with a higher rank superseding a lower one. It
+        /// is 0 for a hot file, and 1 plus the number of dropped bodies for a warm file.
         pub rank: u64,
-        /// The seal of the file.
+        /// The segment's seal, which contains its hashes.
         pub seal: BlobV1,
-        /// The file. `None` if the leader's copy was damaged.
+        /// The segment file, or `None` if the leader's copy was corrupt.
         pub file: Option<BlobV1>,
     }
 
     /// A key-encryption key.
     struct KekV1 {
-        /// Order of the key within its group.
+        /// The key's sequence number within its group.
         pub order: u64,
-        /// The key.
+        /// The key material.
         pub key: [u8; KEY_BYTES],
     }
 
-    /// The last verification that found no fault.
+    /// Records the last successful verification of the backup.
     struct VerifiedV1 {
-        /// Its time, in nanoseconds since 1970.
+        /// When the verification ran, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
     }
 }
 
-/// What the names of a segment's objects say about its file. The file is therefore found, and kept,
-/// also if no manifest names it.
+/// The metadata that is encoded in the object names of a segment file. It allows the file to be
+/// found and retained even if no manifest references it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileLabel {
-    /// First leaf of the segment.
+    /// Index of the segment's first leaf.
     pub first: u64,
-    /// First bytes of the hash of its last tile. They tell the histories of eras apart.
+    /// The first 8 bytes of the hash of the segment's last tile. They distinguish segments that
+    /// have the same position but different content in different eras.
     pub digest: u64,
-    /// Like [`SegmentV1::rank`].
+    /// The file's rank, as defined by [`SegmentV1::rank`].
     pub rank: u64,
 }
 
 impl FileLabel {
-    /// The label of a segment's file of some rank.
+    /// Builds the label for a segment file from the segment's seal and the file's rank.
     pub fn of(seal: &SegmentSeal, rank: u64) -> Self {
         let digest = u64::from_be_bytes(
             seal.tile_hashes.last().and_then(|hash| hash.first_chunk().copied()).unwrap_or_default(),
@@ -204,7 +212,8 @@ impl FileLabel {
         Self { first: seal.meta.first_index, digest, rank }
     }
 
-    /// Reads the name of an object. Also returns its blob. `None` if it is no part of such a file.
+    /// Parses an object name into a label and the blob that the object belongs to. Returns `None`
+    /// if the object is not part of a segment file.
     pub fn parse(object: &str) -> Option<(Self, BlobV1)> {
         let (name, _part) = object.rsplit_once('-')?;
         let numbers: Vec<u64> = name.split('-').skip(2).map(|number| number.parse().ok()).collect::<Option<_>>()?;
@@ -213,19 +222,21 @@ impl FileLabel {
     }
 }
 
-/// Name of a head. Heads are ordered like Raft's logs: by term, then by index.
+/// Identifies a head. Within an era, heads are ordered like Raft logs: by term, and then by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeadId {
-    /// Era of the log.
+    /// The era of the log.
     pub era: u32,
-    /// Term and index of the last entry.
+    /// Term and index of the last Raft entry that the head covers.
     pub position: (u64, u64),
-    /// Counts a leader's attempts, so that one which arrives late replaces none.
+    /// The leader's count of attempts to write a head. It gives each attempt a unique name, so that
+    /// a delayed write cannot overwrite a newer head.
     pub serial: u64,
 }
 
 impl HeadId {
-    /// The serial of a head from a stopped node's disk. Its last entries may never have committed.
+    /// The serial number that marks a head saved from a stopped node's disk. The last entries of
+    /// such a head may never have been committed.
     pub const SAVED: u64 = u64::MAX;
 
     fn name(&self) -> String {
@@ -240,18 +251,19 @@ impl HeadId {
     }
 }
 
-/// An era, as one restore has opened it. Restores that run at once write heads of the same era, and
-/// only those of the one that has written the catalog count.
+/// An era together with the restore that started it. Concurrent restores write heads with the same
+/// era number, but only the heads of the restore that wrote the catalog are valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Era {
-    /// Its number, from 1.
+    /// The era number, starting at 1.
     pub number: u32,
-    /// The first head of each group. Era 1 has none of this name.
+    /// The id of the head that the restore wrote for each group. No such head exists in era 1,
+    /// which was not started by a restore.
     pub first_head: HeadId,
 }
 
 impl Era {
-    /// The era of the cluster with this bootstrap record.
+    /// Returns the current era of the cluster that `record` describes.
     pub fn of(record: &BootstrapRecordV1) -> Self {
         let serial = record.cluster_id[..7].iter().fold(0, |serial, byte| serial << 8 | u64::from(*byte));
         let number = record.topology.era();
@@ -263,7 +275,8 @@ impl Era {
     }
 }
 
-/// A directory in one store. Names are relative to it.
+/// A directory of encrypted objects in one object store. Object names are relative to the
+/// directory.
 #[derive(Clone)]
 pub struct Directory {
     objects: Arc<dyn ObjectStorage>,
@@ -289,7 +302,7 @@ impl Directory {
         self.scope.fill(&mut nonce);
         let owner = path.clone();
         let sealed = run_blocking(&*self.pool, move || encrypt_secret(&key, VERSION, nonce, &owner, &bytes)).await;
-        let sealed = sealed.ok_or_else(|| BackupError::Other(format!("{path} was not encrypted")))?;
+        let sealed = sealed.ok_or_else(|| BackupError::Other(format!("failed to encrypt {path}")))?;
         self.objects.put(&path, sealed.into()).await.map_err(|error| failure(error, &path))
     }
 
@@ -311,11 +324,11 @@ impl Directory {
     }
 
     fn decode<M: Message>(&self, name: &str, bytes: &[u8]) -> BackupResult<M> {
-        let foreign = |_| BackupError::Other(format!("{} was written by another release", self.path_of(name)));
+        let foreign = |_| BackupError::Other(format!("{} was written by an incompatible release", self.path_of(name)));
         M::from_bytes(bytes).map_err(foreign)
     }
 
-    /// Names of the objects in a subdirectory, without its name.
+    /// Lists the objects in a subdirectory. The returned names do not include the subdirectory.
     pub async fn list(&self, directory: &str) -> BackupResult<Vec<String>> {
         let path = self.path_of(directory);
         let listed = self.objects.list(&path).await.map_err(|error| failure(error, &path))?;
@@ -328,12 +341,12 @@ impl Directory {
         self.objects.remove(&path).await.map_err(|error| failure(error, &path))
     }
 
-    /// Stores bytes under a new name in a subdirectory.
+    /// Uploads `bytes` as a blob with a new random name in the given subdirectory.
     pub async fn put_blob(&self, directory: &str, era: u32, bytes: Bytes) -> BackupResult<BlobV1> {
         self.put_parts(self.new_name(directory, era), bytes).await
     }
 
-    /// Like [`Directory::put_blob`], for the file of a segment.
+    /// Like [`Directory::put_blob`], but for a segment file, whose name also encodes `label`.
     pub async fn put_file(&self, directory: &str, era: u32, label: FileLabel, bytes: Bytes) -> BackupResult<BlobV1> {
         let name = self.new_name(directory, era);
         let FileLabel { first, digest, rank } = label;
@@ -355,7 +368,7 @@ impl Directory {
         Ok(blob)
     }
 
-    /// Reads a blob.
+    /// Downloads and decrypts all parts of a blob.
     pub async fn get_blob(&self, blob: &BlobV1) -> BackupResult<Vec<u8>> {
         let mut bytes = Vec::with_capacity(blob.bytes as usize);
         for name in blob.objects() {
@@ -364,27 +377,28 @@ impl Directory {
         Ok(bytes)
     }
 
-    /// Reads and decodes a blob.
+    /// Downloads a blob and decodes it as a message.
     pub async fn read<M: Message>(&self, blob: &BlobV1) -> BackupResult<M> {
         self.decode(&blob.name, &self.get_blob(blob).await?)
     }
 }
 
 impl SegmentV1 {
-    /// True if the segment has its file, and all objects are among `listed`: the names in the
-    /// directory of segments.
+    /// Returns `true` if the segment has a file, and all objects of its file and seal appear in
+    /// `listed`, a listing of the segments directory.
     pub fn is_among(&self, listed: &BTreeSet<String>) -> bool {
         self.file.as_ref().is_some_and(|file| file.is_among(listed)) && self.seal.is_among(listed)
     }
 }
 
 impl BlobV1 {
-    /// True if all its objects are among `listed`: the names in its directory.
+    /// Returns `true` if all parts of the blob appear in `listed`, a listing of the blob's
+    /// directory.
     pub fn is_among(&self, listed: &BTreeSet<String>) -> bool {
         self.objects().all(|name| name.split_once('/').is_some_and(|(_, name)| listed.contains(name)))
     }
 
-    /// Names of its objects, in order.
+    /// Returns the object names of the blob's parts, in order.
     pub fn objects(&self) -> impl Iterator<Item = String> + '_ {
         (0..self.bytes.div_ceil(PART_BYTES as u64)).map(|part| format!("{}-{part}", self.name))
     }
@@ -397,19 +411,20 @@ fn failure(error: ObjectError, path: &str) -> BackupError {
     }
 }
 
-/// The backup of a cluster.
+/// A handle to the backup of a whole cluster.
 #[derive(Clone)]
 pub struct Repository {
     /// Name of the cluster.
     pub cluster: String,
-    /// Settings of the stores.
+    /// The configured locations of the object stores.
     pub location: BackupLocation,
     stores: BackupStores,
     root: Directory,
 }
 
 impl Repository {
-    /// Opens the backup of the keyring's cluster. Sends nothing yet. `scope` gives random numbers.
+    /// Creates a handle to the backup of the cluster that `keyring` belongs to, without contacting
+    /// the object stores. `scope` is the source of random numbers.
     pub fn new(
         (stores, location): (BackupStores, BackupLocation),
         keyring: &Keyring,
@@ -423,25 +438,28 @@ impl Repository {
         Self { cluster: keyring.cluster.clone(), location, stores, root }
     }
 
-    /// The backup in a node's settings, if there is one.
+    /// Returns the repository that is configured in a node's settings, or `None` if backups are
+    /// disabled.
     pub fn of_node(env: &Env, options: &Options, keyring: &Keyring) -> Option<Self> {
         let stores = env.backup.clone().zip(options.backup.clone())?;
         Some(Self::new(stores, keyring, env.scope.clone(), env.blocking_pool.clone()))
     }
 
-    /// The catalog of the newest era. `None` if the store has no backup of a cluster of this name.
+    /// Reads the catalog of the newest era. Returns `None` if the store has no backup for a cluster
+    /// with this name.
     pub async fn catalog(&self) -> BackupResult<Option<CatalogV1>> {
         let Some(newest) = self.root.list("eras").await?.pop() else { return Ok(None) };
         self.root.get(&format!("eras/{newest}")).await.map(Some)
     }
 
-    /// Writes the catalog of a cluster's era.
+    /// Writes the catalog for the era in `record`.
     pub async fn put_catalog(&self, record: &BootstrapRecordV1, at_ns: u64) -> BackupResult<CatalogV1> {
         let catalog = CatalogV1 { record: record.clone(), location: self.location.clone(), at_ns };
         self.root.put(&format!("eras/{:010}", record.topology.era()), &catalog).await.map(|()| catalog)
     }
 
-    /// Time of the last verification in nanoseconds since 1970, if there was one.
+    /// Returns when the backup was last verified, in nanoseconds since the Unix epoch, or `None` if
+    /// it was never verified.
     pub async fn verified_ns(&self) -> BackupResult<Option<u64>> {
         match self.root.get::<VerifiedV1>("verified").await {
             Err(BackupError::Missing(_)) => Ok(None),
@@ -449,20 +467,22 @@ impl Repository {
         }
     }
 
-    /// Records a verification.
+    /// Records that the backup was verified successfully at `at_ns`.
     pub async fn put_verified(&self, at_ns: u64) -> BackupResult<()> {
         self.root.put("verified", &VerifiedV1 { at_ns }).await
     }
 
-    /// The backup of the control group.
+    /// Returns a handle to the control group's backup.
     pub fn control(&self) -> GroupBackup {
         self.group_in(&self.stores.main, GroupId::CONTROL)
     }
 
-    /// The backup of a group.
+    /// Returns a handle to a group's backup. It uses the store of the group's home if one is
+    /// configured, and the main store otherwise.
     ///
     /// # Errors
-    /// Says what to set if no store is within the residency of the group's home.
+    /// Fails if no store is within the residency of the group's home. The message names the
+    /// settings to change.
     pub fn group(&self, topology: &Topology, group: GroupId) -> Result<GroupBackup, String> {
         let Some(home) = topology.home_of(group).map(|home| &home.spec) else {
             return Ok(self.group_in(&self.stores.main, group));
@@ -473,7 +493,7 @@ impl Repository {
             let region = &self.location.region;
             format!(
                 "home {name} is not backed up: backup.region ({region}) is outside its residency, and \
-                 backup.home_urls gives it no store of its own"
+                 backup.home_urls has no store for this home"
             )
         })?;
         Ok(self.group_in(store, group))
@@ -485,18 +505,18 @@ impl Repository {
     }
 }
 
-/// The backup of one group.
+/// A handle to the backup of one Raft group.
 #[derive(Clone)]
 pub struct GroupBackup {
-    /// The group.
+    /// The id of the group.
     pub group: GroupId,
-    /// Its heads and blobs.
+    /// The directory that contains the group's heads and blobs.
     pub data: Directory,
     keys: Directory,
 }
 
 impl GroupBackup {
-    /// The heads of an era, oldest first.
+    /// Lists the heads of an era, oldest first.
     pub async fn heads(&self, era: Era) -> BackupResult<Vec<HeadId>> {
         let names = self.data.list("heads").await?;
         Ok(names.iter().filter_map(|name| HeadId::parse(name)).filter(|id| era.has(id)).collect())
@@ -507,30 +527,30 @@ impl GroupBackup {
         self.data.get(&Self::head_name(id)).await
     }
 
-    /// The newest head of an era, if there is one.
+    /// Reads the newest head of an era. Returns `None` if the era has no head.
     pub async fn newest(&self, era: Era) -> BackupResult<Option<(HeadId, HeadV1)>> {
         let mut tried = None;
         loop {
             let Some(id) = self.heads(era).await?.pop() else { return Ok(None) };
             match self.head(id).await {
-                // A running leader has replaced it since the listing.
+                // A running leader replaced the head after it was listed, so list the heads again.
                 Err(BackupError::Missing(_)) if tried.replace(id) != Some(id) => {}
                 read => return read.map(|head| Some((id, head))),
             }
         }
     }
 
-    /// Writes a head. All that it names must be in the stores.
+    /// Writes a head. All objects that it references must already be stored.
     pub async fn put_head(&self, id: HeadId, head: &HeadV1) -> BackupResult<()> {
         self.data.put(&Self::head_name(id), head).await
     }
 
-    /// Name of a head in [`GroupBackup::data`].
+    /// Returns the object name of a head, relative to [`GroupBackup::data`].
     pub fn head_name(id: HeadId) -> String {
         format!("heads/{}", id.name())
     }
 
-    /// Numbers of the key-encryption keys in the store.
+    /// Lists the ids of the group's key-encryption keys in the store.
     pub async fn rings(&self) -> BackupResult<Vec<u64>> {
         let names = self.keys.list(&format!("{:05}", self.group.0)).await?;
         Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect())
@@ -551,7 +571,8 @@ impl GroupBackup {
         self.keys.put(&self.kek_object_name(number), &KekV1 { order, key }).await
     }
 
-    /// Removes a key-encryption key. No copy of the other objects opens what needs that key then.
+    /// Deletes a key-encryption key. Data that depends on this key can then no longer be decrypted,
+    /// even from a copy of the other backup objects.
     pub async fn remove_kek(&self, number: u64) -> BackupResult<()> {
         self.keys.remove(&self.kek_object_name(number)).await
     }

@@ -1,8 +1,10 @@
-//! Turns the backup of one era into the first backup of the next, for new nodes.
+//! Restores a cluster by converting the backup of one era into the first backup of the next era,
+//! from which the new nodes start.
 //!
-//! All groups are replayed in one process, because their backups end at different moments and must
-//! be made to agree. The result goes back into the stores, and the new nodes load it from there.
-//! Nothing of the old era is changed, and the new one counts only once its catalog is written.
+//! All groups are replayed in one process, because their backups end at different times and must be
+//! reconciled. The result is written back to the object stores, and the new nodes load it from
+//! there. The objects of the old era are not modified, and the new era takes effect only when its
+//! catalog is written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,62 +38,70 @@ use crate::quota::lease::parent_in;
 use crate::rules::view::ControlView;
 use crate::runtime::bootstrap::BootstrapRecordV1;
 
-/// What a restore has kept and lost.
+/// A summary of the data that a restore recovered and lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RestoreReport {
-    /// The new era.
+    /// The number of the new era.
     pub era: u32,
-    /// Time up to which the backup had all changes of rules, keys and holds on many agents, in
-    /// nanoseconds since 1970.
+    /// The time up to which the backup contains all control state changes, such as policies, keys
+    /// and holds on multiple agents. In nanoseconds since the Unix epoch.
     pub rules_until_ns: u64,
-    /// The gap of each partition.
+    /// The data that each partition recovered and lost.
     pub partitions: Vec<Gap>,
-    /// The enforced limits that the gaps may let agents exceed.
+    /// The enforced limits that agents may be able to exceed, because the usage in the lost records
+    /// is no longer counted.
     pub limits: Vec<LimitAtRisk>,
-    /// Reasons of the holds on everything that were in force before the restore placed its own.
+    /// The reasons of the cluster-wide holds that were already active before the restore added its
+    /// own hold.
     pub earlier_holds: Vec<String>,
-    /// Number of slots whose handoff a gap has cut. Their agents may lack counters and holds.
+    /// Number of slots whose handoff was only partly in the backup. The agents in these slots may
+    /// have lost counters and holds.
     pub slots_cut: usize,
-    /// The former log time, if it was ahead of the clock and was set back. Nanoseconds since 1970.
+    /// If log time was ahead of the wall clock and the restore set it back, its previous value in
+    /// nanoseconds since the Unix epoch.
     pub rewound_from_ns: Option<u64>,
 }
 
-/// The end of one partition's log, which the backup may lack.
+/// Describes a partition's gap: the records at the end of its log that may be missing from the
+/// backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Gap {
     /// The partition.
     pub partition: GroupId,
-    /// Number of entries that were kept. Ids of the former era from this index on are lost.
+    /// Number of entries that were recovered. Entries of the previous era at this index or higher
+    /// are lost.
     pub kept: u64,
-    /// Time up to which the backup had everything, in nanoseconds since 1970. `None` if the
-    /// partition begins empty.
+    /// The time up to which the backup is complete, in nanoseconds since the Unix epoch. `None` if
+    /// the partition starts empty.
     pub until_ns: Option<u64>,
-    /// Number of lost entries that the cluster log knows of. There may be more.
+    /// A lower bound on the number of lost entries, derived from the partition's last checkpoint in
+    /// the cluster log.
     pub lost_at_least: u64,
     /// Number of older entries whose segments are missing from the backup.
     pub records_missing: u64,
-    /// Number of open approvals, which have expired.
+    /// Number of pending approvals that the restore marked as expired.
     pub approvals_expired: usize,
-    /// Number of reservations without a settlement, which are charged in full.
+    /// Number of unsettled reservations that the restore charged in full.
     pub reservations_charged: usize,
 }
 
-/// A limit whose counters lack what was charged in the gaps.
+/// A limit whose counters do not include the usage in the lost records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LimitAtRisk {
-    /// Its tenant. Empty if it binds all.
+    /// The tenant that the limit belongs to. Empty if the limit applies to all tenants.
     pub tenant: String,
-    /// Its id.
+    /// The id of the limit.
     pub id: String,
-    /// The most by which one of its counters can be exceeded, with the unit.
+    /// The maximum amount by which any one counter of the limit can be exceeded, including the
+    /// unit.
     pub excess_max: String,
 }
 
-/// A restore that is ready to be written.
+/// A restore that has been prepared in memory and is ready to be written.
 pub struct Restored {
     /// Bootstrap record of the new cluster.
     pub record: BootstrapRecordV1,
-    /// The report.
+    /// The summary of recovered and lost data.
     pub report: RestoreReport,
     groups: Vec<(GroupBackup, Source, ManifestV1)>,
 }
@@ -99,8 +109,8 @@ pub struct Restored {
 type Machines = BTreeMap<GroupId, Arc<Mutex<PartitionMachine>>>;
 
 impl Offline {
-    /// Fails if the cluster still writes its backup. Waits until its last head is old enough to
-    /// tell.
+    /// Fails if the cluster is still writing its backup. To find out, this waits until a running
+    /// cluster would have replaced the control group's head, and then reads the head again.
     pub async fn check_stopped(&self, control: &ReplayedControl) -> BackupResult<()> {
         let head = &control.replayed.head;
         let silence = 2 * writer::INTERVAL;
@@ -108,15 +118,16 @@ impl Offline {
         self.clock.sleep(silence.saturating_sub(age)).await;
         match self.repository.control().newest(Era::of(&control.catalog.record)).await? {
             Some((_, newest)) if newest == *head => Ok(()),
-            _ => Err(refused("the cluster is alive, and still writes its backup: stop all its nodes first")),
+            _ => Err(refused("the cluster is still writing its backup; stop all its nodes first")),
         }
     }
 
-    /// Replays all partitions and opens the next era in each group, in memory. The partitions in
-    /// `empty` begin without records, whatever the backup has.
+    /// Replays all partitions and starts the next era in each group, in memory. The partitions in
+    /// `empty` start without any records, regardless of their backup.
     ///
     /// # Errors
-    /// Fails if the nodes cannot hold a home, or if the backup of a partition cannot be used.
+    /// Fails if `nodes` cannot satisfy the placement requirements of a home, or if the backup of a
+    /// partition is unusable.
     pub async fn prepare(
         &self,
         control: &ReplayedControl,
@@ -130,7 +141,7 @@ impl Offline {
         }
         let mut restore =
             Restore { at_ns: now_ns, former_cluster_id: control.catalog.record.cluster_id, ..Restore::default() };
-        // Nodes that do not fit are refused before the long part.
+        // Validate the new nodes before the replay, which takes a long time.
         let era = before.restored(nodes, restore.clone()).map_err(refused)?.era();
         let mut replayed = self.replay_partitions(control, empty).await?;
         let kept = replayed.iter().map(|(group, of)| (*group, of.head.summary.tree.0));
@@ -153,7 +164,7 @@ impl Offline {
             }
             let opens = head.is_some() && !probe::planted("era-not-raised");
             let ended = if opens { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
-            let no_store = |why| refused(format!("{why}. Name one in the former cluster's files config.toml"));
+            let no_store = |why| refused(format!("{why}. Set a store in the old cluster's config.toml files"));
             let backup = self.repository.group(&before, group).map_err(no_store)?;
             let records_missing = count_missing(&backup, &manifest).await?;
             gaps.push(Gap { records_missing, ..gap_of(control, group, head.as_ref(), ended) });
@@ -191,7 +202,8 @@ impl Offline {
         })
     }
 
-    /// Opens the new era in the control group. Returns the rules with which it begins.
+    /// Starts the new era in the control group and returns the control state at the start of that
+    /// era.
     fn open_control(&self, control: &ReplayedControl, topology: &Topology, now_ns: u64) -> BackupResult<ControlView> {
         let mut machine = control.machine.lock();
         let leaves = machine.log.tree().0;
@@ -206,7 +218,7 @@ impl Offline {
             let replayed = async {
                 let backup = self.repository.group(&control.topology, group).map_err(refused)?;
                 let replayed = self.replay(&backup, &control.catalog, false).await?;
-                let replayed = replayed.ok_or_else(|| refused("it has no backup"))?;
+                let replayed = replayed.ok_or_else(|| refused("the partition has no backup"))?;
                 match replayed.head.summary.revision {
                     revision if revision > control.replayed.head.summary.revision => {
                         Err(rules_mismatch_error(group, revision))
@@ -216,9 +228,9 @@ impl Offline {
             };
             let advice = |error| {
                 refused(format!(
-                    "partition {group} cannot be restored: {error}. Unless a node is left to save \
-                     (docs/operations/disaster-recovery.md), --without-partition {group} gives up all its records, \
-                     counters and holds"
+                    "partition {group} cannot be restored: {error}. If no surviving node can be saved to the \
+                     backup (docs/operations/disaster-recovery.md), use --without-partition {group} to discard all of \
+                     the partition's records, counters and holds"
                 ))
             };
             partitions.insert(group, replayed.await.map_err(advice)?);
@@ -232,7 +244,8 @@ impl Offline {
         Ok(Source::new(cluster, store)?)
     }
 
-    /// Stores the first state of every group. No node uses it before [`Offline::commit`].
+    /// Writes the initial state of every group to the backup. No node uses this state until
+    /// [`Offline::commit`] is called.
     pub async fn write(&self, restored: &mut Restored) -> BackupResult<()> {
         let era = Era::of(&restored.record);
         let cluster_id = restored.record.cluster_id;
@@ -246,23 +259,24 @@ impl Offline {
         Ok(())
     }
 
-    /// Makes the new era the cluster's. Nodes of the former one decide nothing from now on.
+    /// Commits the restore by writing the new era's catalog. From then on, nodes of the previous
+    /// era stop making decisions.
     pub async fn commit(&self, restored: &Restored) -> BackupResult<()> {
         if self.catalog().await?.record.topology.era() >= restored.report.era {
-            return Err(refused("another restore of this backup was faster"));
+            return Err(refused("a concurrent restore of this backup has already completed"));
         }
         self.repository.put_catalog(&restored.record, self.clock.wall_ns()).await.map(drop)
     }
 }
 
-/// Number of records whose segments the store lacks.
+/// Counts the records whose segments are listed in the manifest but missing from the object store.
 async fn count_missing(backup: &GroupBackup, manifest: &ManifestV1) -> BackupResult<u64> {
     let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
     let missing = manifest.segments.iter().filter(|(_, segment)| !segment.is_among(&listed));
     Ok(missing.map(|(first, segment)| segment.next - first).sum())
 }
 
-/// Reasons of the holds on everything.
+/// Returns the reasons of all active cluster-wide holds.
 fn holds_on_all(view: &ControlView, now_ns: u64) -> Vec<String> {
     let on_all = view.holds(now_ns).filter(|(_, held)| held.spec.scope == HoldScope::All);
     on_all.map(|(_, held)| held.spec.reason.clone()).collect()
@@ -282,7 +296,8 @@ fn gap_of(control: &ReplayedControl, group: GroupId, head: Option<&HeadV1>, ende
     }
 }
 
-/// Runs `work` on the ledgers of some partitions together.
+/// Locks the ledgers of the partitions selected by `is_wanted` and runs `work` on all of them
+/// together.
 fn with_ledgers<T>(
     machines: &Machines,
     is_wanted: impl Fn(GroupId) -> bool,
@@ -293,8 +308,8 @@ fn with_ledgers<T>(
     work(&mut locked.iter_mut().map(|(group, machine)| (*group, &mut machine.ledger)).collect())
 }
 
-/// Makes the slot table and the ledgers of each home agree. Returns the number of slots that were
-/// cut.
+/// Resolves interrupted handoffs, so that the slot table of each home agrees with its ledgers.
+/// Returns the number of slots whose state was missing from their owner's backup.
 fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
     let before = topology.clone();
     let of_home = topology.homes.iter_mut().map(|home| {
@@ -305,10 +320,12 @@ fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
     of_home.sum()
 }
 
-/// Brings all partitions to the newest control revision, which has the hold on everything.
+/// Advances all partitions to the newest control revision, which includes the restore's
+/// cluster-wide hold.
 fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupResult<()> {
     let (term, index) = RESTORED_POSITION;
-    // An empty partition cannot replay a history that is compacted, and copies another one's rules.
+    // An empty partition cannot replay the control history if it has been compacted, so it copies
+    // the control state from another partition.
     let (empty, others): (Vec<_>, Vec<_>) =
         machines.iter().partition(|(_, machine)| !machine.lock().ledger.has_rules());
     for (group, machine) in others.iter().chain(&empty) {
@@ -333,8 +350,9 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
     Ok(())
 }
 
-/// The bound on a limit's excess. What the gaps have charged in one window fitted into the limit,
-/// and may be spent a second time.
+/// Computes how far a limit can be exceeded after the restore, or returns `None` if it is not
+/// enforced. The lost usage in any window was within the limit and can be spent a second time, so
+/// the bound is the limit's cap or burst.
 fn at_risk(spec: &LimitSpec) -> Option<LimitAtRisk> {
     let units = match spec.kind {
         _ if !spec.mode.is_enforce() => return None,

@@ -1,7 +1,8 @@
-//! A group's state machine with its audit log, and their way into a backup and out of it.
+//! Writes a group's state machine and audit log to a backup, and reads them back.
 //!
-//! Leaders, `backup save` and restores all write a base with the same code. Verifications and
-//! restores read one with the same code, and replay the entries after it.
+//! A *base* is a full backup of a group: a snapshot and the audit log up to that snapshot. Leaders,
+//! `backup save` and restores all write a base with the same code. Verification and restore read a
+//! base with the same code, and then replay the Raft entries that follow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,25 +27,25 @@ use crate::rules::cluster_log::ClusterLog;
 use crate::rules::{ControlMachine, EventV1, RevisedEventV1};
 use crate::runtime::message::Message;
 
-/// Directory of the objects that only one base or head needs.
+/// Directory for objects that belong to a single base or head, such as snapshots and batches.
 pub const STATE: &str = "state";
-/// Directory of segments and their seals, which most bases have in common.
+/// Directory for segment files and their seals, which are mostly shared between successive bases.
 pub const SEGMENTS: &str = "segments";
-/// Number of records of a tail that are read before other tasks get their turn.
+/// Number of tail records that are read before yielding to other tasks.
 const RECORDS_AT_ONCE: u64 = 1_024;
-/// Number of seals that are fetched at once.
+/// Maximum number of segment seals that are downloaded concurrently.
 const SEALS_AT_ONCE: usize = 8;
 
-/// The state machine of a group that has a backup.
+/// The state machine of a group that can be backed up.
 #[derive(Clone)]
 pub enum StateMachine {
-    /// The control group's.
+    /// The state machine of the control group.
     Control(Arc<Mutex<ControlMachine>>),
-    /// A partition's.
+    /// The state machine of a partition.
     Partition(Arc<Mutex<PartitionMachine>>),
 }
 
-/// One replica's state.
+/// The state of one replica, as the source of a backup or the result of a replay.
 #[derive(Clone)]
 pub struct Source {
     /// The audit log.
@@ -78,7 +79,7 @@ fn partition_summary(machine: &PartitionMachine) -> SummaryV1 {
 }
 
 impl Source {
-    /// Creates an empty machine over an audit log.
+    /// Creates an empty state machine that appends to `store`.
     pub fn new(cluster: &str, store: Arc<AuditStore>) -> Result<Self, Fault> {
         let machine = match store.log().group {
             GroupId::CONTROL => StateMachine::Control(Arc::new(Mutex::new(ControlMachine::new(ClusterLog::new(
@@ -90,7 +91,7 @@ impl Source {
         Ok(Self { store, machine })
     }
 
-    /// Runs `work` on the machine, which is locked meanwhile.
+    /// Locks the state machine and runs `work` on it.
     pub fn with<T>(&self, work: impl FnOnce(&mut dyn Machine) -> T) -> T {
         match &self.machine {
             StateMachine::Control(machine) => work(&mut *machine.lock()),
@@ -98,7 +99,7 @@ impl Source {
         }
     }
 
-    /// Log time of the state, in nanoseconds since 1970.
+    /// Returns the state machine's log time, in nanoseconds since the Unix epoch.
     pub fn now_ns(&self) -> u64 {
         match &self.machine {
             StateMachine::Control(machine) => machine.lock().state.now_ns(),
@@ -106,7 +107,7 @@ impl Source {
         }
     }
 
-    /// What the machine has applied.
+    /// Returns a summary of the state that has been applied so far.
     pub fn summary(&self) -> SummaryV1 {
         match &self.machine {
             StateMachine::Control(machine) => control_summary(&machine.lock()),
@@ -114,16 +115,18 @@ impl Source {
         }
     }
 
-    /// True if this replica lacks a part of a committed state, or has another history.
+    /// Returns `true` if this replica is behind the `committed` state, or if its audit log has
+    /// diverged from that state.
     pub async fn lacks(&self, committed: &SummaryV1) -> bool {
         let own = self.summary();
         let (leaves, root) = committed.tree;
-        // Old segments may be damaged or still on their way, so only a root that is known counts.
+        // Old segments may be corrupt or not downloaded yet, so report a fork only if the local
+        // root can be computed.
         let is_forked = matches!(self.store.root_at(leaves).await, Ok(Some(own)) if own != root);
         is_forked || own.tree.0 < leaves || own.revision < committed.revision || own.position.1 < committed.position.1
     }
 
-    /// Copies the state, with the summary of the same moment.
+    /// Atomically captures a snapshot of the state machine and the matching summary.
     fn capture(&self) -> (SummaryV1, SnapshotEncoder) {
         match &self.machine {
             StateMachine::Control(machine) => {
@@ -137,8 +140,10 @@ impl Source {
         }
     }
 
-    /// Writes the present state as a base. `manifest` says which segments the backup has already,
-    /// and gets the others, also if a later step fails.
+    /// Writes the current state to the backup as a new base.
+    ///
+    /// `manifest` lists the segments that the backup already contains. Newly uploaded segments are
+    /// added to it, even if a later step fails.
     pub async fn write_base(
         &self,
         backup: &GroupBackup,
@@ -147,18 +152,21 @@ impl Source {
         (clock, pool): (&dyn Clock, &dyn BlockingPool),
     ) -> BackupResult<BaseV1> {
         if let Some((stored, wanted)) = self.store.gap() {
-            return Err(BackupError::Other(format!("this node has only {stored} of {wanted} audit entries yet")));
+            return Err(BackupError::Other(format!("this node has only {stored} of {wanted} audit entries so far")));
         }
-        // Segments that the store has lost are stored again.
+        // Remove segments that the object store has lost from the manifest, so that they are
+        // uploaded again.
         let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
         manifest.segments.retain(|_, segment| segment.is_among(&listed));
         let files = complete_files(&listed);
-        // A first backup takes long, and segments close meanwhile. The tail must stay short.
+        // More segments close during a long upload, such as the first backup. Repeat until the
+        // upload has caught up, so that the tail stays short.
         while self.write_segments(backup, era, manifest, &files, pool).await? > 1 {}
-        // The state comes after the segments, so it explains every body that they lack.
+        // Take the snapshot after uploading the segments, so that it contains the erasure or expiry
+        // of every body that was dropped from them.
         let at_ns = clock.wall_ns();
         let (summary, encoder) = self.capture();
-        let failed = || BackupError::Other("the snapshot was not encoded".to_owned());
+        let failed = || BackupError::Other("failed to encode the snapshot".to_owned());
         let snapshot = run_blocking(pool, encoder).await.ok_or_else(failed)??;
         let snapshot = backup.data.put_blob(STATE, era, snapshot.into()).await?;
         let closed = manifest.segments.values().next_back().map_or(0, |segment| segment.next);
@@ -169,8 +177,8 @@ impl Source {
         Ok(BaseV1 { summary, at_ns, snapshot, manifest, tail })
     }
 
-    /// Stores the closed segments that the backup lacks, or has with more bodies. Returns the
-    /// number of those that it lacked.
+    /// Uploads each closed segment that is missing from the backup, or whose backup copy still
+    /// contains bodies that were dropped locally. Returns the number of segments that were missing.
     async fn write_segments(
         &self,
         backup: &GroupBackup,
@@ -197,7 +205,8 @@ impl Source {
                 (Some((bytes, warm)), _) => {
                     let label = FileLabel::of(&seal, rank(warm));
                     let file = backup.data.put_file(SEGMENTS, era, label, bytes.clone()).await?;
-                    // It replaces a file for which replicas may have removed theirs.
+                    // Read the upload back to verify it, because it replaces a file that may be the
+                    // only copy of the segment.
                     if stored.is_some_and(|(rank, _)| *rank > 0) && backup.data.get_blob(&file).await? != bytes {
                         return Err(BackupError::Unreadable(file.name));
                     }
@@ -208,10 +217,11 @@ impl Source {
                     sometimes!(true, "a segment that no manifest named was found in the backup");
                     (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
                 }
-                // The seal keeps the tree whole. The file follows once it is repaired.
+                // No intact file is available. Store only the seal, which keeps the Merkle tree
+                // complete. The file is uploaded once it has been repaired.
                 (None, _) => {
                     if self.store.is_offloaded(first) {
-                        tracing::error!(partition = %backup.group, first, "the backup lacks an offloaded audit segment");
+                        tracing::error!(partition = %backup.group, first, "backup is missing an offloaded segment");
                     }
                     (None, rank(warm), warm)
                 }
@@ -236,10 +246,12 @@ impl Source {
     }
 }
 
-/// Rank and blob of the files in a store, by the first leaf and digest of their labels.
+/// The segment files in an object store. Maps the first leaf index and digest of each file's label
+/// to the file's rank and blob.
 type Files = BTreeMap<(u64, u64), (u64, BlobV1)>;
 
-/// Finds the complete file of the highest rank for each segment, given the names in their directory.
+/// Given a listing of the segments directory, finds for each segment the highest-ranked file whose
+/// parts are all present.
 fn complete_files(listed: &BTreeSet<String>) -> Files {
     let labelled = listed.iter().filter_map(|name| FileLabel::parse(&format!("{SEGMENTS}/{name}")));
     let mut complete: Vec<_> = labelled.filter(|(_, blob)| blob.is_among(listed)).collect();
@@ -247,38 +259,40 @@ fn complete_files(listed: &BTreeSet<String>) -> Files {
     complete.into_iter().map(|(label, blob)| ((label.first, label.digest), (label.rank, blob))).collect()
 }
 
-/// True if a hot file in the backup has the digest of this seal. That of a replica with other
-/// placeholders has not, and a restore would refuse it.
+/// Returns `true` if a hot segment file in the backup has the content digest in `seal`. A file from
+/// a replica that has different placeholders for dropped bodies does not match, and a restore would
+/// reject it.
 async fn is_hot_file_of(backup: &GroupBackup, file: &BlobV1, seal: &SegmentSeal) -> bool {
     let footer = backup.data.get_blob(file).await.ok().and_then(|bytes| SegmentFooter::decode_end(&bytes).ok());
     footer.is_some_and(|footer| footer.content_digest == seal.content_digest)
 }
 
-/// The [`SegmentV1::rank`] of a file.
+/// Computes the [`SegmentV1::rank`] of a segment file from its warm seal, which is `None` for a hot
+/// file.
 pub(super) fn rank(warm: Option<WarmSeal>) -> u64 {
     warm.map_or(0, |warm| 1 + warm.dropped())
 }
 
-/// Reads the seal of a segment.
+/// Downloads and decodes a segment's seal.
 pub async fn read_seal(backup: &GroupBackup, segment: &SegmentV1) -> BackupResult<SegmentSeal> {
     let seal = SegmentSeal::decode_all(&backup.data.get_blob(&segment.seal).await?).pop();
     seal.ok_or_else(|| BackupError::Unreadable(segment.seal.name.clone()))
 }
 
-/// Reads the file of a segment.
+/// Downloads a segment's file.
 pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResult<Bytes> {
     let lacks = || {
         let group = backup.group;
         let last = segment.next - 1;
         BackupError::Other(format!(
-            "the backup lacks the segment up to entry {last} of partition {group}: it was damaged or lost"
+            "the backup is missing the segment that ends at entry {last} of partition {group}: it was corrupt or lost"
         ))
     };
     backup.data.get_blob(segment.file.as_ref().ok_or_else(lacks)?).await.map(Bytes::from)
 }
 
-/// Reads a base without the files of its segments: their manifest, the seed of an audit log, and
-/// the snapshot.
+/// Downloads a base, except for its segment files. Returns the segment manifest, the data needed to
+/// continue the audit log, and the snapshot.
 pub async fn read_base(backup: &GroupBackup, base: &BaseV1) -> BackupResult<(ManifestV1, Seed, Vec<u8>)> {
     let manifest: ManifestV1 = backup.data.read(&base.manifest).await?;
     let reads: Vec<_> = manifest.segments.values().map(|segment| read_seal(backup, segment)).collect();

@@ -1,4 +1,4 @@
-//! Reports how far the backups of all groups have come, and sets the gauges of their age.
+//! Reports the backup progress of all groups and updates the backup age metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +14,21 @@ use crate::backup::Backups;
 use crate::backup::messages::{ProgressRequestV1, ProgressResponseV1};
 use crate::runtime::backup_state::WAIT_MAX;
 
-/// Time since the backup of a group had everything, on its leader.
+/// Metric: seconds since a group's backup was last up to date. It is reported by the group's
+/// leader.
 pub const AGE_SECONDS: &str = "nethical_backup_age_seconds";
-/// Time since the backup was last verified, on the control group's leader.
+/// Metric: seconds since the backup was last verified. It is reported by the control group's
+/// leader.
 pub const VERIFIED_AGE_SECONDS: &str = "nethical_backup_verified_age_seconds";
 
-/// Time limit for another node, beyond its wait for the backup.
+/// Timeout for a request to another node, in addition to the time that the node may wait for its
+/// backup to catch up.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for a quorum to confirm the leader. Behind a heartbeat, that takes two round trips.
+/// Timeout for confirming leadership with a quorum. That takes two round trips if a heartbeat is
+/// already in flight.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When the backup began and was last verified, in nanoseconds since 1970.
+/// When the backup was created and when it was last verified, in nanoseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub struct Verified {
     pub(super) began_ns: u64,
@@ -70,7 +74,8 @@ impl ProgressRequestV1 {
     }
 }
 
-/// Asks all leaders. With `waits`, they first back up all that is committed.
+/// Collects the backup progress from the leaders of all groups. If `waits` is set, the leaders
+/// first back up all committed entries.
 pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
     let max_wait = if waits { WAIT_MAX + TIMEOUT } else { TIMEOUT };
     let (answers, _) = backups.rpc.gather(&ProgressRequestV1 { waits }, max_wait).await;
@@ -78,7 +83,7 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
         let reports = answers.values().flat_map(|answer| &answer.groups).filter(|(_, of)| of.partition == group.0);
         let silent = || PartitionBackup {
             partition: group.0,
-            problem: Some("it has no leader that answers".to_owned()),
+            problem: Some("the partition has no reachable leader".to_owned()),
             ..PartitionBackup::default()
         };
         reports.max_by_key(|(term, _)| *term).map_or_else(silent, |(_, backup)| backup.clone())
@@ -95,7 +100,8 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
     }
 }
 
-/// Sets the gauges of this node's replicas. A group that has no backup yet is as old as the node.
+/// Updates the backup age metrics. For a group that has no backup yet, the reported age is the
+/// node's uptime.
 pub(super) fn publish(backups: &Backups) {
     let led = led(backups);
     let clock = &backups.env.clock;
@@ -112,8 +118,9 @@ pub(super) fn publish(backups: &Backups) {
     gauge!(VERIFIED_AGE_SECONDS).set(if leads(GroupId::CONTROL) { age(at_ns.unwrap_or(began_ns)) } else { 0.0 });
 }
 
-/// Work of the control group's leader: learns how far the history of rules may be compacted, and
-/// when the backup was last verified.
+/// If this node leads the control group, refreshes the time of the last verification and the
+/// control revision that all backups have reached. The control history must not be compacted past
+/// that revision.
 pub(super) async fn survey(backups: &Backups) {
     let is_leader = led(backups).iter().any(|group| group.id() == GroupId::CONTROL);
     let Some(repository) = backups.repository.as_ref().filter(|_| is_leader) else { return };

@@ -1,4 +1,4 @@
-//! What a leader needs for its work on the backup during one term.
+//! The context in which a leader writes its group's backup during one Raft term.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::backup::Backups;
 use crate::backup::repository::{BackupError, BackupResult, Repository};
 use crate::backup::source::Source;
 
-/// Time limit for a quorum to confirm the leader.
+/// Timeout for a quorum to confirm that this node is still the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One term of a leader.
+/// The handles that a leader uses for its backup work during one Raft term.
 pub(super) struct Term<'a> {
     pub backups: &'a Backups,
     pub repository: &'a Repository,
@@ -22,12 +22,13 @@ pub(super) struct Term<'a> {
 }
 
 impl Term<'_> {
-    /// Fails unless a quorum confirms this term. All that was committed before is applied then.
+    /// Confirms with a quorum that this node is still the leader in this term. On success, all
+    /// previously committed entries have been applied.
     pub async fn confirm(&self) -> BackupResult<()> {
         let confirmed = timeout(&*self.backups.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         match confirmed.is_some_and(|confirmed| confirmed.is_ok()) && self.group.progress().term == self.number {
             true => Ok(()),
-            false => Err(BackupError::Other("no quorum confirms this leader".to_owned())),
+            false => Err(BackupError::Other("failed to confirm leadership with a quorum".to_owned())),
         }
     }
 }

@@ -1,15 +1,17 @@
-//! Keeps the backup of a group up to date while this node leads it.
+//! Keeps a group's backup up to date while this node leads the group.
 //!
-//! Every few seconds the leader stores the newly applied entries as a batch, and then a head. When
-//! the batches have grown, or the log no longer has the entries, it stores a new base instead. No
-//! decision waits for any of this.
+//! Every few seconds, the leader uploads the newly applied Raft entries as a batch and then writes
+//! a head that references it. If the batches have grown too large, or the Raft log no longer
+//! contains the entries, the leader uploads a new base (a full backup) instead. Decisions never
+//! wait for the backup.
 //!
-//! Objects are removed in three steps: list them, have a quorum confirm the leadership, remove
-//! those that the own head does not name. Any later leader then starts from that head or a newer
-//! one, and none of its objects is in the list.
+//! Garbage collection has three steps: list the objects, confirm leadership with a quorum, and
+//! delete the listed objects that this leader's head does not reference. This is safe because any
+//! later leader starts from that head or a newer one, and the objects that it uploads are not in
+//! the listing.
 //!
-//! The file of a segment may be its only copy. It is removed only if the head names another file
-//! for its leaves, and the store has that one.
+//! A segment file in the backup may be the only copy of the segment. It is deleted only if the head
+//! references another file for the same leaves and that file exists in the store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,28 +31,30 @@ use crate::backup::{Backups, clearance};
 use crate::runtime::backup_state::BackupCheck;
 use crate::runtime::message::Message;
 
-/// Interval between two looks at a replica.
+/// How often to check whether a backup round is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between two heads of a group that changes. The control group writes one as often in any
-/// case, by which a restore sees that the cluster is alive.
+/// Interval between heads while a group is changing. The control group writes a head at this
+/// interval even when idle, which lets a restore detect that the cluster is still running.
 pub const INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between two heads of a partition that does not change.
+/// Interval between heads while a partition is idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between two listings of a group's objects, which find lost ones.
+/// Interval between listings of a group's objects, which detect objects that the store has lost.
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);
-/// Pause after a failure.
+/// Delay before a failed round is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Bytes of batches after which a base follows, unless two snapshots are larger. They bound the
-/// time that a restore spends on replaying.
+/// A new base is written when the batches exceed both this many bytes and twice the size of the
+/// snapshot. This bounds the replay time of a restore.
 const BATCHES_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Number of batches after which a base follows.
+/// A new base is written when the head references this many batches.
 const BATCHES_MAX: u64 = 512;
-/// Age at which a base is replaced, so that cleared texts and dropped bodies leave the backup too.
+/// Maximum age of a base. Replacing the base regularly ensures that erased text and dropped bodies
+/// are also removed from the backup.
 const BASE_AGE_MAX_NS: u64 = 24 * 3_600 * 1_000_000_000;
-/// Number of entries that are read from the log at once.
+/// Number of entries that are read from the Raft log per call.
 const ENTRIES_AT_ONCE: u64 = 256;
 
-/// Starts the task of a replica, if the node has a backup. It ends with the replica.
+/// Spawns the backup task for a replica, if this node has a backup configured. The task ends when
+/// the replica stops.
 pub fn start(backups: &Arc<Backups>, group: Group, source: Source) {
     if let Some(repository) = backups.repository.clone() {
         backups.env.scope.spawn(run(backups.clone(), repository, group, source));
@@ -112,13 +116,14 @@ impl Term<'_> {
         let why = error.to_string();
         self.backups.replicas.backup.update(id, |progress| {
             if progress.problem.replace(why.clone()).is_none() {
-                tracing::warn!(partition = %id, why, "the backup fails, and is tried again");
+                tracing::warn!(partition = %id, why, "backup failed; will retry");
             }
         });
         self.backups.env.clock.sleep(RETRY_INTERVAL).await;
     }
 
-    /// Compares the replica with the backup, and continues from the newest head.
+    /// Runs the startup check against the backup and creates a writer that continues from the
+    /// newest head.
     async fn begin(&self) -> BackupResult<Writer<'_>> {
         let id = self.group.id();
         let state = &self.backups.replicas.backup;
@@ -150,7 +155,8 @@ impl Term<'_> {
         match writer.backup.data.read(&head.base.manifest).await {
             Ok(manifest) => writer.manifest = manifest,
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
-            // Everything is stored again.
+            // The manifest is missing or unreadable, so start with an empty writer, which uploads
+            // everything again.
             Err(_) => return Ok(writer),
         }
         writer.head = Some((head_id, head)).filter(|_| head_id.serial != HeadId::SAVED);
@@ -158,28 +164,28 @@ impl Term<'_> {
     }
 }
 
-/// What a leader knows of its group's backup.
+/// A leader's state for writing its group's backup during one term.
 struct Writer<'a> {
     term: &'a Term<'a>,
     era: Era,
     backup: GroupBackup,
-    /// The head that the next one continues.
+    /// The current head, which the next head builds on.
     head: Option<(HeadId, HeadV1)>,
-    /// The segments that the backup has.
+    /// The segments that have been uploaded to the backup.
     manifest: ManifestV1,
-    /// Number of heads that this term has tried to write.
+    /// Number of attempts to write a head in this term.
     serial: u64,
-    /// Monotonic time of the last round that succeeded.
+    /// The monotonic time at which the last successful round started.
     written_at: Option<Duration>,
-    /// True if the store may have objects that the head does not name.
+    /// `true` if the store may contain objects that the head does not reference.
     has_garbage: bool,
-    /// True if the store lacks an object that the head names.
+    /// `true` if an object that the head references is missing from the store.
     is_damaged: bool,
     /// Monotonic time at which the objects were last listed.
     listed_at: Duration,
-    /// A revision that the backup of the control group is known to have.
+    /// The highest control revision that the control group's backup is known to contain.
     control_revision: ControlRevision,
-    /// The key-encryption keys in the store, if they are known.
+    /// Ids of the key-encryption keys in the store, or `None` if they are unknown.
     rings: Option<Vec<u64>>,
 }
 
@@ -195,14 +201,16 @@ impl Writer<'_> {
             || since >= if is_busy || self.has_repaired_segment() { INTERVAL } else { IDLE_INTERVAL }
     }
 
-    /// True if a segment that was damaged when the base was written can be stored now.
+    /// Returns `true` if a segment that was corrupt when the base was written has been repaired and
+    /// can now be uploaded.
     fn has_repaired_segment(&self) -> bool {
         let mut lacking = self.manifest.segments.iter().filter(|(_, segment)| segment.file.is_none()).peekable();
         let whole = if lacking.peek().is_some() { self.term.source.store.whole_segments() } else { Vec::new() };
         lacking.any(|(first, segment)| whole.contains(&(*first, segment.next)))
     }
 
-    /// Stores what the backup lacks, then a head, and then removes what is no longer needed.
+    /// Runs one backup round: uploads the new data, writes a head, and deletes objects that are no
+    /// longer needed.
     async fn round(&mut self) -> BackupResult<()> {
         let began = self.term.backups.env.clock.now();
         let clock = &self.term.backups.env.clock;
@@ -251,7 +259,8 @@ impl Writer<'_> {
         self.head.as_ref().is_some_and(|(_, head)| head.summary.rings.contains(&ring))
     }
 
-    /// True if a further batch is better than a new base, and the log has its entries.
+    /// Returns `true` if the next head can add a batch to the current base. Returns `false` if a
+    /// new base is due, or if the Raft log no longer contains the entries for the batch.
     fn may_extend(&self, head: &HeadV1, summary: &SummaryV1, now_ns: u64) -> bool {
         let log = self.term.group.log();
         let index = head.summary.position.1;
@@ -295,7 +304,8 @@ impl Writer<'_> {
         Ok(HeadV1 { cluster_id: backups.record().cluster_id, summary, at_ns, base, batches: Vec::new() })
     }
 
-    /// Stores the key-encryption keys that a state needs.
+    /// Uploads the key-encryption keys that the state in `summary` needs and that the store may not
+    /// have yet.
     async fn put_keks(&mut self, summary: &SummaryV1) -> BackupResult<()> {
         let id = self.backup.group;
         let backups = self.term.backups;
@@ -304,7 +314,8 @@ impl Writer<'_> {
         {
             let absent = || BackupError::Other("a key-encryption key is not on this node".to_owned());
             let key = backups.keys.ring_keys.find(id, *number).ok_or_else(absent)?;
-            // Whatever becomes of the call, the store may have the key.
+            // The upload may succeed even if the call fails, so the set of stored keys is unknown
+            // from here on.
             self.rings = None;
             backups.replicas.backup.update(id, |progress| progress.rings = None);
             self.backup.put_kek(*number, key).await?;
@@ -312,8 +323,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Waits until the backup of the control group has a revision. A restore could not explain the
-    /// rules of a partition that is ahead of it.
+    /// Waits until the control group's backup contains `revision`. A partition's backup must not be
+    /// ahead of the control group's backup, because a restore would be missing control state that
+    /// the partition has applied.
     async fn await_control(&mut self, revision: ControlRevision) -> BackupResult<()> {
         let clock = &self.term.backups.env.clock;
         let control = self.term.repository.control();
@@ -325,19 +337,20 @@ impl Writer<'_> {
                 break;
             }
             if clock.now() >= until {
-                return Err(BackupError::Other(format!("the backup of the control group lacks revision {revision}")));
+                return Err(BackupError::Other(format!("the control group's backup is missing revision {revision}")));
             }
             clock.sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Removes the objects and keys that the head does not need.
+    /// Deletes the objects and key-encryption keys that the head does not reference.
     async fn collect_garbage(&mut self) -> BackupResult<()> {
         let Some((id, head)) = &self.head else { return Ok(()) };
         let data = &self.backup.data;
         let base = &head.base;
-        // A base that failed may have added to `self.manifest`, so the head's own one is read.
+        // Read the head's manifest from the store, because a failed attempt to write a base may
+        // have changed `self.manifest`.
         let named = data.read::<ManifestV1>(&base.manifest).await;
         self.is_damaged |= matches!(named, Err(BackupError::Missing(_) | BackupError::Unreadable(_)));
         let named = named?;
@@ -347,9 +360,9 @@ impl Writer<'_> {
         let live: BTreeSet<String> =
             blobs.flat_map(|blob| blob.objects()).chain([GroupBackup::head_name(*id)]).collect();
         let mut listed = Vec::new();
-        // Heads go first, so that none names an object that is gone.
+        // Heads are deleted first, so that no remaining head references a deleted object.
         for directory in ["heads", STATE, SEGMENTS] {
-            // Objects of a later era belong to a restore that is under way.
+            // Skip objects of a later era, which belong to a restore in progress.
             let era_of = |name: &String| name.split('-').next().and_then(|era| era.parse::<u32>().ok());
             let own = data
                 .list(directory)
@@ -362,7 +375,7 @@ impl Writer<'_> {
         self.is_damaged |= self.has_returned_file(&garbage, &named);
         let garbage = without_only_copies(garbage, &named, &found);
         if found.len() < live.len() {
-            tracing::error!(partition = %self.backup.group, "the backup has lost objects, and gets a new base");
+            tracing::error!(partition = %self.backup.group, "backup objects are missing; writing a new full backup");
             self.is_damaged = true;
         }
         self.listed_at = self.term.backups.env.clock.now();
@@ -374,7 +387,7 @@ impl Writer<'_> {
             self.backup.remove_kek(ring).await?;
         }
         self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.rings = Some(kept.clone()));
-        // A key that the store has lost is stored again.
+        // If the store has lost a required key, `None` makes the next round upload the keys again.
         self.rings = Some(kept).filter(|kept| head.summary.rings.iter().all(|ring| kept.contains(ring)));
         for name in garbage {
             data.remove(&name).await?;
@@ -382,7 +395,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// True if an operator has put back the file of an offloaded segment that the manifest lacks.
+    /// Returns `true` if the `unnamed` (unreferenced) objects include the complete file of a
+    /// segment that has no file in the manifest. That happens when an operator puts a lost file of
+    /// an offloaded segment back into the store.
     fn has_returned_file(&self, unnamed: &[String], manifest: &ManifestV1) -> bool {
         unnamed.iter().filter_map(|name| FileLabel::parse(name)).any(|(label, blob)| {
             let own = self.term.source.store.seal_at(label.first).map(|seal| FileLabel::of(&seal, label.rank));
@@ -392,8 +407,8 @@ impl Writer<'_> {
     }
 }
 
-/// Leaves out the objects of segments' files that the manifest has no replacement for among the
-/// objects `found`.
+/// Filters `garbage` so that the only copy of a segment is never deleted. A segment file remains in
+/// the list only if the manifest references a replacement whose objects are all in `found`.
 fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &[String]) -> Vec<String> {
     let found: BTreeSet<&String> = found.iter().collect();
     let is_replaced = |first: u64| {
@@ -411,7 +426,7 @@ mod tests {
     use crate::backup::repository::{BlobV1, SegmentV1};
 
     #[test]
-    fn the_file_of_a_segment_is_garbage_only_beside_its_replacement() {
+    fn a_segment_file_is_garbage_only_if_its_replacement_is_in_the_store() {
         let blob = |name: &str| BlobV1 { name: name.to_owned(), bytes: 9 };
         let manifest = |file| {
             let segment = SegmentV1 { next: 512, rank: 2, seal: blob("segments/1-5ea1"), file };

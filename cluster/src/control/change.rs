@@ -1,10 +1,11 @@
-//! Makes an administrator's change. It goes to the leader of the control group, and the resulting
-//! events go to every node. There, the pump writes their facts into the log of each partition that
-//! the node leads (ARCHITECTURE 2).
+//! Commits an administrator's change to the control state. The change is sent to the leader of the
+//! control group, and every node fetches the resulting events. Each node then writes the
+//! corresponding control updates to the log of every partition that it leads.
 //!
-//! A change is *acknowledged* after every partition has applied it. A partition whose leader has
-//! been silent beyond the revocation bound also counts, because such a leader refuses decisions.
-//! Until then the change is *pending*, and the awaited groups are listed.
+//! A change is *acknowledged* once every partition has applied it. A partition whose leader has
+//! been out of contact for longer than the revocation bound is not waited for, because such a
+//! leader has stopped making decisions. Until it is acknowledged, the change is *pending*, and the
+//! response lists the partitions that have not applied it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,17 +40,19 @@ use crate::rules::view::Tenant;
 use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
-/// Maximum wait for the acknowledgement. After it, the change is reported as pending.
+/// Maximum time to wait for a change to be acknowledged before reporting it as pending.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum encoded bytes of a change. The rest of an entry is for what the leader adds to it.
+/// Maximum encoded size of a change in bytes. The rest of the Raft entry is reserved for data that
+/// the leader adds.
 const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
 impl ChangeRequestV1 {
-    /// Makes a change of the rules, if this node leads the control group.
+    /// Commits the requested change if this node is the leader of the control group.
     pub(crate) async fn handle(self, client: Arc<ControlClient>, from: NodeId) -> ChangeResponseV1 {
         let control = confirmed_leader(&client.replicas).await?;
-        // Without the record, this leader does not know which partitions must apply the change.
+        // Without the bootstrap record, this leader does not know which partitions must apply the
+        // change.
         client.topology.bootstrap_record().ok_or(LeaderError::NotLeader(None))?;
         let view = client.rules.view();
         let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
@@ -61,9 +64,10 @@ impl ChangeRequestV1 {
     }
 }
 
-/// Timestamp of a change, from a clock confirmed by a quorum. With a wrong clock, a temporary
-/// hold could expire before it is acknowledged. Permanent changes need no time and get 0 if
-/// the clock is not reliable.
+/// Returns the timestamp for a change, taken from a clock that a quorum has confirmed. With a wrong
+/// clock, a temporary hold could expire before it is acknowledged. If the clock is unreliable,
+/// changes that set an expiry therefore fail. Permanent changes do not depend on the time, and get
+/// the timestamp 0.
 fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
     let clock = &*client.env.clock;
     let nodes = client.topology.size();
@@ -78,8 +82,8 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
     }
 }
 
-/// Proposes a change to the control group, which this node leads. Waits until it is acknowledged or
-/// `ACK_TIMEOUT` is over.
+/// Proposes a change to the control group, which this node must lead. Waits until the change is
+/// acknowledged or `ACK_TIMEOUT` has elapsed.
 pub(crate) async fn propose_as_leader(
     client: &Arc<ControlClient>,
     control: &SystemReplica<ControlMachine>,
@@ -89,7 +93,7 @@ pub(crate) async fn propose_as_leader(
     let now_ns = stamp(client, &change)?;
     let awaited = change.awaited();
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
-    let unknown = || Problem::new(Code::OutcomeUnknown, "the control group did not answer in time");
+    let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the control group to commit the change");
     let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
     let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
     match reply.get::<ChangeResult>().as_deref().ok_or_else(unknown)? {
@@ -100,8 +104,8 @@ pub(crate) async fn propose_as_leader(
     }
 }
 
-/// Adds the parts that only the leader can provide: new keys, and the validation of a policy
-/// bundle.
+/// Turns a requested change into a command by doing the steps that are reserved for the leader,
+/// such as generating keys and validating policy bundles.
 async fn complete(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
@@ -160,7 +164,8 @@ async fn complete(
     })
 }
 
-/// Refuses a tenant's bundle that is too large or invalid, also one that an older release stored.
+/// Rejects a tenant's bundle if it is too large or invalid. A stored bundle is validated again on
+/// activation, because an older release may have stored it.
 async fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &BundleChangeV1) -> Result<(), Problem> {
     let view = client.rules.view();
     let text = match change {
@@ -176,13 +181,14 @@ async fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &B
     Ok(())
 }
 
-/// Refuses a change that only the leader may make.
+/// Rejects a command that only the leader may construct, and that other nodes must not send
+/// directly.
 fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
-    if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control group's leader makes this change")) }
+    if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control leader may make this change")) }
 }
 
-/// Refuses a stored bundle that an older release accepted and this one does not. Apply checks that
-/// the bundle is stored.
+/// Validates a stored bundle again, because an older release may have accepted a bundle that this
+/// release rejects. Whether the bundle exists is checked when the command is applied.
 async fn check_kept(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
@@ -195,24 +201,25 @@ async fn check_kept(
     Ok(())
 }
 
-/// Refuses keyed ids that were made with the keys of another tenant of the same name. They would
-/// match nobody.
+/// Rejects a request whose keyed ids were computed with the keys of a different tenant that had the
+/// same name. Such ids would not match any data subject.
 fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<(), Problem> {
     if client.rules.tenant(tenant)?.id == id {
         return Ok(());
     }
-    let detail = format!("this node's rules about tenant {tenant} are not those of the control group's leader");
+    let detail = format!("this node and the control group's leader have different versions of tenant `{tenant}`");
     Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
 }
 
-/// Converts an erasure to keyed ids, because names must not leave the node that was asked.
+/// Converts an erasure request to keyed ids, because the subject's name must not leave the node
+/// that received the request.
 pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     let EraseSpec { tenant, agent, person, reason } = spec;
     let keys = &known.keys;
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
-        _ => return Err(Problem::new(Code::InvalidChange, "name either an agent or a person")),
+        _ => return Err(Problem::new(Code::InvalidChange, "specify exactly one of `agent` and `person`")),
     };
     Ok(ErasureV1 { tenant, subject, is_person, reason, at_ns: 0 })
 }
@@ -227,8 +234,9 @@ fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
     Ok(keys::wrap(ring_key, *id, nonce, &key))
 }
 
-/// Notifies every node. Waits until the change is in force everywhere, or reports the awaited
-/// groups and nodes.
+/// Notifies every node of a new revision, and waits until the change is enforced everywhere. After
+/// `ACK_TIMEOUT`, returns a pending result that lists the partitions and nodes that have not
+/// confirmed the change.
 async fn acknowledge(
     client: &Arc<ControlClient>,
     control: &SystemReplica<ControlMachine>,
@@ -251,7 +259,7 @@ async fn acknowledge(
     }
 }
 
-/// Groups and nodes that have not confirmed a change.
+/// Returns the partitions and the nodes that have not confirmed a change yet.
 fn missing(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
@@ -275,14 +283,15 @@ fn missing(
     (groups, nodes)
 }
 
-/// Topology by the control group's own state. This node's copy may lack a member that has just
-/// joined, or a partition that has just opened.
+/// Returns the topology according to the control group's own state. This node's cached topology may
+/// be missing a member that has just joined, or a partition that has just started serving.
 pub(crate) fn topology_of(client: &ControlClient, control: &SystemReplica<ControlMachine>) -> Topology {
     let known = topology::of(control.machine.lock().state.events());
     known.unwrap_or_else(|| (*client.topology.now()).clone())
 }
 
-/// Nodes that may admit callers: also those that have left, because they may not know it yet.
+/// Returns the nodes that may be authenticating callers. This includes nodes that have left the
+/// cluster, because they may not have learned of their removal yet.
 fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
     topology.members.iter().map(|member| member.node)
 }
@@ -295,12 +304,14 @@ fn nudge(client: &ControlClient) {
     }
 }
 
-/// Sends a change that the cluster itself makes to the leader of the control group.
+/// Submits a change to the leader of the control group on behalf of the cluster itself, without a
+/// caller's credential.
 pub async fn change(client: &Arc<ControlClient>, change: impl Into<ChangeRulesV1>) -> Result<ControlAck, Problem> {
     submit_change_as(client, "", change).await
 }
 
-/// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
+/// Submits a change to the leader of the control group. `by` is the id of the credential that
+/// requested the change.
 pub async fn submit_change_as(
     client: &Arc<ControlClient>,
     by: &str,
@@ -311,7 +322,7 @@ pub async fn submit_change_as(
     let clock = client.env.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
     let mut problem =
-        Problem::new(Code::NoQuorum, "the control group has no leader that is known here").retry_after_ms(500);
+        Problem::new(Code::NoQuorum, "this node knows of no leader for the control group").retry_after_ms(500);
     while clock.now() < until {
         let asked = control_leader(&client.replicas);
         let answer = match asked {
@@ -324,7 +335,7 @@ pub async fn submit_change_as(
             Err(LeaderError::Problem(refusal)) => return Err(refusal),
             Err(LeaderError::NotLeader(hint)) => {
                 update_control_hint(&client.replicas, asked, hint);
-                problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);
+                problem = Problem::new(Code::NoQuorum, "the control group currently has no leader").retry_after_ms(500);
             }
         }
         clock.sleep(Duration::from_millis(50)).await;
@@ -332,16 +343,18 @@ pub async fn submit_change_as(
     Err(problem)
 }
 
-/// Refuses a change that would not fit an entry of the control group's log, or a page of its rules.
+/// Rejects a change that would not fit into an entry of the control group's log, or into one page
+/// of fetched control events.
 fn check_size(request: &ChangeRequestV1) -> Result<(), Problem> {
     let bytes = encoded_bytes(request);
     if bytes <= CHANGE_BYTES_MAX {
         return Ok(());
     }
-    Err(Problem::new(Code::TooLarge, format!("the change has {bytes} bytes; at most {CHANGE_BYTES_MAX} are accepted")))
+    Err(Problem::new(Code::TooLarge, format!("the change is {bytes} bytes; the maximum is {CHANGE_BYTES_MAX}")))
 }
 
-/// Sends a change to another node. Fails if its outcome is unknown.
+/// Sends a change to the control group's leader on another node. Returns `outcome-unknown` if the
+/// request may have been delivered but no response arrived.
 async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeRequestV1) -> ChangeResponseV1 {
     let asked = client.rpc.call(leader, request, ACK_TIMEOUT + CALL_TIMEOUT);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
@@ -350,12 +363,13 @@ async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeReque
         Some(_) => Err(LeaderError::NotLeader(None)),
         None => {
             update_control_hint(&client.replicas, Some(leader), None);
-            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent").into())
+            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader stopped responding").into())
         }
     }
 }
 
-/// Converts a legal hold to keyed ids, because names must not leave the node that was asked.
+/// Converts a legal hold to keyed ids, because the subject's name must not leave the node that
+/// received the request.
 pub(crate) fn hold_of(known: &Tenant, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
     spec.check()?;
     let LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by } = spec;
@@ -368,8 +382,8 @@ pub(crate) fn hold_of(known: &Tenant, spec: LegalHoldSpec) -> Result<LegalHoldV1
     Ok(LegalHoldV1 { tenant, scope, from_ns, to_ns, reason, by, at_ns: 0 })
 }
 
-/// Changes the rules in a caller's name. Afterwards this node's own view has the change too, unless
-/// that takes too long.
+/// Commits a change on behalf of a caller, then waits up to `REQUEST_TIMEOUT` for this node's own
+/// view of the control state to include the change.
 pub async fn commit(
     client: Arc<ControlClient>,
     caller: Arc<Caller>,
@@ -380,7 +394,7 @@ pub async fn commit(
     Ok(ack)
 }
 
-/// Waits briefly until this node's own view has reached a revision.
+/// Waits up to `REQUEST_TIMEOUT` for this node's view of the control state to reach `revision`.
 pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
     let mut known = client.rules.revision();
     let _ = timeout(&*client.env.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
@@ -395,9 +409,10 @@ mod tests {
     use crate::control::leader_memory::PartitionProgress;
     use crate::rules::signing_keys::SigningCommandV1;
 
-    /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
+    /// A lost node may merely be cut off from the network, and may still authenticate callers with
+    /// the control state that it received from an earlier leader.
     #[test]
-    fn a_new_leader_waits_for_a_lost_node_until_it_admits_nobody() {
+    fn a_new_leader_waits_for_a_lost_node_until_the_admission_bound_has_passed() {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));
         let mut topology = Topology::initial(&nodes, 1);
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
@@ -411,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_cannot_request_what_only_the_leader_may_make() {
+    fn a_peer_cannot_send_commands_that_only_the_leader_may_construct() {
         let digest = [0; 32];
         let text = String::new;
         let name = || "bank".to_owned();

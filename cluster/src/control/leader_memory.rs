@@ -1,5 +1,5 @@
-//! State that a node needs only while it leads the control group. It exists only in memory; a new
-//! leader collects it again.
+//! State that a node needs only while it leads the control group. The state is kept only in memory,
+//! and each new leader collects it again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,31 +15,32 @@ use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 
 use crate::rules::contact::{admission_bound, revocation_bound};
 
-/// Published notes of the partitions, collected by the control group's leader.
+/// The partitions' published checkpoints, as collected by the control group's leader.
 #[derive(Default)]
 pub struct PartitionCheckpoints {
-    /// Newest published note of each partition's log, with its cosignatures, and its number of
-    /// leaves.
+    /// For each partition's log, the tree size and the signed note (with cosignatures) of its
+    /// newest published checkpoint.
     notes: Mutex<BTreeMap<LogId, (u64, String)>>,
-    /// True if the collected notes were dropped and must be collected again at once.
+    /// Whether the collected checkpoints were discarded and must be collected again immediately.
     pub(crate) is_void: AtomicBool,
 }
 
 impl PartitionCheckpoints {
-    /// Published note of a log at this size.
+    /// Returns the signed note of a log's checkpoint, if the stored checkpoint has exactly `size`
+    /// leaves.
     pub(crate) fn note(&self, log: LogId, size: u64) -> Option<String> {
         self.notes.lock().get(&log).filter(|(known, _)| *known == size).map(|(_, note)| note.clone())
     }
 
-    /// Drops all notes, for example after a change of the signing keys. The next round then starts
-    /// at once.
+    /// Discards all checkpoints, for example after the signing keys have changed. The next
+    /// collection round then starts immediately.
     pub fn clear(&self) {
         self.notes.lock().clear();
         self.is_void.store(true, Ordering::SeqCst);
     }
 
-    /// Keeps a note unless a larger one is known, or one of equal size with at least as many
-    /// cosignatures.
+    /// Stores a checkpoint's signed note, unless the stored checkpoint is larger, or has the same
+    /// size and at least as many cosignatures.
     pub(crate) fn keep(&self, log: LogId, size: u64, note: String) {
         let mut notes = self.notes.lock();
         let is_less = |(known, held): &(u64, String)| (*known, lines(held)) < (size, lines(&note));
@@ -49,30 +50,31 @@ impl PartitionCheckpoints {
     }
 }
 
-/// Number of signatures on a note other than those of its own log.
+/// Returns the number of cosignatures on a signed note, which excludes the log's own signatures.
 pub(crate) fn lines(note: &str) -> usize {
     let Ok(note) = Note::parse(note) else { return 0 };
     let origin = note.text_unverified().lines().next().unwrap_or_default();
     note.signatures().iter().filter(|signature| signature.name != origin).count()
 }
 
-/// Reports of the partitions to the control group's leader. A new leader receives them again within
-/// a second.
+/// The control revisions that partitions and nodes have reported to the control group's leader. A
+/// new leader receives fresh reports within a second.
 #[derive(Default)]
 pub struct PartitionProgress {
     reports: Mutex<ProgressReports>,
     pub(crate) changed: Notify,
 }
 
-/// Reports received in one term of the control group.
+/// The reports received during one term of the control group.
 #[derive(Default)]
 struct ProgressReports {
     term: u64,
-    /// Start of this node's leadership, from which silence is counted at the earliest. Reports to
-    /// other leaders are unknown here. Those from an earlier term of this node may be outdated.
+    /// Start of this node's leadership term. A partition or node that has not reported in this term
+    /// is treated as last seen at this time. Reports to other leaders are not known here, and
+    /// reports from this node's earlier terms may be outdated.
     since: Duration,
     applied: BTreeMap<GroupId, (u64, Duration)>,
-    /// Revision that each node knows.
+    /// For each node, the control revision that it last reported and the time of the report.
     known: BTreeMap<u64, (u64, Duration)>,
 }
 
@@ -83,7 +85,9 @@ impl ProgressReports {
         }
     }
 
-    /// True if this report leaves a revision open: it is older, and not too old to count.
+    /// Returns `true` if the leader must still wait for the sender of `report`: the sender has not
+    /// reached `revision`, and has not been out of contact for longer than `bound` plus the maximum
+    /// clock error.
     fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, bound: Duration, now: Duration) -> bool {
         let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX);
         match report {
@@ -95,7 +99,8 @@ impl ProgressReports {
 }
 
 impl PartitionProgress {
-    /// Records a node's report: the revision that it knows, and those that its groups have applied.
+    /// Records a node's report: the control revision that the node has received, and the revisions
+    /// that the partitions it leads have applied.
     pub(crate) fn note(&self, term: u64, (node, known): (u64, u64), applied: &[(u32, u64)], now: Duration) {
         let mut held = self.reports.lock();
         held.enter(term, now);
@@ -107,16 +112,17 @@ impl PartitionProgress {
         self.changed.notify_waiters();
     }
 
-    /// Highest revision that all these partitions have reported as applied. A silent partition
-    /// holds it back. Reports of any term count, because what was applied stays committed.
+    /// Returns the highest revision that all of `partitions` have reported as applied. An
+    /// unreachable partition keeps the result from advancing. Reports from any term are valid,
+    /// because an applied revision stays committed.
     pub(crate) fn applied_by_all(&self, partitions: impl Iterator<Item = GroupId>) -> ControlRevision {
         let held = self.reports.lock();
         let applied = partitions.map(|group| held.applied.get(&group).map_or(0, |(revision, _)| *revision));
         ControlRevision(applied.min().unwrap_or(0))
     }
 
-    /// Partitions that have not applied `revision`, without those that have been silent beyond the
-    /// revocation bound.
+    /// Returns the partitions that have not applied `revision`, excluding partitions that have been
+    /// out of contact for longer than the revocation bound.
     pub(crate) fn awaiting(
         &self,
         term: u64,
@@ -130,9 +136,11 @@ impl PartitionProgress {
         open.map(|group| group.0).collect()
     }
 
-    /// Nodes that do not know `revision`, without those that have been silent beyond the admission
-    /// bound: they admit nobody. `nodes` are all members that the cluster ever had. One that has
-    /// left may not have heard so, and an earlier leader may have told it the rules just before.
+    /// Returns the nodes that have not received `revision`. Nodes that have been out of contact for
+    /// longer than the admission bound are excluded, because they no longer admit any callers.
+    ///
+    /// `nodes` must list every member that the cluster has ever had. A node that has left may not
+    /// know that yet, and may have received the control state from an earlier leader just before.
     pub(crate) fn awaiting_nodes(
         &self,
         term: u64,
@@ -147,19 +155,19 @@ impl PartitionProgress {
     }
 }
 
-/// Maximum number of checkpoints whose witness signatures are kept.
+/// Maximum number of checkpoints for which witness signatures are stored.
 const KEPT_MAX: usize = 4;
 
-/// Maximum time for showing an older checkpoint because it has more witnesses.
+/// Maximum time for which an older checkpoint is preferred because it has more witness signatures.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// Recent signatures of witnesses.
+/// Witness signatures on the most recent checkpoints.
 #[derive(Default)]
 pub struct WitnessSignatures {
     kept: Mutex<VecDeque<CosignedCheckpoint>>,
 }
 
-/// A checkpoint with its witness signatures, by witness name.
+/// A checkpoint with its witness signatures, keyed by witness name.
 struct CosignedCheckpoint {
     note: PublishedCheckpoint,
     lines: BTreeMap<String, String>,
@@ -181,9 +189,9 @@ impl WitnessSignatures {
         }
     }
 
-    /// Checkpoint with the most witness signatures, and the newest of several. It must cover at
-    /// least `size` leaves and be signed with the current keys. If it is older than a minute, it
-    /// must also cover all `end` leaves of the log.
+    /// Returns the checkpoint with the most witness signatures, preferring the newest in a tie. The
+    /// checkpoint must cover at least `size` leaves and be signed with the keys in `signed_by`. A
+    /// checkpoint older than a minute qualifies only if it covers all `end` leaves of the log.
     pub fn best(&self, size: u64, end: u64, now: Duration, signed_by: &[Public]) -> Option<PublishedCheckpoint> {
         let kept = self.kept.lock();
         let is_fresh =
@@ -197,14 +205,15 @@ impl WitnessSignatures {
         Some(shown)
     }
 
-    /// True if the witness has signed the checkpoint with this size and these keys.
+    /// Returns `true` if the witness `name` has cosigned the checkpoint with this size and these
+    /// signing keys.
     pub(crate) fn has(&self, size: u64, name: &str, signed_by: &[Public]) -> bool {
         let kept = self.kept.lock();
         let fits = |known: &&CosignedCheckpoint| known.note.size == size && known.note.signed_by == signed_by;
         kept.iter().filter(fits).any(|known| known.lines.contains_key(name))
     }
 
-    /// Drops all signatures.
+    /// Discards all witness signatures.
     pub fn clear(&self) {
         self.kept.lock().clear();
     }
@@ -215,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_lags_or_is_silent_holds_compaction_back() {
+    fn a_lagging_or_unreachable_partition_delays_compaction() {
         let heard = PartitionProgress::default();
         let through = || heard.applied_by_all([GroupId(2), GroupId(3)].into_iter()).0;
         heard.note(1, (1, 90), &[(2, 90)], Duration::ZERO);
@@ -226,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checkpoint_with_most_witnesses_is_shown_for_a_minute_and_the_newest_for_ever() {
+    fn the_checkpoint_with_most_witnesses_is_preferred_for_a_minute_and_then_the_newest() {
         let witnessed = WitnessSignatures::default();
         let at = |seconds| Duration::from_secs(seconds);
         let note = |size: u64| PublishedCheckpoint {

@@ -1,4 +1,4 @@
-//! Messages about changes of the cluster's rules.
+//! RPC messages for fetching and changing the cluster's control state.
 
 use nethical_protocol::control::{ControlAck, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -11,92 +11,102 @@ use crate::rules::{ControlCommandV1, ErasureV1, RulesPageV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
-/// Control leader → nodes: new events exist. Body and answer are empty.
+/// Message kind with which the control group's leader notifies nodes of new events. The request and
+/// the response are empty.
 pub const KIND_NUDGE: u16 = 50;
 
 message! {
-    /// Asks for the next page of the cluster's rules.
+    /// Requests the next page of control events, and reports the sender's progress.
     struct FetchRulesRequestV1 {
-        /// The asking node.
+        /// Id of the sending node.
         pub node: u64,
-        /// Revision after which the page begins.
+        /// The page starts after this control revision.
         pub after: u64,
-        /// Revision of the rules that the asking node uses.
+        /// The control revision that the sending node currently uses.
         pub known: u64,
-        /// Applied revision of each group that the asking node leads.
+        /// The applied control revision of each partition that the sending node leads, as
+        /// (partition, revision).
         pub applied: Vec<(u32, u64)>,
     }
 
-    /// Answer of a replica of the control group.
+    /// Response of a control group replica to a request for control events.
     enum FetchRulesResponseV1 {
-        /// The page, from a leader that a quorum has confirmed.
+        /// The requested page, sent by a leader that has confirmed its leadership with a quorum.
         Page(RulesPageV1),
-        /// Not the leader. Names the node to ask, if known.
+        /// The receiver is not the leader. Contains the leader's node id, if known.
         NotLeader(Option<u64>),
     }
 
-    /// Asks what the rules were that have changed since a time.
+    /// Requests the earlier values of all configuration items that have changed since a given time.
     struct UndoRequestV1 {
-        /// The time, in nanoseconds since 1970.
+        /// The time to look back to, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
-        /// Only the rules of this tenant.
+        /// If set, only this tenant's configuration is returned.
         pub tenant: Option<String>,
-        /// Cursor of the last record that the sender has. Empty at first.
+        /// Cursor of the last record that the sender has received. Empty for the first page.
         pub cursor: String,
     }
 
     /// A page of the undo log.
     struct UndoPageV1 {
-        /// Newest revision of the control group.
+        /// The control group's latest revision.
         pub revision: ControlRevision,
-        /// Earliest time to which all rules in question go back.
+        /// Earliest time for which the undo log is complete for all requested configuration items,
+        /// in nanoseconds since the Unix epoch.
         pub complete_since_ns: u64,
-        /// The first change of each rule after the time. Empty at the end.
+        /// For each configuration item, its first change after the requested time. Empty if there
+        /// are no more records.
         pub records: Vec<UndoV1>,
     }
 
-    /// Asks for a change of the cluster's rules.
+    /// Requests a change to the cluster's control state.
     struct ChangeRequestV1 {
-        /// Id of the credential that asks. Empty for the cluster itself.
+        /// Id of the credential that requested the change. Empty if the cluster itself makes the
+        /// change.
         pub by: String,
-        /// The change.
+        /// The requested change.
         pub change: ChangeRulesV1,
     }
 
-    /// A requested change of the cluster's rules. The leader completes all but the first variant.
+    /// A requested change to the control state. For every variant except `Command`, the leader
+    /// builds the final command.
     #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
     enum ChangeRulesV1 {
-        /// A change to log as it is. The leader refuses it unless [`ControlCommandV1::is_requestable`].
+        /// A command to append to the log unmodified. The leader rejects it unless
+        /// [`ControlCommandV1::is_requestable`] returns `true`.
         Command(ControlCommandV1),
-        /// Create a tenant.
+        /// Creates or updates a tenant.
         PutTenant(TenantSpec),
-        /// Store and activate a policy bundle.
+        /// Stores and activates a policy bundle.
         PutPolicy(String),
-        /// Store a policy bundle.
+        /// Stores a policy bundle without activating it.
         StoreBundle(String),
-        /// Erase the bodies about a subject of the tenant with this id. The subject's name does not
-        /// travel, because the leader may be outside the residency of its home (SPEC G8).
+        /// Erases the audit bodies about a data subject of the tenant with this id. The subject's
+        /// name is not sent, because the leader may be outside the residency of the subject's home
+        /// (guarantee G8 in ARCHITECTURE.md).
         Erase(KeyedId, ErasureV1),
-        /// Set a legal hold in the tenant with this id, likewise without a subject's name.
+        /// Sets a legal hold for the tenant with this id. As with `Erase`, the subject's name is
+        /// not sent.
         SetLegalHold(KeyedId, LegalHoldV1),
-        /// Change the members, or the nodes of a group.
+        /// Changes the cluster's membership, or the nodes that host a group.
         Topology(Change),
-        /// End a tenant.
+        /// Deletes a tenant.
         EndTenant {
             /// Name of the tenant.
             tenant: String,
-            /// Reason, as given.
+            /// The reason that the administrator gave.
             reason: String,
         },
-        /// Change the policy bundles of the tenant with this name.
+        /// Changes the policy bundles of the tenant with this name.
         TenantPolicy(String, BundleChangeV1),
     }
 }
 
 leader_responses! {
-    /// The change was made. After a problem, its result may be unknown.
+    /// Acknowledgement status of a committed change. After an error, it may be unknown whether the
+    /// change was committed.
     ChangeResponseV1 = ControlAck;
-    /// The next records of the undo log.
+    /// The next page of the undo log.
     UndoResponseV1 = UndoPageV1;
 }
 

@@ -1,8 +1,8 @@
-//! Bounds how fast a tenant's own administrators change its rules.
+//! Limits the rate at which a tenant's own administrators can change its configuration.
 //!
-//! Every change makes a leaf in each partition, and the control group serves all tenants. Nobody
-//! may therefore fill them with changes that go back and forth. Keys of the whole cluster are
-//! trusted with it.
+//! Every change appends a leaf to each partition, and all tenants share the control group. A tenant
+//! must therefore not be able to flood the logs by changing a setting back and forth. Cluster-wide
+//! credentials are trusted and are not rate limited.
 
 use std::time::Duration;
 
@@ -12,12 +12,14 @@ use nethical_protocol::error::{Code, Problem};
 use crate::control::messages::{ChangeRequestV1, ChangeRulesV1};
 use crate::rules::tenant_policies::BundleChangeV1;
 
-/// Number of changes that a tenant can make at once. Afterwards, one more each second.
+/// Number of changes that a tenant can make in a burst. After that, it can make one change per
+/// second.
 const BURST: u32 = 2_048;
-/// Cost of one change.
+/// Time that it takes to regain the capacity for one change.
 const CHANGE_COST: Duration = Duration::from_secs(1);
 
-/// Limits the rate of changes per account. Used while this node leads the control group.
+/// Limits the rate of changes per account (see `account_of`). Used only while this node leads the
+/// control group.
 pub struct RateLimits(RateLimiter<String>);
 
 impl Default for RateLimits {
@@ -26,10 +28,13 @@ impl Default for RateLimits {
     }
 }
 
-/// Returns the account on which a change counts, if any. `tenant` is that of the asking key.
+/// Returns the rate limit account that a change is charged to, or `None` if the change is not rate
+/// limited. `tenant` is the tenant of the requesting API key.
 ///
-/// Holds and rollbacks have accounts of their own and revocations have none, so that nobody uses up
-/// the means to stop it. A token's tenant is not known here: each of its bearers has an account.
+/// Holds and rollbacks have separate accounts, and credential revocations are not limited. An
+/// attacker who floods other changes therefore cannot exhaust the operations needed to stop the
+/// attack. The tenant of an OIDC token is not known here, so each token holder gets a separate
+/// account.
 pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     let what = match &request.change {
         ChangeRulesV1::Command(change) => change.rate_limit_account()?,
@@ -45,13 +50,13 @@ pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Opt
 }
 
 impl RateLimits {
-    /// Counts a change.
+    /// Charges one change to `account`.
     ///
     /// # Errors
-    /// `overloaded` if the tenant has changed too much lately.
+    /// Returns `overloaded` if the account has exceeded its rate limit.
     pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
         self.0.try_charge(account.to_owned(), CHANGE_COST, now).map_err(|_| {
-            let detail = format!("{account} have changed {BURST} times lately; now once a second");
+            let detail = format!("too many changes to the {account}; the limit is {BURST} at once, then 1 per second");
             Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
         })
     }
@@ -65,7 +70,7 @@ mod tests {
     use crate::rules::ControlCommandV1;
 
     #[test]
-    fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
+    fn an_account_with_too_many_changes_is_throttled_and_others_are_not() {
         let rate_limits = RateLimits::default();
         let at = Duration::from_millis;
         let flood = (0..9_999).filter(|_| rate_limits.count("greedy", at(0)).is_ok()).count();
@@ -77,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_slowed_down_too_and_nobody_uses_up_the_means_to_stop_it() {
+    fn tokens_are_throttled_too_and_a_flood_cannot_block_holds_or_revocations() {
         let of = |by: &str, tenant, change: ControlCommandV1| {
             account_of(&ChangeRequestV1 { by: by.into(), change: change.into() }, tenant)
         };

@@ -1,8 +1,8 @@
-//! Reads and checks JSON Web Tokens with `jsonwebtoken`, which only this file uses.
+//! Parses and verifies JSON Web Tokens. This is the only file that uses the `jsonwebtoken` crate.
 //!
-//! The library takes its cryptography from ring, like everything else here. Both providers that it
-//! brings along are closed to this project (deny.toml says why). Only signatures by public keys are
-//! known, so a token that is signed with a shared secret, or not at all, never counts.
+//! The crate is configured to use `ring` for cryptography, like the rest of the project. Its two
+//! built-in crypto providers are banned (`deny.toml` explains why). Only public-key signatures are
+//! supported, so unsigned tokens and tokens signed with a shared secret are always rejected.
 
 use std::sync::Once;
 
@@ -18,13 +18,13 @@ use nethical_protocol::control::IssuerSpec;
 
 use crate::rules::credentials::issuers::mapping::Claims;
 
-/// Reason for a key set that can be read and admits nobody.
+/// Error message for a well-formed key set that contains no usable key.
 pub(super) const NO_KEY: &str = "the key set has no key for RS256, ES256 or EdDSA";
-/// Maximum number of keys taken from a set.
+/// Maximum number of keys read from one key set.
 const KEYS_MAX: usize = 64;
 
-/// Types of tokens that prove who their bearer is. Others, such as notices of a logout, are signed
-/// by the same keys.
+/// The `typ` header values that are accepted for authentication. Issuers sign other kinds of token,
+/// such as logout tokens, with the same keys.
 const TYPES: [&str; 3] = ["jwt", "at+jwt", "application/at+jwt"];
 
 static PROVIDER: CryptoProvider = CryptoProvider {
@@ -33,7 +33,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes ring the library's provider, once in a process.
+/// Installs `ring` as the crypto provider of `jsonwebtoken`, once per process.
 fn provide() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -68,13 +68,14 @@ impl JwtVerifier for RingVerifier {
     }
 }
 
-/// Some issuers write numbers with zeros in front, which ring refuses.
+/// Strips leading zero bytes from a big-endian integer. Some issuers include them, and `ring`
+/// rejects them.
 fn without_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
 }
 
-/// A public key of an issuer.
+/// An issuer's public signing key.
 #[derive(Debug, Clone)]
 pub struct Key {
     id: Option<String>,
@@ -82,13 +83,14 @@ pub struct Key {
     key: DecodingKey,
 }
 
-/// Parses a JSON Web Key Set. Leaves out keys for other purposes and of other algorithms.
+/// Parses a JSON Web Key Set (JWKS). Skips keys that are not for signatures or that use an
+/// unsupported algorithm.
 ///
 /// # Errors
-/// Returns the reason if no key is left.
+/// Returns a description of the problem if the set is malformed or contains no usable key.
 pub fn keys_of(text: &[u8]) -> Result<Vec<Key>, String> {
     let set: Value = serde_json::from_slice(text).map_err(|error| format!("the key set is not JSON: {error}"))?;
-    let listed = set["keys"].as_array().ok_or("the key set has no list `keys`")?;
+    let listed = set["keys"].as_array().ok_or("the key set has no `keys` array")?;
     let keys: Vec<Key> = listed.iter().filter_map(key_of).take(KEYS_MAX).collect();
     if keys.is_empty() { Err(NO_KEY.to_owned()) } else { Ok(keys) }
 }
@@ -107,22 +109,23 @@ fn key_of(value: &Value) -> Option<Key> {
     Some(Key { id: jwk.common.key_id, algorithm, key })
 }
 
-/// Header and issuer of a token, as it claims them. Nothing is checked yet.
+/// The issuer, key id and algorithm that a token claims to have. None of them has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnverifiedClaims {
-    /// Address of the issuer.
+    /// The issuer's URL, from the `iss` claim.
     pub issuer: String,
     key: Option<String>,
     algorithm: Algorithm,
 }
 
-/// Returns the issuer that a token claims to have, however it is signed.
+/// Returns the `iss` claim of a token without verifying the signature, whichever algorithm it uses.
 pub fn issuer_of(token: &str) -> Option<String> {
     let claims: Claims = dangerous::insecure_decode_claims(token).ok()?;
     Some(claims.get("iss")?.as_str()?.to_owned())
 }
 
-/// Reads who claims to have issued a token. `None` if the text is not a token.
+/// Reads a token's issuer, key id and algorithm without verifying them. Returns `None` if `token`
+/// is not a JWT with an `iss` claim.
 pub fn claimed(token: &str) -> Option<UnverifiedClaims> {
     let read = dangerous::insecure_decode::<Claims>(token).ok()?;
     let issuer = read.claims.get("iss")?.as_str()?.to_owned();
@@ -130,11 +133,12 @@ pub fn claimed(token: &str) -> Option<UnverifiedClaims> {
 }
 
 impl UnverifiedClaims {
-    /// Returns the key that must have signed the token: the named one, or the only one of its
-    /// algorithm.
+    /// Returns the key that must have signed the token. This is the key with the token's key id or,
+    /// if the token has no key id, the only key for the token's algorithm.
     ///
     /// # Errors
-    /// Returns the reason if there is none. Then a newer key set may have it.
+    /// Returns a description of the problem if there is no such key. A newer key set may contain
+    /// it.
     pub fn key_among<'a>(&self, keys: &'a [Key]) -> Result<&'a Key, String> {
         let mut fitting = keys.iter().filter(|key| key.algorithm == self.algorithm);
         match &self.key {
@@ -146,28 +150,28 @@ impl UnverifiedClaims {
             None => match (fitting.next(), fitting.next()) {
                 (Some(key), None) => Ok(key),
                 (None, _) => Err(format!("it has no key for {:?}", self.algorithm)),
-                _ => Err("the token does not say which of its keys has signed it".to_owned()),
+                _ => Err("it has several matching keys, and the token has no `kid` header".to_owned()),
             },
         }
     }
 
-    /// True if the token is signed in a way that can count.
+    /// Returns `true` if the token uses a supported signature algorithm: RS256, ES256 or EdDSA.
     pub fn has_supported_signature(&self) -> bool {
         matches!(self.algorithm, Algorithm::RS256 | Algorithm::ES256 | Algorithm::EdDSA)
     }
 }
 
-/// Checks signature, issuer and audience of a token, and returns its claims. Its times are left to
-/// the caller, who has the node's clock.
+/// Verifies the signature, issuer and audience of a token, and returns its claims. The calling code
+/// must validate the time claims, because it has access to the node's clock.
 ///
 /// # Errors
-/// Returns the reason.
+/// Returns the reason why the token is not valid.
 pub fn check(token: &str, key: &Key, issuer: &IssuerSpec) -> Result<Claims, String> {
     provide();
     let mut asked = Validation::new(key.algorithm);
     asked.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     asked.set_issuer(&[&issuer.url]);
-    // A token for this cluster's own client for logins is meant for it.
+    // Also accept the client id that this cluster uses for logins as an audience.
     let client = Some(&issuer.client_id).filter(|client| !client.is_empty());
     asked.set_audience(&issuer.audience.iter().chain(client).collect::<Vec<_>>());
     asked.validate_exp = false;
@@ -176,15 +180,15 @@ pub fn check(token: &str, key: &Key, issuer: &IssuerSpec) -> Result<Claims, Stri
     let kind = read.header.typ.as_deref().unwrap_or(TYPES[0]).to_ascii_lowercase();
     match TYPES.contains(&kind.as_str()) {
         true => Ok(read.claims),
-        false => Err("the token is of a type that proves nobody".to_owned()),
+        false => Err("the token's type (`typ`) is not accepted for authentication".to_owned()),
     }
 }
 
 fn describe_error(error: &Error, issuer: &IssuerSpec) -> String {
     match error.kind() {
-        ErrorKind::InvalidSignature => "the token's signature is wrong".to_owned(),
+        ErrorKind::InvalidSignature => "the token's signature is invalid".to_owned(),
         ErrorKind::InvalidAudience => {
-            format!("the token is for others: its `aud` has none of {}", issuer.audience.join(", "))
+            format!("the token has the wrong audience: `aud` must contain one of {}", issuer.audience.join(", "))
         }
         _ => format!("the token is not valid: {error}"),
     }

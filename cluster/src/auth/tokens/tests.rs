@@ -1,4 +1,4 @@
-//! Tests which tokens count, with keys that the tests make themselves.
+//! Tests token verification, using signing keys that the tests generate.
 
 use std::sync::LazyLock;
 
@@ -19,7 +19,7 @@ use crate::rules::{EventV1, RevisedEventV1};
 const URL: &str = "https://login.example.org";
 const NOW_S: u64 = 1_800_000_000;
 
-/// A key set with one RSA key, and a token signed with it that ends in 2100.
+/// An RSA public key in JWK format. `RSA_TOKEN` is signed with this key and expires in 2100.
 const RSA: &str = r#"{"kty": "RSA", "kid": "r1", "alg": "RS256", "use": "sig", "e": "AQAB", "n": "kwOfWURHo-SQd41qPHlwLspaKKM8FbpS3df_8GmNQ4dLjhMPECQ-UFTbYGn9xsWrNrLpuBx0Hr2Vw5HJGBUVA0KurtYJbzlXs0Kp_M1333BnqrRmf0Nqsc3DSaLfz_dK9pqvWQjicxMB4_l1w2spEjheG6g-aJb_x3w7PjLmA-cz-l7SF_afmQ8wE2441eEopdrqrnDQ8-NQC-I2ME0WgMHIl9vmCAFIc23d5tpuLnDnzqV0Qrfz_6QflvRR7Gl1SVcBiq1IVZtLtUk4mMzArPm4E62u1kDjF1sTqZ5DJpBPCQmEa6pr9Y6ci1vlRzD4QaolzbBn0IHrAez9VEUHyw"}"#;
 const RSA_TOKEN: &str = "eyJhbGciOiJSUzI1NiIsImtpZCI6InIxIiwidHlwIjoiSldUIn0.eyJpc3MiOiJodHRwczovL2xvZ2luLmV4YW1wbGUub3JnIiwiYXVkIjoibmV0aGljYWwiLCJzdWIiOiJhbm4iLCJleHAiOjQxMDI0NDQ4MDAsImdyb3VwcyI6WyJyZWFkZXJzIl19.hqxLx0DtNGpZc_M4TnFIfxvq7SH_Vacg_ry-2EdS2zWdOsp4bxZcIf48t0fCu7UGYQZLMc-ebVDQFhXWggWFoNKrbbbRaNpXHWMEAQYDN553sELdW8FpVAIvjEhdhHhkjzCqEeI1ThtjckL59ZVKjdwPYMGa8ml54qFyBfvBvUjDTMoYjEL9PhvLk3rIFKcx01QkACCBetojge_K_gBAfpj7x9YQGUghXH-aHypRuju-WL-6kurpq6S-4nBLm4HIfnrUGg4t3Y4cjpAR2bfTaQIUL6Eh_08lIy9P4EX3Bj0x2xVHmexLg4DGRm-o5oUV3u_SwVwaHmrFUiBkQGMR9g";
 
@@ -43,7 +43,7 @@ fn at(seconds: u64) -> Still {
     Still(Duration::from_secs(seconds), (NOW_S + seconds) * SECOND_NS)
 }
 
-/// An issuer with one key of each kind that a test can make.
+/// A test issuer with one key of each type that the tests can generate (Ed25519 and P-256).
 struct Maker {
     edwards: Ed25519KeyPair,
     curve: EcdsaKeyPair,
@@ -81,7 +81,8 @@ impl Maker {
         format!("{message}.{signature}")
     }
 
-    /// Returns a good token with other claims in place of its own.
+    /// Returns a signed token with valid default claims, overridden by the claims in `other`. A
+    /// null value removes a claim.
     fn token(&self, other: &Value) -> String {
         let mut claims = json!({ "iss": URL, "aud": "nethical", "sub": "ann", "exp": NOW_S + 600, "groups": ["ops"] });
         claims.as_object_mut().expect("an object").extend(other.as_object().expect("an object").clone());
@@ -111,11 +112,12 @@ fn issuer(jwks: String) -> IssuerSpec {
     let name = "corp".to_owned();
     let url = URL.to_owned();
     let audience = vec!["nethical".to_owned()];
-    // `RSA_TOKEN` lasts for decades.
+    // Disable the lifetime limit, because `RSA_TOKEN` is valid for decades.
     IssuerSpec { name, url, audience, grants, jwks, lifetime_s_max: Some(u64::MAX), ..IssuerSpec::default() }
 }
 
-/// A cluster with the tenant `bank` and these issuers, declared one after the other.
+/// Returns the control state of a cluster that has the tenant `bank` and these issuers, registered
+/// in order.
 fn view_with(issuers: &[IssuerSpec]) -> ControlView {
     let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
     let tenant = EventV1::Tenant { spec: TenantSpec::named("bank"), wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) };
@@ -129,26 +131,26 @@ fn view_with(issuers: &[IssuerSpec]) -> ControlView {
 }
 
 fn why(found: Result<Caller, Problem>) -> String {
-    found.expect_err("the token does not count").detail
+    found.expect_err("the token is refused").detail
 }
 
 #[test]
-fn tokens_of_all_three_kinds_prove_their_bearers() {
+fn tokens_signed_with_each_supported_algorithm_are_accepted() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
-    let ann = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
+    let ann = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("a valid token");
     assert_eq!((ann.name.as_str(), ann.role, ann.tenant.as_deref()), ("corp:ann", Role::Operator, Some("bank")));
     assert!(ann.credential.starts_with("corp:") && !ann.credential.contains("ann"), "{}", ann.credential);
     let claims = json!({ "iss": URL, "aud": ["x", "nethical"], "sub": "bo", "exp": NOW_S + 9, "groups": "ops" });
     let curve = maker.sign(&json!({ "alg": "ES256", "typ": "at+jwt" }), &claims);
     assert_eq!(tokens.caller(&view, &at(0), &curve).map(|caller| caller.name).as_deref(), Ok("corp:bo"));
-    let reader = tokens.caller(&view, &at(0), RSA_TOKEN).expect("it counts");
+    let reader = tokens.caller(&view, &at(0), RSA_TOKEN).expect("a valid token");
     assert_eq!((reader.role, reader.tenant, reader.credential), (Role::Auditor, None, ann.credential));
 }
 
 #[test]
-fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
+fn tokens_with_a_bad_signature_audience_or_validity_period_are_refused() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
@@ -172,11 +174,11 @@ fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
     }
     for (other, reason) in [
         (json!({ "iss": "https://login.example.com" }), "no issuer"),
-        (json!({ "aud": "wiki" }), "for others"),
+        (json!({ "aud": "wiki" }), "wrong audience"),
         (json!({ "aud": null }), "aud"),
         (json!({ "exp": null }), "exp"),
         (json!({ "exp": "soon" }), "exp"),
-        (json!({ "exp": NOW_S }), "ended"),
+        (json!({ "exp": NOW_S }), "expired"),
         (json!({ "nbf": NOW_S + 300 }), "not valid yet"),
         (json!({ "sub": null }), "sub"),
         (json!({ "sub": "mallory" }), "refuses"),
@@ -219,22 +221,22 @@ fn a_claim_names_one_agent_of_a_tenant_that_exists() {
         let claims = json!({ "groups": null, "org": { "unit": "bots" }, "team": team, "sub": sub });
         tokens.caller(&view, &at(0), &maker.token(&claims))
     };
-    let caller = bot("bank".into(), "cashier").expect("it counts");
+    let caller = bot("bank".into(), "cashier").expect("a valid token");
     assert!(caller.may_act_for("cashier") && !caller.may_act_for("other"));
     assert_eq!(caller.tenant.as_deref(), Some("bank"));
     for (team, sub) in [(json!("shop"), "a"), (json!(""), "a"), (json!(null), "a"), (json!("bank"), "*")] {
         assert!(bot(team.clone(), sub).is_err(), "{team} {sub}");
     }
-    assert!(bot(json!(["bank", "shop"]), "a").is_err(), "nobody chooses for the token");
+    assert!(bot(json!(["bank", "shop"]), "a").is_err(), "the tenant is ambiguous");
 }
 
 #[test]
-fn a_caller_stays_until_its_token_ends_or_its_issuer_grants_something_else() {
+fn a_caller_stays_authenticated_until_its_token_expires_or_its_grants_change() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let first = issuer(maker.jwks());
     let view = view_with(std::slice::from_ref(&first));
-    let caller = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
+    let caller = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("a valid token");
     let token = caller.token.clone().expect("its token");
     assert_eq!(tokens.check(&view, &at(599), &caller, &token), Ok(()));
     assert!(tokens.check(&view, &at(600), &caller, &token).is_err());
@@ -248,7 +250,7 @@ fn a_caller_stays_until_its_token_ends_or_its_issuer_grants_something_else() {
 }
 
 #[test]
-fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
+fn key_refreshes_triggered_by_unknown_keys_are_rate_limited() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let view = view_with(&[issuer(String::new())]);
@@ -269,7 +271,7 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
     assert_eq!(code(&at(2), &newer), Err(Code::NotReady), "the issuer may have it by now");
     assert!(tokens.known(declared).is_wanted);
     answer(3);
-    assert_eq!(code(&at(3), &newer), Err(Code::Unauthenticated), "it was asked, and does not");
+    assert_eq!(code(&at(3), &newer), Err(Code::Unauthenticated), "the refreshed set lacks the key");
     assert!(!tokens.known(declared).is_wanted);
     assert_eq!(code(&at(13), &newer), Err(Code::NotReady));
     answer(14);
@@ -279,7 +281,7 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
 }
 
 #[test]
-fn a_claim_that_nobody_has_verified_grants_nothing() {
+fn an_unverified_email_claim_grants_nothing() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let grants = vec![grant(("email", "*@example.org"), Some(Role::ClusterAdmin), "", &[])];
@@ -291,19 +293,19 @@ fn a_claim_that_nobody_has_verified_grants_nothing() {
 }
 
 #[test]
-fn a_caller_stays_when_tokens_of_others_take_the_memory() {
+fn a_caller_stays_authenticated_after_its_token_is_evicted_from_the_cache() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
     let text = maker.token(&json!({}));
-    let caller = tokens.caller(&view, &at(0), &text).expect("it counts");
+    let caller = tokens.caller(&view, &at(0), &text).expect("a valid token");
     tokens.seen.lock().clear();
     assert_eq!(tokens.check(&view, &at(1), &caller, caller.token.as_ref().expect("its token")), Ok(()));
     assert!(!format!("{caller:?} {}", json!(caller)).contains(&text), "the token is a secret");
 }
 
 #[test]
-fn a_remembered_token_ends_with_the_keys_of_its_issuer() {
+fn a_cached_token_is_refused_once_its_issuer_keys_are_withdrawn_or_stale() {
     let maker = Maker::new();
     let tokens = Tokens::default();
     let view = view_with(&[issuer(String::new())]);
@@ -315,12 +317,12 @@ fn a_remembered_token_ends_with_the_keys_of_its_issuer() {
     assert!(counts_after(&maker.jwks(), 0) && counts_after("<html>", 1));
     assert!(!counts_after(r#"{"keys": []}"#, 2), "they were withdrawn");
     assert!(counts_after(&maker.jwks(), 3));
-    assert!(!counts_after("<html>", 3 + KEPT_MAX.as_secs()), "nobody has confirmed them");
+    assert!(!counts_after("<html>", 3 + KEPT_MAX.as_secs()), "the keys were not refreshed for a day");
 }
 
 proptest::proptest! {
     #[test]
-    fn no_changed_token_counts_or_causes_a_panic(part in 0..3usize, at in 0..999usize, bits in 1..=255u8) {
+    fn a_modified_token_is_refused_without_a_panic(part in 0..3usize, at in 0..999usize, bits in 1..=255u8) {
         let mut parts: Vec<Vec<u8>> = RSA_TOKEN.split('.').map(|part| BASE64.decode(part).expect("base64")).collect();
         let at = at % parts[part].len();
         parts[part][at] ^= bits;
