@@ -1,4 +1,4 @@
-//! Decides actions on the leader of a partition: actor → propose → apply → reply.
+//! The decision path on the leader of a partition: actor → propose → apply → reply.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub mod replica;
 pub mod reply;
 pub mod ring_keys;
 
-/// What the leader of a partition needs to decide.
+/// Node-wide handles that a partition leader needs to make decisions.
 pub struct LeaderContext {
     pub env: Env,
     pub options: Arc<Options>,
@@ -39,8 +39,9 @@ pub struct LeaderContext {
 }
 
 impl LeaderContext {
-    /// Fails if a majority of the other nodes contradict this node's clock. Ids that a listener
-    /// makes would then be refused as too old or from the future.
+    /// Returns an error if this node's clock disagrees with a majority of the other nodes. Request
+    /// ids that this node's listeners generate contain a timestamp, so they would be refused as too
+    /// old or as dated in the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
         let Some(off_ms) = self.clock_monitor.skew_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
         Err(log_time::off(off_ms))

@@ -1,5 +1,5 @@
-//! Fetches the cluster's rules from the control group and writes them into every partition that
-//! this node leads.
+//! Fetches the control state from the control group, and propagates it to every partition that this
+//! node leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,24 +29,27 @@ use crate::rules::compiled::Owner;
 use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, ControlMachine};
 
-/// Interval between fetches without a notification.
+/// Polling interval for control events when no notification arrives.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 
-/// Interval after a fetch that failed. A node admits nobody once it has been out of touch for long.
+/// Retry interval after a failed fetch. It is short because a node stops admitting callers once it
+/// has been out of contact with the control group for too long.
 const FETCH_AGAIN: Duration = Duration::from_millis(200);
 
-/// Maximum encoded bytes of events per fetch, and as many of summaries.
+/// Maximum encoded size in bytes of the events in one fetch. The same limit applies separately to
+/// the summaries.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 const _: () = assert!(2 * FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
-/// Maximum number of facts per `ApplyControl` command.
+/// Maximum number of control updates in one `ApplyControl` command.
 const FACTS_MAX: usize = 256;
-/// Maximum encoded bytes of these facts. The command has them twice: in its header and its body.
+/// Maximum encoded size in bytes of the control updates in one `ApplyControl` command. The command
+/// contains them twice, in its header and in its body.
 const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
 impl FetchRulesRequestV1 {
-    /// Answers a node's fetch with new events. Records the revisions that its partitions have
-    /// applied.
+    /// Returns new control events to a node, and records the revisions that the node's partitions
+    /// have applied.
     pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchRulesResponseV1 {
         let control = match confirmed_leader(&client.replicas).await {
             Ok(control) => control,
@@ -60,7 +63,8 @@ impl FetchRulesRequestV1 {
     }
 }
 
-/// Fetches all current events of the control group. Returns false if it cannot be reached.
+/// Fetches control events until this node is up to date. Returns `false` if that does not succeed
+/// within `CALL_TIMEOUT`, for example because the control group is unreachable.
 pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
     let clock = &client.env.clock;
     let caught_up = async {
@@ -71,13 +75,15 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
     timeout(&**clock, CALL_TIMEOUT, caught_up).await.is_some()
 }
 
-/// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
+/// Keeps this node's view of the control state, and the partitions that it leads, up to date. Runs
+/// until the node stops.
 pub async fn run(client: Arc<ControlClient>) {
     loop {
         let known = client.rules.view().revision();
         let more = fetch_once(&client).await;
         let behind = propagate_all(&client).await;
-        // The next fetch reports a new revision, and a change may be waiting for that.
+        // After receiving a new revision, fetch again immediately. The fetch reports the revision
+        // to the leader, which may be waiting for it to acknowledge a change.
         let has_news = client.rules.view().revision() > known;
         if more != Some(true) && !behind && !has_news {
             let wanted = async {
@@ -104,15 +110,17 @@ fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
     led.map(|replica| (replica.group.id().0, replica.machine.lock().ledger.control_revision().0)).collect()
 }
 
-/// One round: asks the control group's leader, adds the events to the view and reports the applied
-/// revisions. Returns true if there is more to fetch, and `None` after a failure.
+/// Sends one fetch to the control group's leader, reporting the applied revisions, and adds the
+/// returned events to this node's view. Returns `Some(true)` if another fetch is needed,
+/// `Some(false)` if the view is up to date, and `None` on failure.
 async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let clock = &client.env.clock;
     let after = client.rules.fetched_revision();
     let known = client.rules.view().revision();
     let applied = applied_here(client);
-    // Changes are acknowledged without a partition that is not open. Its contact therefore counts
-    // only from its opening on, so that it decides nothing before it has applied them all.
+    // Changes are acknowledged without waiting for partitions that are not serving yet. Contact
+    // with the control group is therefore recorded only for serving partitions, so that a new
+    // partition makes no decisions until it has applied all of those changes.
     let led = applied.iter().map(|(group, _)| GroupId(*group));
     let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
     let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
@@ -129,8 +137,11 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     match answer {
         FetchRulesResponseV1::Page(page) => {
             client.rules.contact.confirmed(sent, page.latest, led.into_iter());
-            let taken =
-                client.rules.apply_page(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
+            let taken = client
+                .rules
+                .apply_page(&page)
+                .map_err(|error| tracing::error!(%error, "invalid control event"))
+                .ok()?;
             if taken >= page.latest {
                 client.topology.update_from_control(client.rules.view().topology());
             }
@@ -144,8 +155,8 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     }
 }
 
-/// Writes facts into every partition that this node leads. Returns true if there were any or if
-/// some remain.
+/// Writes pending control updates to every partition that this node leads. Returns `true` if any
+/// partition had pending updates, in which case more may remain.
 async fn propagate_all(client: &Arc<ControlClient>) -> bool {
     let led: Vec<_> =
         client.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect();
@@ -157,24 +168,26 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     let Some(leader_state) = replica.leader_state() else { return false };
     let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
-    // An added partition begins with a copy of another one's rules.
+    // A newly added partition does not start from the control history. It copies its initial
+    // control state from another partition.
     let awaits_rules = from.0 == 0 && !client.topology.is_open(leader_state.group());
     if from >= view.revision() || awaits_rules {
         return false;
     }
     let Some(CommandV1 { header, body }) = facts_after(&view, from) else {
-        // Compaction waits for every partition, so another leader has applied what is missing.
-        tracing::warn!(partition = %leader_state.group(), %from, "this leader is behind the compacted control history");
+        // Compaction waits for every partition, so a newer leader of this partition must already
+        // have applied the missing updates.
+        tracing::warn!(partition = %leader_state.group(), %from, "required control updates were compacted");
         return false;
     };
     if let Err(problem) = replica.propose(&leader_state, header, body, CALL_TIMEOUT).await {
-        tracing::debug!(partition = %leader_state.group(), %problem, "control facts were not carried this time");
+        tracing::debug!(partition = %leader_state.group(), %problem, "cannot write control updates; will retry");
     }
     true
 }
 
-/// The command with the next facts for a partition at this revision. `None` if the view has none,
-/// or no longer has them all.
+/// Builds the command that carries the next control updates for a partition at revision `from`.
+/// Returns `None` if the view has no newer updates, or if it no longer has all of them.
 pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV1> {
     let mut facts = view.facts_after(from, FACTS_MAX);
     facts.truncate(page_len(&facts, FACTS_BYTES_MAX));
@@ -191,34 +204,36 @@ pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV
     Some(CommandV1 { header, body: body::plain(&bytes).0 })
 }
 
-/// Body of a control leaf. Contains only keyed ids, numbers and digests.
+/// The audit body of a control leaf. It contains only keyed ids, numbers and digests.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FactsV2 {
-    /// Facts with their revisions.
+    /// The control updates, each with its revision.
     pub facts: Vec<RevisedFact>,
-    /// SHA-256 of each change's revision, credential and description, with line feeds between them.
+    /// For each change, the SHA-256 digest of its revision, credential and description, joined by
+    /// line feeds.
     pub digests: Vec<[u8; 32]>,
 }
 
 impl FactsV2 {
-    /// Decodes the stored body of a control leaf. `None` if it is none.
+    /// Decodes the stored body of a control leaf. Returns `None` if the bytes are not such a body.
     pub fn from_stored(stored: &[u8]) -> Option<Self> {
         let (bytes, _) = body::open_plain(stored).ok()?;
         rkyv::from_bytes::<Self, Error>(&bytes).ok()
     }
 }
 
-/// Gives a new cluster its first policy, and creates requested tenants. Runs until the node stops.
+/// Activates the first policy of a new cluster, and creates the tenants that are queued for
+/// creation. Runs until the node stops.
 pub async fn provision(client: Arc<ControlClient>) {
     loop {
         activate_first_policy(&client).await;
         for tenant in client.take_requested_tenants() {
             let created = change(&client, ChangeRulesV1::PutTenant(TenantSpec::named(&tenant))).await;
-            // A node in another region may have been faster.
+            // A failure is harmless if a node in another region has already created the tenant.
             if let Err(problem) = created
                 && !(catch_up(&client).await && client.rules.view().tenant(&tenant).is_some())
             {
-                tracing::warn!(%problem, "a tenant was not created");
+                tracing::warn!(%problem, "cannot create a tenant automatically");
             }
         }
         let _ = timeout(&*client.env.clock, client.env.clock.until_tick(FETCH_EVERY), client.tenants_wanted.notified())
@@ -226,9 +241,9 @@ pub async fn provision(client: Arc<ControlClient>) {
     }
 }
 
-/// Activates the first policy bundle if this node leads the control group and the cluster never had
-/// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
-/// may be faster.
+/// Activates the initial policy bundle if this node leads the control group and the cluster has
+/// never had a policy. The condition is checked again when the command is applied, because this
+/// leader's state may lag behind its log, or an administrator may activate a policy first.
 async fn activate_first_policy(client: &Arc<ControlClient>) {
     let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
     if !local_control_leader(&client.replicas).is_some_and(|control| lacks(&control)) {
@@ -238,11 +253,11 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
     if text != default_bundle_text()
         && let Err(error) = client.validator().validate(Owner::Cluster, &text).await
     {
-        return tracing::error!(%error, "the first policy is not valid; no action can be decided until one is put in force");
+        return tracing::error!(%error, "the initial policy is invalid; activate a policy to enable decisions");
     }
     let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {
-        // A proposal that fails is made again in the next round.
+        // If the proposal fails, the next iteration of `provision` retries it.
         let _ = propose_as_leader(
             client,
             &control,

@@ -1,4 +1,4 @@
-//! Answers questions about the undo log ([`crate::rules::undo`]) on the control group's leader.
+//! Serves queries of the undo log ([`crate::rules::undo`]) on the control group's leader.
 
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ use crate::control::messages::{UndoPageV1, UndoRequestV1, UndoResponseV1};
 use crate::replicas::leaders::confirmed_leader;
 use crate::rules::invalid;
 
-/// Maximum number of records in one answer.
+/// Maximum number of records in one response.
 const RECORDS_MAX: usize = 256;
 
 impl UndoRequestV1 {
-    /// Returns the next records. Refuses a time before the log's start.
+    /// Returns the next page of undo records. Fails if the requested time is before the start of
+    /// the undo log.
     pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> UndoResponseV1 {
         let control = confirmed_leader(&client.replicas).await?;
         let machine = control.machine.lock();
@@ -27,9 +28,10 @@ impl UndoRequestV1 {
         if self.at_ns < start_ns {
             let days = UNDO_AGE_S / 86_400;
             let start = time::rfc3339(start_ns);
-            return Err(
-                invalid(format!("earlier rules are kept for {days} days, so they go back only to {start}")).into()
-            );
+            return Err(invalid(format!(
+                "configuration history is kept for {days} days; the earliest time is {start}"
+            ))
+            .into());
         }
         let mut records: Vec<_> = undo.since(self.at_ns, tenant, &self.cursor).take(RECORDS_MAX).collect();
         records.truncate(page_len(&records, ENTRY_BYTES_MAX));

@@ -1,8 +1,9 @@
-//! One actor per active agent on the group's leader. It orders the agent's actions, evaluates each
-//! one (detections and policy), encrypts the body and proposes a command. Only apply changes state.
+//! The partition leader runs one actor per active agent. The actor serializes the agent's actions.
+//! For each action, it runs the detectors and the policy, encrypts the audit body and proposes a
+//! command. Actors never modify replicated state: only the apply stage does.
 //!
-//! An actor exists during one term of leadership. It is a ractor actor without a name or process
-//! group, linked to the term's [`supervisor`], and its handle stops working when the term ends.
+//! An actor lives for at most one leadership term. It is a ractor actor without a name or process
+//! group, and is linked to the term's [`supervisor`]. Its handle stops working when the term ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,19 +43,20 @@ pub mod supervisor;
 pub mod term;
 pub mod waiting;
 
-/// Most text of an action that is evaluated on the runtime's own threads, which takes about half a
-/// millisecond. More would delay heartbeats and other agents' actions.
+/// Maximum text size, in bytes, of an action that is evaluated directly on an async runtime thread.
+/// Evaluating this much takes about half a millisecond. Larger actions go to the evaluation pool,
+/// because they would delay heartbeats and other agents' actions.
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
-/// Behaviour of the actor. All state is in [`AgentState`].
+/// The ractor [`Actor`] implementation for an agent. All of its state is in [`AgentState`].
 pub struct AgentActor;
 
-/// State of an actor between messages. Apply never needs it.
+/// State that an actor keeps between messages. The apply stage never depends on it.
 pub struct AgentState {
     leader_state: Arc<LeaderState>,
     denials: Arc<DenialCache>,
     builder: command::Builder,
-    /// True once the directory has been told the agent's name.
+    /// Whether the agent's name has been reported to the name directory.
     is_named: Arc<AtomicBool>,
 }
 
@@ -82,13 +84,13 @@ impl Actor for AgentActor {
             state.decide(myself, envelope);
             return Ok(());
         }
-        // Boxed, so that the future of every actor stays small.
+        // The future is boxed so that this rare case does not enlarge the future of every actor.
         Box::pin(state.decide_in_pool(myself, envelope)).await
     }
 }
 
 impl AgentState {
-    /// Refusal from memory, if the action repeats a denial that is still valid.
+    /// Returns a `denial-repeated` error if the action repeats a cached denial that is still valid.
     fn repeated(&self, request: &ActionRequest) -> Option<Problem> {
         if self.denials.is_empty() {
             return None;
@@ -102,15 +104,16 @@ impl AgentState {
         Some(repeated_denials::problem(of, wait))
     }
 
-    /// Returns the command of an ask, and the time at which its evaluation began.
+    /// Evaluates a request. Returns its command and the monotonic time at which the evaluation
+    /// began.
     fn evaluate(&mut self, request: &ActionRequest) -> Result<(BuiltCommand, Duration), Problem> {
         if self.leader_state.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "leadership moved"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
         }
         if self.leader_state.now() >= request.deadline {
             return Err(Problem::new(
                 Code::DeadlineBeforeProposal,
-                "the deadline ran out before anything was proposed",
+                "the deadline expired before the action was proposed, so nothing was decided",
             ));
         }
         if let Some(problem) = self.repeated(request) {
@@ -120,11 +123,11 @@ impl AgentState {
         Ok((self.builder.build(&self.leader_state, request)?, asked))
     }
 
-    /// Decides on a thread of the evaluation pool. The actor waits until the command is proposed,
-    /// so its agent's actions keep their order.
+    /// Evaluates and proposes an action on a thread of the evaluation pool. The actor waits until
+    /// the command has been proposed, which keeps the agent's actions in order.
     ///
     /// # Errors
-    /// Fails if the evaluation panicked. The actor then ends as if it had panicked itself.
+    /// Fails if the evaluation panicked. The actor then terminates as if it had panicked itself.
     async fn decide_in_pool(
         &mut self,
         myself: ActorRef<Envelope>,
@@ -141,7 +144,7 @@ impl AgentState {
             moved.builder
         };
         let builder = run_blocking(&*self.leader_state.context().env.evaluation_pool, work).await;
-        self.builder = builder.ok_or("the evaluation of a long action panicked")?;
+        self.builder = builder.ok_or("the evaluation of a large action panicked")?;
         Ok(())
     }
 
@@ -155,7 +158,8 @@ impl AgentState {
         let leader_state = self.leader_state.clone();
         let denials = self.denials.clone();
         let is_named = self.is_named.clone();
-        // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
+        // The request is attached to the proposal, so that this actor can evaluate it again if the
+        // state has changed by the time the command is applied.
         let done = move |result: ProposalResult| {
             note(&leader_state, counted, &result);
             remember(&leader_state, &denials, asked, &result);
@@ -164,13 +168,13 @@ impl AgentState {
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
-            let full = "the partition's queue is full";
+            let full = "the partition's proposal queue is full";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));
         }
     }
 }
 
-/// Remembers a denial, because the agent may ask for the same again.
+/// Updates the denial cache with a new decision, because the agent may repeat the same action.
 fn remember(leader_state: &LeaderState, denials: &DenialCache, asked: Duration, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     let AppliedCommand { outcome: OutcomeV1::Decided(decided), record: Some(record) } = &entry.results[*at] else {
@@ -189,7 +193,7 @@ fn remember(leader_state: &LeaderState, denials: &DenialCache, asked: Duration, 
     denials.note(&record.leaf, DecisionId { log, leaf_index: record.leaf.leaf_index }, version, asked);
 }
 
-/// Tells the directory the agent's name, once per actor. Never waits for it.
+/// Reports the agent's name to the name directory, once per actor and without blocking.
 fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let Some(record) = &entry.results[*at].record
@@ -201,7 +205,8 @@ fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, re
     }
 }
 
-/// Counts the verdicts of scorers, shadow and canary for a new decision. Ignores repeats.
+/// Updates the scorer, shadow policy and canary statistics for a new decision. Retries of an
+/// already decided request are not counted.
 fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
@@ -214,7 +219,8 @@ fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResu
     }
 }
 
-/// Answers an ask after its command was applied, or sends it round again.
+/// Responds to a request once the result of its proposal is known. If the evaluation was stale,
+/// sends the request back to the actor instead, up to `STALE_RETRIES_MAX` times.
 fn complete(
     leader_state: &LeaderState,
     actor: ActorRef<Envelope>,
@@ -243,14 +249,14 @@ fn complete(
             Envelope::send(request, &actor);
         }
         Ok(_) => {
-            let detail = "the agent changed while its action was evaluated";
+            let detail = "the agent's state changed while its action was being evaluated";
             request.settle(ActorReply::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
         }
         Err(ProposeError::Refused(problem)) => request.settle(ActorReply::Problem(problem)),
         Err(ProposeError::NotLeader) => {
             request.settle(ActorReply::Problem(Problem::new(
                 Code::NotLeader,
-                "this node does not lead the agent's partition",
+                "this node is not the leader of the agent's partition",
             )));
         }
         Err(_) => request.settle(ActorReply::Unknown),

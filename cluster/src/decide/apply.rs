@@ -1,8 +1,9 @@
-//! Apply: turns committed entries of a partition into outcomes and leaves, and extends the Merkle
-//! tree.
+//! The apply stage: turns a partition's committed entries into outcomes and audit leaves, and
+//! appends the leaves to the Merkle tree.
 //!
-//! The result depends only on the log, never on a clock or on the control group. Apply never fails
-//! for a local reason. If it detects an inconsistency, it stops the group.
+//! The result depends only on the log, never on a clock or on the control group. Applying an entry
+//! never fails for a reason that is local to this node. If an inconsistency is detected, the Raft
+//! group is stopped.
 
 use std::sync::Arc;
 
@@ -29,36 +30,37 @@ pub mod proofs;
 pub use nethical_audit_store::append::LogAppender;
 pub use proofs::Proofs;
 
-/// Result for the proposer of an entry.
+/// The result of applying an entry, which is returned to the entry's proposer.
 #[derive(Debug)]
 pub struct AppliedEntry {
-    /// Log time of the entry.
+    /// Log time of the entry, in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// Results, one per command.
+    /// One result per command, in the order of the commands.
     pub results: Vec<AppliedCommand>,
-    /// Inputs for proofs of the entry's leaves. The proofs are computed on first use.
+    /// Inclusion proofs for the entry's leaves, which are computed on first use.
     pub proofs: Proofs,
 }
 
-/// Outcome of a command. Its first execution also has a record.
+/// The result of applying one command.
 #[derive(Debug)]
 pub struct AppliedCommand {
-    /// The outcome.
+    /// The outcome that the ledger returned.
     pub outcome: OutcomeV1,
-    /// The record.
+    /// The audit leaf that the command created, if any. Only the first execution of a command
+    /// creates a leaf.
     pub record: Option<AppendedLeaf>,
 }
 
-/// Leaf created by a command.
+/// An audit leaf that a command created, with its hash.
 #[derive(Debug, Clone)]
 pub struct AppendedLeaf {
-    /// Decoded leaf.
+    /// The decoded leaf.
     pub leaf: Arc<LeafV1>,
-    /// RFC 6962 leaf hash.
+    /// The leaf hash as defined in RFC 6962.
     pub hash: [u8; 32],
 }
 
-/// Content of a snapshot. Frozen per version.
+/// Serialized form of a partition snapshot. The layout of a given version must never change.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct SnapshotV1 {
     group: u32,
@@ -68,27 +70,29 @@ struct SnapshotV1 {
     frontier: Vec<[u8; 32]>,
 }
 
-/// State of a partition.
+/// The replicated state machine of a partition: its ledger and its Merkle tree.
 pub struct PartitionMachine {
     log: LogId,
-    /// The ledger. Actors lock it only briefly.
+    /// The partition's ledger. Actors must hold the lock on it only briefly.
     pub ledger: Ledger,
     growth: LogAppender,
-    /// Hashes of the leaves created so far by the current entry.
+    /// Hashes of the leaves that the entry being applied has created so far.
     made: Vec<[u8; 32]>,
     position: watch::Sender<(u64, u64)>,
 }
 
 impl PartitionMachine {
-    /// Creates the state of a new log, whose first leaf opens the era. During replay, the tree must
-    /// match the segments already in `store`.
+    /// Creates the state machine for a new log, whose first leaf marks the start of the era. When
+    /// the Raft log is replayed, the resulting tree must match the segments that are already in
+    /// `store`.
     pub fn new(store: Arc<AuditStore>) -> Result<Self, Fault> {
         let era = store.log().era;
         Self::begun_in(era, store)
     }
 
-    /// Like [`PartitionMachine::new`], for a log that may have begun before a restore. A new replica
-    /// stores its first leaf before it gets a snapshot.
+    /// Like [`PartitionMachine::new`], but for a log that began in `era`, which may be before a
+    /// restore. The original era matters because a new replica stores its first leaf before it
+    /// receives a snapshot.
     pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
         let position = watch::channel((0, 0)).0;
         let log = store.log();
@@ -101,8 +105,8 @@ impl PartitionMachine {
         Ok(machine)
     }
 
-    /// Continues the log in a new era, with a leaf that names the tree so far. Only a restore does
-    /// this, while no node runs.
+    /// Continues the log in a new era by appending a leaf that records the current size and root of
+    /// the tree. Only a restore calls this, while no node is running.
     pub fn open_era(&mut self, era: u32, now_ns: u64) -> Result<EraOpened, Fault> {
         let (old_size, old_root) = self.tree();
         let revision = self.ledger.control_revision();
@@ -115,22 +119,22 @@ impl PartitionMachine {
         Ok(ended)
     }
 
-    /// Id of the log.
+    /// Returns the id of the audit log.
     pub fn log(&self) -> LogId {
         self.log
     }
 
-    /// Number of applied leaves, and their root.
+    /// Returns the number of applied leaves and the Merkle root over them.
     pub fn tree(&self) -> (u64, [u8; 32]) {
         (self.growth.size(), self.growth.frontier().root())
     }
 
-    /// Applied position (term, index) and all later changes.
+    /// Returns a watch channel that reports the (term, index) of the last applied entry.
     pub fn position(&self) -> watch::Receiver<(u64, u64)> {
         self.position.subscribe()
     }
 
-    /// Leaves not yet written to segments.
+    /// Returns the buffer of leaves that have not been written to segments yet.
     pub fn trail(&self) -> &Arc<AuditTail> {
         &self.growth.store().trail
     }
@@ -140,7 +144,8 @@ impl PartitionMachine {
         self.growth.keep(record);
     }
 
-    /// Creates the record of an applied command, if it has one.
+    /// Creates and appends the audit record of an applied command, if its outcome requires a
+    /// record.
     fn record(
         &mut self,
         term: u64,
@@ -152,7 +157,7 @@ impl PartitionMachine {
         let Some(leaf_index) = leaf_index else { return Ok(AppliedCommand { outcome, record: None }) };
         let position = self.place(leaf_index, term, control_before)?;
         let leaf = leaf::leaf_of(position, &command, &outcome)
-            .ok_or_else(|| Fault("an outcome that makes a leaf has none".to_owned()))?;
+            .ok_or_else(|| Fault("cannot build the audit leaf for an outcome that requires one".to_owned()))?;
         let is_skipped = command.is_skipped();
         let (record, leaf) = record_of(leaf, Bytes::from(command.body));
         if !is_skipped {
@@ -162,7 +167,8 @@ impl PartitionMachine {
         Ok(AppliedCommand { outcome, record: Some(AppendedLeaf { leaf, hash: record.hash }) })
     }
 
-    /// Creates the leaf of an expiry, which no command requested.
+    /// Appends the leaf for an expired reservation or approval. Expiries are caused by log time,
+    /// not by a command.
     fn record_lapsed(&mut self, term: u64, control_before: ControlRevision, lapsed: &ExpiredItem) -> Result<(), Fault> {
         let position = self.place(lapsed.leaf_index, term, control_before)?;
         let (record, _) = record_of(leaf::lapsed(position, &lapsed.what), Bytes::new());
@@ -170,11 +176,12 @@ impl PartitionMachine {
         self.growth.check_stored()
     }
 
-    /// Place of the next leaf. Fails if the ledger expects a different index.
+    /// Returns the position of the next leaf. Fails if the ledger's `leaf_index` differs from the
+    /// size of the tree.
     fn place(&self, leaf_index: u64, term: u64, control_before: ControlRevision) -> Result<leaf::LeafPosition, Fault> {
         let size = self.growth.size();
         if leaf_index != size {
-            return Err(Fault(format!("the ledger counts {leaf_index} leaves, the tree {size}")));
+            return Err(Fault(format!("the ledger expects {leaf_index} leaves, but the Merkle tree has {size}")));
         }
         Ok(leaf::LeafPosition { log: self.log, leaf_index, now_ns: self.ledger.now_ns(), term, control_before })
     }
@@ -190,7 +197,7 @@ fn record_of(leaf: LeafV1, body: Bytes) -> (Arc<Record>, Arc<LeafV1>) {
 impl Machine for PartitionMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let mut entry = rkyv::from_bytes::<EntryV1, Error>(payload)
-            .map_err(|error| Fault(format!("a committed entry does not read: {error}")))?;
+            .map_err(|error| Fault(format!("cannot decode a committed entry: {error}")))?;
         if wanted && probe::planted("apply-knows-who-waits") {
             entry.now_ns += 1;
         }
@@ -203,8 +210,8 @@ impl Machine for PartitionMachine {
         let proposed_in = entry.term;
         let stamp_ns = entry.now_ns;
         let revision_before = self.ledger.control_revision();
-        // One entry may change control revisions several times. Each change starts at the revision
-        // of the one before.
+        // An entry can contain several control updates. Track the revision between them, because
+        // each update starts at the revision that the previous update reached.
         let mut revision = revision_before;
         let applied = self.ledger.apply_entry(term, &entry).map_err(|error| Fault(error.to_string()))?;
         for lapsed in self.ledger.take_expired() {
@@ -226,13 +233,14 @@ impl Machine for PartitionMachine {
             let group = u64::from(self.log.group.0);
             let made = leaves - first_leaf;
             let crc = crc32c::crc32c(payload);
-            // Facts: group, log term, index, proposer's term, proposer's stamp, leaves before,
-            // leaves made, crc32c.
+            // Values reported to the simulator: group, log term, index, proposer's term, proposer's
+            // timestamp, number of leaves before the entry, number of leaves created, CRC32C of the
+            // entry.
             let facts = [group, term, index, proposed_in, stamp_ns, first_leaf, made, u64::from(crc)];
             probe::observe("entry.applied", &facts);
             let revision = self.ledger.control_revision();
             if revision != revision_before {
-                // Facts: group, control revision.
+                // Values reported to the simulator: group, control revision.
                 probe::observe("control.revision", &[group, revision.0]);
             }
         }
@@ -259,13 +267,15 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let fault = |why: String| Fault(format!("a snapshot of partition {} does not read: {why}", self.log.group));
+        let fault = |why: String| Fault(format!("cannot load a snapshot of partition {}: {why}", self.log.group));
         let snapshot = rkyv::from_bytes::<SnapshotV1, Error>(bytes).map_err(|error| fault(error.to_string()))?;
         if (snapshot.group, snapshot.era) != (self.log.group.0, self.log.era) {
-            return Err(fault(format!("it is of partition {} era {}", snapshot.group, snapshot.era)));
+            return Err(fault(format!("it belongs to partition {} era {}", snapshot.group, snapshot.era)));
         }
         let ledger = Ledger::from_bytes(&snapshot.ledger).map_err(|error| fault(error.to_string()))?;
-        self.growth.restore(snapshot.leaves, snapshot.frontier).ok_or_else(|| fault("its frontier".into()))?;
+        self.growth
+            .restore(snapshot.leaves, snapshot.frontier)
+            .ok_or_else(|| fault("invalid Merkle frontier".into()))?;
         self.ledger = ledger;
         self.growth.check_stored()?;
         self.ledger.is_behind_snapshot = self.growth.has_passed_stored();

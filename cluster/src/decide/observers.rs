@@ -1,4 +1,5 @@
-//! Notes about decisions that the leader keeps beside the log.
+//! Statistics and lookup data that a leader collects about its decisions, outside the replicated
+//! log.
 
 use crate::decide::observers::agent_names::AgentNames;
 use crate::decide::observers::canary::CanaryCounts;
@@ -10,14 +11,14 @@ pub mod canary;
 pub mod scores;
 pub mod shadow_policy;
 
-/// What a leader notes about its decisions. None of it influences one.
+/// Data that a leader collects about its decisions. None of this data affects a decision.
 pub struct Observers {
-    /// Agreement of the shadow policy.
+    /// Counts of how often the shadow policy agrees with the active policy.
     pub shadow: ShadowCounts,
-    /// Accuracy of risk scorers.
+    /// Accuracy statistics of the risk scorers.
     pub scores: ScoreCounts,
-    /// Verdicts of the canary.
+    /// Verdict counts of the canary bundle and the active bundle.
     pub canary: CanaryCounts,
-    /// Directory of agents' names.
+    /// Directory that maps the keyed ids of agents to their names.
     pub agent_names: AgentNames,
 }

@@ -1,12 +1,14 @@
-//! Propose: batches the commands of a group into Raft entries, which are pipelined.
+//! The propose stage: batches a partition's commands into Raft entries, and pipelines the entries.
 //!
-//! An idle batcher sends at once. A busy one fills the next entry while the previous one is under
-//! way, but only briefly where the round trip is long (ARCHITECTURE 13). Each batcher belongs to
-//! one term. It adds the log time to entries but makes no decisions.
+//! An idle batcher sends a command immediately. A busy batcher fills the next entry while the
+//! previous entry is in flight. On links with a long round trip it waits only briefly, so that
+//! batching does not cost a second round trip. Each batcher belongs to one leadership term. It
+//! stamps entries with the log time but makes no decisions.
 //!
-//! Holds, answers to approvals and control facts have a queue of their own, which goes first.
-//! An administrator therefore never waits behind the agents that an order is to stop. Commands for
-//! tenants wait by tenant, and tenants take turns. One tenant's commands stay in order.
+//! Holds, approval decisions and control updates use a separate priority queue, so an
+//! administrator's hold never waits behind the actions that it is meant to stop. All other commands
+//! are queued per tenant, and the tenants are served round-robin. Each tenant's commands stay in
+//! order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,30 +36,31 @@ use crate::runtime::log_time::LogTimeStamper;
 mod pacing;
 mod queue;
 
-/// Commands with which an entry is worth sending while another one is under way.
+/// Number of commands at which an entry is worth sending even though another entry is in flight.
 const FILL_COMMANDS: u64 = 64;
-/// Number of commands at which an entry stops gathering. Its own cost is then a tenth of theirs.
+/// Number of commands at which an entry stops waiting for more. At this size, the per-entry
+/// overhead is a tenth of the cost of the commands.
 const GATHER_COMMANDS: usize = 32;
-/// Time after which an entry stops gathering.
+/// Maximum time that an entry waits for more commands.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(5);
-/// Waiting commands of administrators and of the group itself.
+/// Capacity of the priority queue, which carries administrative and partition-internal commands.
 const ADMIN_COMMANDS_QUEUED_MAX: usize = 1_024;
 
-/// Result of a command.
+/// Result of a proposal: the applied entry and the index of the command within it.
 pub type ProposalResult = Result<(Arc<AppliedEntry>, usize), ProposeError>;
-/// Receives the result once.
+/// Callback that is invoked once with the result of a proposal.
 pub type Done = Box<dyn FnOnce(ProposalResult) + Send>;
 
-/// A command with the receiver of its result.
+/// A command and the callback that receives its result.
 pub struct Proposal {
-    /// The command.
+    /// The command to append to the log.
     pub command: CommandV1,
-    /// Called once the command has been applied here or has failed, or if its result will never be
-    /// known.
+    /// Called when the command has been applied on this node, when it has failed, or when it is
+    /// clear that its outcome will remain unknown.
     pub done: Done,
 }
 
-/// Sends commands to a group's log during one term. Cheap to clone.
+/// Handle for proposing commands to a partition's log during one leadership term. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     orders: mpsc::Sender<Proposal>,
@@ -65,7 +68,7 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the batcher for a term.
+    /// Spawns the batcher task for a leadership term and returns a handle to it.
     pub fn start(scope: &Scope, group: Group, term: u64, stamp: LogTimeStamper, clock: Arc<dyn Clock>) -> Self {
         let (orders, arriving) = mpsc::channel(ADMIN_COMMANDS_QUEUED_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
@@ -76,12 +79,13 @@ impl Proposer {
         Self { orders, tenants }
     }
 
-    /// Number of commands that the batcher has not taken yet.
+    /// Returns the number of queued commands that the batcher has not received yet.
     pub fn queued(&self) -> usize {
         [&self.orders, &self.tenants].iter().map(|queue| queue.max_capacity() - queue.capacity()).sum()
     }
 
-    /// Queues a command. Returns it if its queue is full; the caller must then refuse the request.
+    /// Queues a command. If the queue is full, the proposal is returned as the error, and the
+    /// caller must refuse the request.
     pub fn propose(&self, proposal: Proposal) -> Result<(), Box<Proposal>> {
         let queue = if proposal.command.header.tenant().is_some() { &self.tenants } else { &self.orders };
         queue.try_send(proposal).map_err(|error| Box::new(error.into_inner()))
@@ -95,13 +99,14 @@ struct Batcher {
     stamp: LogTimeStamper,
     clock: Arc<dyn Clock>,
     pacing: Pacing,
-    /// True if the previous entry had several commands.
+    /// Whether the previous entry contained more than one command.
     had_company: bool,
-    /// Command that did not fit into the previous entry.
+    /// A command that did not fit into the previous entry and is carried over to the next.
     carried: Option<Proposal>,
 }
 
-/// Yields an entry's result, the receivers of its commands, and the time at which it left.
+/// Future of an entry in flight. It yields the entry's result, the callbacks of its commands, and
+/// the time at which the entry was sent.
 type InFlightBatch = BoxFuture<'static, (Result<Reply, ProposeError>, Vec<Done>, Duration)>;
 
 impl Batcher {
@@ -140,10 +145,12 @@ impl Batcher {
         }
     }
 
-    /// Lets the node's other tasks run for as long as they add commands (group commit).
+    /// Yields to the node's other tasks for as long as they keep adding commands to the batch
+    /// (group commit).
     ///
-    /// An entry costs three nodes as much as several commands do. A node that has nothing else to
-    /// do returns at once, so only a busy one trades a little time for fewer entries.
+    /// Replicating an entry to three nodes costs as much as processing several commands. On an idle
+    /// node this function returns immediately, so only a busy node trades a little latency for
+    /// fewer entries.
     async fn gather(&mut self, batch: &mut Batch) {
         let until = self.clock.now() + GATHER_TIME_MAX;
         let mut has_grown = self.had_company || batch.commands.len() > 1;
@@ -156,7 +163,7 @@ impl Batcher {
         self.had_company = batch.commands.len() > 1;
     }
 
-    /// Fills the batch with waiting commands as far as they fit.
+    /// Moves queued commands into the batch until the batch is full or the queue is empty.
     fn fill(&mut self, batch: &mut Batch) {
         if let Some(carried) = self.carried.take() {
             self.carried = batch.push(carried);
@@ -199,7 +206,7 @@ fn entry_bytes_max() -> usize {
     probe::knob("propose.entry-bytes", ENTRY_BYTES_MAX as u64) as usize
 }
 
-/// Entry that is being filled.
+/// The commands collected so far for the next entry.
 #[derive(Default)]
 struct Batch {
     commands: Vec<CommandV1>,
@@ -218,7 +225,8 @@ impl Batch {
         self.commands.len() >= fill || self.bytes >= entry_bytes_max() / 4
     }
 
-    /// Adds a command. Returns it if the entry would become too large.
+    /// Adds a command to the batch. Returns the proposal instead if it would make the entry too
+    /// large.
     fn push(&mut self, proposal: Proposal) -> Option<Proposal> {
         let bytes = encoded_bytes(&proposal.command);
         if !self.commands.is_empty() && self.bytes + bytes > entry_bytes_max() {

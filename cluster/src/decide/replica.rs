@@ -1,5 +1,5 @@
-//! This node's replica of a partition: its Raft group, state and audit log, and the current term if
-//! it is the leader.
+//! This node's replica of a partition: its Raft group, state machine and audit log, plus the leader
+//! state while the replica is the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,36 +21,37 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::PartitionMachine;
 use crate::decide::propose::Proposal;
 
-/// Pause between two attempts to begin a term.
+/// Delay between attempts to begin a leadership term.
 const BEGIN_RETRY: Duration = Duration::from_millis(50);
-/// Time limit for a quorum to confirm a new leader. After it, the leader asks again.
+/// How long a new leader waits for a quorum to confirm its leadership before it tries again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between two rounds of a leader's housekeeping.
+/// Interval between runs of the leader's housekeeping task.
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
 
-/// A partition replica. The RPC service, the API service and its own tasks share it.
+/// A local replica of a partition. It is shared by the RPC service, the API service and the
+/// replica's own background tasks.
 pub struct PartitionReplica {
-    /// Raft group of the replica.
+    /// Handle to the partition's Raft group.
     pub group: Group,
-    /// State of the partition.
+    /// The partition's state machine.
     pub machine: Arc<Mutex<PartitionMachine>>,
-    /// Audit log of the partition.
+    /// The partition's audit log.
     pub store: Arc<AuditStore>,
     context: Arc<LeaderContext>,
     leader_state: RwLock<Option<Arc<LeaderState>>>,
     retired: AtomicBool,
-    /// Time at which the group last had a leader that may decide.
+    /// Monotonic time at which the partition was last seen to have a working leader.
     had_leader_at: Mutex<Option<Duration>>,
-    /// Reason why this replica could not begin its last term.
+    /// The error that made this replica's latest attempt to begin a leadership term fail, if any.
     pub obstacle: Mutex<Option<Problem>>,
-    /// Nodes that may still hold key-encryption keys to be destroyed, as last reported to the
-    /// leader.
+    /// Nodes that may still store key-encryption keys that must be destroyed, according to the
+    /// leader's latest check.
     pub ring_awaiting: Mutex<Vec<NodeId>>,
 }
 
 impl PartitionReplica {
-    /// Creates a replica. [`PartitionReplica::follow`] and [`PartitionReplica::run_housekeeping`] run its
-    /// tasks.
+    /// Creates a replica. The caller must run its background tasks, [`PartitionReplica::follow`]
+    /// and [`PartitionReplica::run_housekeeping`].
     pub fn new(
         context: Arc<LeaderContext>,
         group: Group,
@@ -73,33 +74,34 @@ impl PartitionReplica {
         })
     }
 
-    /// Current term of this replica as leader.
+    /// Returns the leader state if this replica is currently acting as the partition's leader.
     pub fn leader_state(&self) -> Option<Arc<LeaderState>> {
         let is_refused = self.context.backup.witness_refusal.get().is_some();
         self.leader_state.read().clone().filter(|leader_state| !is_refused && !leader_state.has_ended())
     }
 
-    /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must
-    /// not take all of the group's nodes out of a load balancer.
+    /// Returns `true` if the partition has a working leader, or had one within the last 1.5
+    /// seconds. The grace period keeps a leadership transfer from taking all of the partition's
+    /// nodes out of a load balancer.
     pub fn has_leader(&self) -> bool {
         let now = self.context.env.clock.now();
         self.had_leader_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
-    /// Ends the tasks of this replica, before another one replaces it.
+    /// Stops this replica's tasks. Call this before replacing the replica with a new one.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
         self.end_stale_term(Leadership::default());
         self.store.retire();
     }
 
-    /// True after [`PartitionReplica::retire`].
+    /// Returns `true` once [`PartitionReplica::retire`] has been called.
     pub fn has_retired(&self) -> bool {
         self.retired.load(Ordering::SeqCst)
     }
 
-    /// Follows the group's leadership: begins and ends terms, and gives up a term if the clock is
-    /// not reliable. Runs until the group stops.
+    /// Watches the Raft group's leadership, and begins or ends this replica's leadership terms
+    /// accordingly. Steps down if the node's clock is skewed. Runs until the group stops.
     pub async fn follow(self: Arc<Self>) {
         let mut leadership = self.group.leadership();
         loop {
@@ -128,10 +130,12 @@ impl PartitionReplica {
         }
     }
 
-    /// Gives up leadership if this node's clock deviates from the majority's (ARCHITECTURE 9).
-    /// Hands it to the voter with the longest log among those with a good clock. Otherwise nobody
-    /// could decide: this leader must not stamp entries, and the others see no reason for an
-    /// election.
+    /// Transfers leadership if this node's clock deviates from the majority's, and returns whether
+    /// a transfer was started. The successor is the voter with the longest log among the voters
+    /// with a trusted clock.
+    ///
+    /// Without the transfer, the partition would stop deciding: this leader must not timestamp
+    /// entries, but the followers see no reason to start an election.
     async fn step_down_if_skewed(&self) -> bool {
         let clock = &*self.context.env.clock;
         let nodes = self.context.topology.size();
@@ -143,11 +147,11 @@ impl PartitionReplica {
         let may_lead = |node: &NodeId| present.contains(node) && self.context.clock_monitor.trusts(*node, clock, nodes);
         let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
-            tracing::error!(partition = %self.group.id(), "this node's clock is off, and there is nobody to lead in its place");
+            tracing::error!(partition = %self.group.id(), "this node's clock is skewed, but no replica can take over");
             return false;
         };
         sometimes!(true, "a leader whose clock was off gave its partition up");
-        tracing::error!(partition = %self.group.id(), %node, "this node's clock is off: it gives its partition up");
+        tracing::error!(partition = %self.group.id(), %node, "this node's clock is skewed; transferring leadership");
         self.end_stale_term(Leadership::default());
         self.group.transfer(ReplicaId(*successor)).await;
         true
@@ -163,8 +167,8 @@ impl PartitionReplica {
 
     async fn begin(&self, term: u64) -> Result<(), ()> {
         self.context.backup.require_backup_checked(self.group.id()).map_err(drop)?;
-        // A confirmed read means that the term's blank entry is applied here. No actor may start
-        // before that.
+        // A confirmed read guarantees that the term's blank entry has been applied on this node. No
+        // actor may start before then.
         let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.env.clock, "lead.begin").await;
@@ -172,7 +176,7 @@ impl PartitionReplica {
         let before = std::mem::replace(&mut *self.obstacle.lock(), leader_state.as_ref().err().cloned());
         let leader_state = leader_state.map_err(|problem| {
             if before.is_none_or(|before| before.code != problem.code) {
-                tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet");
+                tracing::warn!(partition = %self.group.id(), %problem, "cannot start serving as leader yet");
             }
         })?;
         *self.leader_state.write() = Some(leader_state);
@@ -180,7 +184,8 @@ impl PartitionReplica {
         Ok(())
     }
 
-    /// Stops idle actors, and advances log time if something is due. Runs until the node stops.
+    /// Periodically stops idle actors, logs the counts of repeated denials, and advances log time
+    /// if an expiry is due. Runs until the replica is retired or the node stops.
     pub async fn run_housekeeping(self: Arc<Self>) {
         loop {
             self.context.env.clock.tick(HOUSEKEEPING).await;
@@ -191,8 +196,8 @@ impl PartitionReplica {
             if leader_state.passivate_idle() > 0 {
                 nethical_env::pass(&*self.context.env.clock, "actor.passivate").await;
             }
-            // Proposes all at once. One after the other, the notes of many runaway agents would
-            // delay log time for all others.
+            // Propose all counts concurrently. With many runaway agents, proposing them
+            // sequentially would delay the tick that advances log time for all other agents.
             let repeats = leader_state.repeats.take().into_iter();
             join_all(repeats.map(|repeats| self.propose(&leader_state, repeats, Vec::new(), HOUSEKEEPING))).await;
             if self.due_ns() <= self.context.env.clock.wall_ns() {
@@ -201,16 +206,17 @@ impl PartitionReplica {
         }
     }
 
-    /// Time at which log time must move on, although nobody asks for a decision: something ends
-    /// then, or bodies of a quiet group have expired.
+    /// Returns the time at which log time must advance even if no action arrives. This is the next
+    /// expiry in the ledger, or the next time that an idle partition must check for expired audit
+    /// bodies, whichever is earlier.
     fn due_ns(&self) -> u64 {
         let machine = self.machine.lock();
         let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_rule::sweep_interval_ns());
         machine.ledger.next_due_ns().map_or(quiet_until_ns, |due_ns| due_ns.min(quiet_until_ns))
     }
 
-    /// Proposes one command and waits for its outcome. A command for a tenant takes one of its
-    /// permits meanwhile.
+    /// Proposes one command and waits up to `wait` for its result. A tenant's command holds one of
+    /// the tenant's queue permits until it completes.
     pub async fn propose(
         &self,
         leader_state: &LeaderState,
@@ -227,13 +233,13 @@ impl PartitionReplica {
                 let _ = tx.send(result);
             }),
         };
-        let full = |_| Problem::new(Code::Overloaded, "the partition's queue is full").retry_after_ms(200);
+        let full = |_| Problem::new(Code::Overloaded, "the partition's proposal queue is full").retry_after_ms(200);
         leader_state.proposer().propose(proposal).map_err(full)?;
-        let unknown = || Problem::new(Code::OutcomeUnknown, "the partition did not answer in time");
+        let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the partition to commit");
         match timeout(&*self.context.env.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
-                Err(Problem::new(Code::NotLeader, "leadership moved"))
+                Err(Problem::new(Code::NotLeader, "the partition's leader has changed"))
             }
             Some(Ok(Err(nethical_raft::group::ProposeError::Refused(problem)))) => Err(problem),
             _ => Err(unknown()),

@@ -1,4 +1,5 @@
-//! Actors of the active agents. Each is created at the agent's first action and removed when idle.
+//! Table entries for the actors of active agents. An actor is created for an agent's first action
+//! and removed when it becomes idle.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use nethical_protocol::ids::KeyedId;
 use crate::decide::actor::request::Envelope;
 use crate::decide::actor::waiting::Pending;
 
-/// Tenant and name of an agent.
+/// Identifies an agent by its tenant's keyed id and its name.
 pub(crate) type AgentName = (KeyedId, String);
 
 impl TenantOwned<Active> for AgentName {
@@ -19,7 +20,7 @@ impl TenantOwned<Active> for AgentName {
     }
 }
 
-/// An agent's actor.
+/// Handle to an agent's actor, with its number of pending actions and the time of its last use.
 pub(crate) struct Active {
     pub(crate) actor: ActorRef<Envelope>,
     pub(crate) pending: Pending,

@@ -1,8 +1,10 @@
-//! Turns an action into a command: keyed ids, evaluation, encrypted body and its commitment.
+//! Turns an action into a ledger command: computes the keyed ids, evaluates the policy, encrypts
+//! the audit body and computes the commitment to it.
 //!
-//! Briefly reads the group's applied state. The command names the versions it used (`policy_rev`,
-//! `agent_version`), and apply refuses it as stale if they have changed. The remaining capacity
-//! under limits is only a hint: apply checks the limits itself.
+//! Evaluation uses optimistic concurrency control. It briefly reads the partition's applied state,
+//! and the command records the versions that were read (`policy_rev`, `agent_version`). The apply
+//! stage rejects the command as stale if either version has changed. The remaining capacity of
+//! limits that the policy sees is only a hint, because the apply stage checks the limits itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,16 +46,17 @@ use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
 
-/// Maximum number of names whose keyed ids an actor remembers.
+/// Maximum number of names whose keyed ids an actor caches.
 const IDS_REMEMBERED_MAX: usize = 32;
 
-/// Builds commands for one agent. Remembers the keyed ids of repeated names.
+/// Builds the commands of one agent, and caches the keyed ids of the names that the agent uses.
 #[derive(Default)]
 pub struct Builder {
     agent: Option<ActorKeys>,
-    /// Keyed ids with their purposes and names.
+    /// Cache of keyed ids, as (purpose, name, keyed id).
     ids: Vec<(&'static str, Box<str>, KeyedId)>,
-    /// Tools by the name that the agent calls them, at this control revision.
+    /// Cache of tool matchers by the tool name that the agent uses, and the control revision for
+    /// which the cache is valid.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
     sources: SourceNames,
     encryptor: BodyEncryptor,
@@ -61,33 +64,34 @@ pub struct Builder {
 
 /// An action that was evaluated against the applied state.
 pub struct Evaluated<'a> {
-    /// Header of its command, without the encrypted body.
+    /// Header of the action's command. It does not include the encrypted body.
     pub decide: DecideV1,
-    /// What made its rules match, as sentences.
+    /// Human-readable explanations of why the policy's rules matched.
     pub grounds: Vec<String>,
     analysis: Analysis<'a>,
     obligations: Vec<Arc<str>>,
     seen: PolicyFactsV1,
     policy: ActivePolicy,
-    /// Bundle in the shadow of the deciding one, with the tenant's.
+    /// The shadow bundle to compare with the deciding bundle, paired with the tenant's bundle.
     candidate: Option<DecidingBundles>,
     model: Option<u16>,
     past: Option<HistoryTerms>,
     person: Option<String>,
 }
 
-/// A command with what its proposer needs once it is applied.
+/// A command, together with the data that the actor needs after the command has been applied.
 pub struct BuiltCommand {
-    /// The command.
+    /// The command to propose.
     pub command: CommandV1,
-    /// Counts to add.
+    /// Samples to add to the node's statistics once the command has been applied.
     pub counted: Observations,
-    /// What made its rules match, as sentences for the caller.
+    /// Human-readable explanations of why the policy's rules matched, to be returned to the caller.
     pub grounds: Vec<String>,
 }
 
 impl Builder {
-    /// Builds the command for an ask, evaluated against the applied state.
+    /// Evaluates a request against the applied state, encrypts its audit body and builds its
+    /// command.
     pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<BuiltCommand, Problem> {
         let action = &*request.action;
         let tenant = &*request.tenant;
@@ -116,7 +120,8 @@ impl Builder {
         Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
     }
 
-    /// Evaluates an action against the applied state. Seals and counts nothing.
+    /// Evaluates an action against the applied state, without encrypting a body or collecting
+    /// samples for the observers.
     pub fn evaluate<'a>(
         &mut self,
         leader_state: &LeaderState,
@@ -129,7 +134,8 @@ impl Builder {
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let view = leader_state.context().rules.view();
         let (costs, reserve_ttl_s, billing) = self.costs(&view, tenant, action)?;
-        // The command names this view's revision, and apply refuses it once a tenant has changed.
+        // The command carries the revision of this view, so the apply stage rejects it if a tenant
+        // has changed since this check.
         view.check_home(tenant, &action.agent)?;
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, (actor, &tool));
@@ -141,7 +147,8 @@ impl Builder {
         let candidate = shadow_of(&view, &bundles);
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
-        // Includes the revision's other bundle, so that a replay can compare both.
+        // Quota levels are also recorded for the limits named by the revision's other bundle
+        // (active or canary), so that a replay can compare the two bundles.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
         let marker = Marker::new(self.id(tenant, "marks", "key"));
@@ -196,7 +203,7 @@ impl Builder {
         Ok(Evaluated { decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person })
     }
 
-    /// Values that limits match and count by.
+    /// Returns the attributes of the action that select the applicable limits and their counters.
     fn subject<'t>(
         &mut self,
         leader_state: &LeaderState,
@@ -217,7 +224,7 @@ impl Builder {
         }
     }
 
-    /// The action's tool as limits and holds in force know it.
+    /// Resolves a tool name to the ids by which the active limits and holds match the tool.
     fn tool(&mut self, view: &ControlView, tenant: &Tenant, name: &str) -> ToolMatcher {
         if self.tools.0 != view.revision() || self.tools.1.len() >= IDS_REMEMBERED_MAX {
             self.tools = (view.revision(), BTreeMap::new());
@@ -245,8 +252,9 @@ impl Builder {
         id
     }
 
-    /// Amounts by unit, sorted, each unit once. Includes at least one request, whatever the action
-    /// says. Also returns the seconds for which they are reserved, and how that is charged.
+    /// Returns the action's costs, the lifetime of its reservation in seconds, and its billing
+    /// settings. The costs are sorted and have one item per unit. They always include at least one
+    /// `requests` unit, regardless of the costs that the action declares.
     fn costs(
         &mut self,
         view: &ControlView,
@@ -270,8 +278,8 @@ impl Builder {
     }
 }
 
-/// What an evaluation needs of the group's applied state. Read under one lock, for which apply
-/// competes.
+/// The parts of the partition's applied state that an evaluation needs. They are read in a single
+/// critical section, because the apply stage contends for the same lock.
 struct AppliedFacts {
     log: LogId,
     policy: Option<ActivePolicy>,
@@ -279,7 +287,7 @@ struct AppliedFacts {
     agent_version: [u8; 8],
     /// The agent's state.
     agent: PolicyFactsV1,
-    /// The memory of the session.
+    /// The session's taint tracking state.
     shown: Arc<Session>,
     past: Option<HistoryTerms>,
 }
@@ -305,19 +313,20 @@ impl AppliedFacts {
     }
 }
 
-/// The region that an action names, or else the node's.
+/// Returns the region that the action specifies, or this node's region if it specifies none.
 fn region_of<'a>(leader_state: &'a LeaderState, action: &'a Action) -> &'a str {
     if action.region.is_empty() { leader_state.context().options.region() } else { &action.region }
 }
 
-/// Data that a node counts after a decision is applied. Not part of the command.
+/// Samples for the node's statistics, recorded after the decision has been applied. They are not
+/// part of the command.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Observations {
-    /// Verdicts of the deciding bundle and of the shadow candidate.
+    /// Verdicts of the deciding bundle and of the shadow bundle.
     pub shadow: Option<Pair>,
-    /// Verdict of the deciding bundle, if there is a canary.
+    /// Verdict of the deciding bundle, if a canary rollout is in progress.
     pub canary: Option<CanarySample>,
-    /// Data for the scorers.
+    /// Input for measuring the accuracy of the risk scorers.
     pub scorer_input: Option<ScorerInput>,
 }
 
@@ -335,8 +344,8 @@ impl Observations {
     }
 }
 
-/// Finds the remaining capacity for an action: maps the names of the tenant's limits to the
-/// counters in the group's applied state.
+/// Looks up how much capacity the tenant's limits have left for an action. It resolves limit names
+/// to counters in the partition's applied state.
 struct QuotaHeadroom<'a> {
     leader_state: &'a LeaderState,
     view: &'a ControlView,
@@ -346,8 +355,8 @@ struct QuotaHeadroom<'a> {
 }
 
 impl QuotaHeadroom<'_> {
-    /// Remaining capacity under each limit that any of the bundles names, by id. Most bundles name
-    /// none, which costs nothing.
+    /// Returns the quota level of every limit that any of `bundles` refers to, by limit id. Most
+    /// bundles refer to no limit, in which case the ledger is not locked.
     fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, QuotaLevel)> {
         let named: BTreeSet<&String> = bundles.flat_map(|bundle| bundle.limits_named()).collect();
         if named.is_empty() {
@@ -361,7 +370,8 @@ impl QuotaHeadroom<'_> {
     }
 }
 
-/// Plaintext of a decision's body. Contains everything needed to evaluate the action again.
+/// Builds the plaintext of a decision's audit body, which contains everything needed to evaluate
+/// the action again.
 fn body_plaintext(
     detectors: &Detectors,
     Retention { redaction, omits_content }: Retention,
@@ -371,7 +381,8 @@ fn body_plaintext(
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
     let read = AnalysisFactsV1::of(&analysis);
-    // The parsed arguments may be many times as large as the copies that are made next.
+    // Free the parsed arguments first, because they can be many times larger than the copies made
+    // below.
     drop(analysis);
     let shortened = omits_content.then(|| redact::without_content(action));
     let (action, read) = redact::stored(detectors, redaction, shortened.as_ref().unwrap_or(action), read);
@@ -381,15 +392,15 @@ fn body_plaintext(
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
 }
 
-/// Keyed ids of an agent and its tenant.
+/// Returns an agent's slot and the keyed ids of the agent and its tenant.
 pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
     let slot = slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
     ActorKeys { slot, tenant: tenant.id, agent: tenant.keys.keyed_id("agent", agent) }
 }
 
-/// Active policy of the group, the bundles that decide for this agent at the group's control
-/// revision, and the last revision of the view at which the tenant's bundle is the same. Fails if a
-/// bundle is not on this node.
+/// Returns three values: the partition's active policy, the bundles that apply to this agent at the
+/// partition's control revision, and the last revision in `view` at which the tenant's bundle is
+/// unchanged. Fails with `not-ready` if there is no active policy or this node is missing a bundle.
 fn active_bundles(
     view: &ControlView,
     in_force: Option<ActivePolicy>,
@@ -397,29 +408,31 @@ fn active_bundles(
     actor: &ActorKeys,
 ) -> Result<(ActivePolicy, DecidingBundles, ControlRevision), Problem> {
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
-    let in_force = in_force.ok_or_else(|| missing("no policy is in force in this partition yet"))?;
+    let in_force = in_force.ok_or_else(|| missing("this partition has no active policy yet"))?;
     let bundle = view.bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
-    let cluster = bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?;
+    let cluster = bundle.ok_or_else(|| missing("this node has not received the active policy bundle yet"))?;
     let own = view.tenant_bundle_at(actor.tenant, control_rev);
-    let own = own.ok_or_else(|| missing("the tenant's bundle in force is not on this node yet"))?;
+    let own = own.ok_or_else(|| missing("this node has not received the tenant's active policy bundle yet"))?;
     Ok((in_force, DecidingBundles { cluster, tenant: own.parsed()? }, own.until))
 }
 
-/// The shadow in place of the cluster's deciding bundle. A canary that is also the shadow is not
-/// compared with itself.
+/// Returns the deciding bundles with the cluster's bundle replaced by the shadow bundle. Returns
+/// `None` if there is no shadow bundle or if it is the deciding bundle, so that a canary that is
+/// also the shadow is not compared with itself.
 fn shadow_of(view: &ControlView, deciding: &DecidingBundles) -> Option<DecidingBundles> {
     let shadow = view.shadow().filter(|shadow| shadow.digest() != deciding.cluster.digest())?;
     Some(DecidingBundles { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
 }
 
-/// Leaf index of the approval that an action names. 0, which is never an approval, if it names one
-/// of another log.
+/// Returns the leaf index of the approval that the action refers to, if any. An approval from
+/// another log maps to index 0, which is never a valid approval.
 fn named_in(log: LogId, action: &Action) -> Option<u64> {
     let named: DecisionId = action.approval.parse().ok()?;
     Some(if named.log == log { named.leaf_index } else { 0 })
 }
 
-/// The recorded rules of an escalated action. Empty for any other verdict.
+/// Returns the recorded rules that matched an escalated action, or an empty list for any other
+/// verdict.
 fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec<RuleText> {
     if evaluation.verdict.0 != Verdict::Escalate {
         return Vec::new();
@@ -427,7 +440,8 @@ fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec
     evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
 }
 
-/// The widened approval that covers an escalated action: the named one, or else the newest.
+/// Finds a widened approval that covers an escalated action. If the action names an approval, only
+/// that approval is considered. Otherwise the newest matching approval is chosen.
 fn covering(
     leader_state: &LeaderState,
     tenant: &Tenant,
@@ -445,7 +459,7 @@ fn covering(
     Some(ApprovalClaimV1 { approval, digest: common.digest })
 }
 
-/// Lifetime of an approval in seconds. A simulator may shorten it.
+/// Caps the lifetime of an approval, in seconds. The simulator can lower the cap.
 fn ttl(seconds: u32) -> u32 {
     let longest = probe::knob("approval.ttl-s", APPROVAL_TTL_S_MAX);
     seconds.min(u32::try_from(longest).unwrap_or(u32::MAX))

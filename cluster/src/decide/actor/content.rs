@@ -1,5 +1,5 @@
-//! Digests of an action's content: they recognise repeats of a request, and tell which actions an
-//! approval covers.
+//! Digests of an action's content. They are used to recognise retries of a request, and to
+//! determine which actions an approval covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,16 @@ use nethical_protocol::request::{object, time_in};
 
 use crate::rules::view::Tenant;
 
-/// Idempotency key of a request: its keyed id, and a MAC over all content that distinguishes
-/// requests. Also returns the digest of the same content without the named approval, which is what
-/// a person approves.
+/// Returns the idempotency key of a request, which consists of the keyed request id and a MAC over
+/// all content that distinguishes requests. Also returns a digest of the same content without the
+/// approval id. This digest identifies the action that a person approves.
 ///
-/// Ids of agent protocols (`call_1`, `search:0`) are unique only within a turn of a conversation,
-/// if at all. With another content, or from another agent, they are other requests.
+/// Call ids from agent protocols (`call_1`, `search:0`) are at best unique within one turn of a
+/// conversation. The same call id with different content, or from a different agent, is therefore
+/// treated as a different request.
 pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
-    // The digest of a non-critical action is unchanged since before critical actions existed.
+    // The critical flag is included only when it is set, so that non-critical actions keep the
+    // digest that they had before the flag was introduced.
     let marks = [action.kind as u8, u8::from(action.is_critical)];
     let kind = if action.is_critical { &marks[..] } else { &marks[..1] };
     let costs: Vec<u8> = action
@@ -61,17 +63,18 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
     (request, digest)
 }
 
-/// Digest that an approval is bound to: the action's `content` digest from [`request_key`], and the
-/// approver groups that its `rules` require.
+/// Returns the digest that an approval is bound to. It covers the action's `content` digest from
+/// [`request_key`], and the approver groups that the action's `rules` require.
 ///
-/// Rules also read the time and the session. An action that any operator approved at noon must not go
-/// ahead in the evening, when a rule with `@approvers("finance")` matches it too.
+/// The groups are included because rules also depend on the time and the session. For example, an
+/// action that any operator could approve at noon must not run on that approval in the evening,
+/// when a rule with `@approvers("finance")` also matches it.
 pub fn approval_digest(tenant: &Tenant, content: KeyedId, rules: &[RuleText]) -> KeyedId {
     let mut lists = BTreeSet::new();
     for rule in rules.iter().filter(|rule| !rule.approvers.is_empty()) {
         let mut groups = rule.approvers.clone();
         groups.sort_unstable();
-        // Group names in a rule cannot contain commas.
+        // The joined string is unambiguous, because group names in a rule cannot contain commas.
         lists.insert(groups.join(","));
     }
     if lists.is_empty() {
@@ -83,16 +86,18 @@ pub fn approval_digest(tenant: &Tenant, content: KeyedId, rules: &[RuleText]) ->
     tenant.keys.content_digest(&parts)
 }
 
-/// Keyed id of an argument's name.
+/// Returns the keyed id of an argument name.
 pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
     tenant.keys.keyed_id("argument", name)
 }
 
-/// Keyed digest of what an action has in common with all others that a widened approval covers.
+/// Returns a keyed digest of the parts of an action that must be equal in all actions that a
+/// widened approval covers.
 ///
-/// `any` has the ids of arguments that may have any value; everything else counts, as in
-/// [`request_key`]. If all ids are none, only agent, session, cohort, region, kind and tool count.
-/// `rules` escalated the action. What other rules escalate was not approved.
+/// `any` lists the ids of the arguments that may have any value. Everything else is included in the
+/// digest, as in [`request_key`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
+/// cohort, region, kind and tool are included. `rules` are the rules that escalated the action.
+/// They are included so that the approval does not cover an action that other rules escalate.
 pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &[[u8; 8]]) -> KeyedId {
     let common = match any.iter().all(|id| id.is_none()) {
         true => Action {
@@ -110,7 +115,7 @@ pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &
     tenant.keys.content_digest(&[&digest.0, &rules.concat()])
 }
 
-/// The other arguments, sorted by name.
+/// Returns the arguments that are not listed in `any`, as a JSON object sorted by name.
 fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
     let Ok(args) = JsonFields::of("args", args_json) else { return args_json.to_owned() };
     let kept = args.left().iter().filter(|(name, _)| !any.contains(&argument_id(tenant, name)));
@@ -144,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_approval_leaves_open_what_its_approver_names_and_nothing_else() {
+    fn a_widened_approval_lets_only_the_named_arguments_vary() {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let message = [argument_id(&tenant, "message"), KeyedId::NONE];
         let digest = |action: &Action, any: &[KeyedId]| common_digest(&tenant, action, any, &[[1; 8]]);
@@ -166,7 +171,7 @@ mod tests {
             assert_ne!(digest(&other, &message), narrow);
             assert_ne!(digest(&other, &[]), wide);
         }
-        assert_ne!(common_digest(&tenant, &first, &message, &[[1; 8], [2; 8]]), narrow, "another rule asks as well");
+        assert_ne!(common_digest(&tenant, &first, &message, &[[1; 8], [2; 8]]), narrow, "a second rule escalates too");
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Completes the costs that an action states: the tokens and the money of a model call, and its place
-//! among the calls in flight.
+//! Completes the costs that an action declares. It adds the token counts and the monetary cost of a
+//! model call, and determines how the call counts against concurrency limits.
 //!
-//! A caller states tokens and never knows a price. A reservation covers the most that the call can
-//! use, so a bound that the caller leaves out is the model's own. A call that states money itself is
-//! not priced.
+//! Callers declare token counts and never need to know prices. A reservation must cover the most
+//! that the call can use, so if the caller omits a token maximum, the model's own maximum is used.
+//! No price is applied to a call that already declares a monetary cost.
 
 use std::borrow::Cow;
 
@@ -18,10 +18,10 @@ use nethical_protocol::limits::COSTS_PER_ACTION_MAX;
 
 use crate::rules::view::ControlView;
 
-/// The costs that are charged for an action, and how.
+/// Returns the costs to charge for an action, and its billing settings.
 ///
 /// # Errors
-/// `too-large` if they are more than a leaf holds.
+/// Returns `too-large` if the action ends up with more cost units than a leaf can store.
 pub(super) fn billed<'a>(view: &ControlView, action: &'a Action) -> Result<(Cow<'a, [Cost]>, BillingV1), Problem> {
     let mut costs = Cow::Borrowed(&action.cost[..]);
     let reports_end = costs.iter().any(|cost| cost.unit == IN_FLIGHT && cost.ttl_s > 0);
@@ -32,21 +32,24 @@ pub(super) fn billed<'a>(view: &ControlView, action: &'a Action) -> Result<(Cow<
         billing.price = meter(costs.to_mut(), price, reports_end).map(|price| Box::new(price.clone()));
         billing.charges_expiry = reports_end;
     }
-    // Any reservation takes a place. One that nothing counts would only cost a settlement.
+    // Concurrency limits count every reservation, so `in_flight` is redundant if the action
+    // reserves another unit. It is also dropped if no limit counts concurrent calls, because it
+    // would only cause a needless settlement.
     let reserves_more = || costs.iter().any(|cost| cost.unit != IN_FLIGHT && cost.ttl_s > 0);
     if reports_end && (reserves_more() || !view.counts_calls_in_flight(&action.tenant)) {
         costs.to_mut().retain(|cost| cost.unit != IN_FLIGHT);
     }
     if costs.len() > COSTS_PER_ACTION_MAX {
         let detail =
-            format!("with its tokens and money, the model call has more than {COSTS_PER_ACTION_MAX} cost units");
+            format!("the model call has more than {COSTS_PER_ACTION_MAX} cost units, including token counts and price");
         return Err(Problem::new(Code::TooLarge, detail));
     }
     billing.charges_expiry |= costs.iter().any(|cost| cost.ttl_s > 0 && money::is_money(&cost.unit));
     Ok((costs, billing))
 }
 
-/// Adds missing bounds, the sum of the tokens, and the money. Returns the price if it was applied.
+/// Adds any missing token maximums, the total token count and the monetary cost to `costs`. Returns
+/// the price if it was applied.
 fn meter<'p>(costs: &mut Vec<Cost>, price: Option<&'p Price>, reports_end: bool) -> Option<&'p Price> {
     let amount = |costs: &[Cost], unit: &str| costs.iter().find(|cost| cost.unit == unit).map(|cost| cost.amount);
     let is_of_tokens = |cost: &&Cost| [TOKENS, INPUT, OUTPUT, IN_FLIGHT].contains(&&*cost.unit);
@@ -84,7 +87,8 @@ mod tests {
 
     use super::*;
 
-    /// Costs as `unit=amount`, with `?` behind reserved ones.
+    /// Runs `meter` on costs written as `unit=amount`, where a trailing `?` marks a reserved
+    /// amount.
     fn metered(stated: &str, is_priced: bool) -> String {
         let per_million = Rates { input: 1_000_000, output: 4_000_000, cache_read: None, cache_write: Some(2_000_000) };
         let input_tokens_max = Some(1_000);

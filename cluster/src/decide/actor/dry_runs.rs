@@ -1,5 +1,5 @@
-//! Bounds the dry runs that a leader works on, for each tenant: a dry run costs as much time as a
-//! decision, and no limit charges it.
+//! Limits the number of concurrent dry runs per tenant on a leader. A dry run takes as much time as
+//! a decision, but is not charged to any rate limit or budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::DRY_RUNS_PER_TENANT_MAX;
 
-/// Dry runs that one leader works on, by tenant.
+/// Number of dry runs in progress on one leader, per tenant.
 #[derive(Debug, Default)]
 pub struct DryRuns(Arc<Mutex<BTreeMap<String, usize>>>);
 
-/// Permit of one dry run. Dropping it frees the permit.
+/// Permit for one dry run. It is released when dropped.
 #[derive(Debug)]
 pub struct DryRunPermit {
     all: Arc<Mutex<BTreeMap<String, usize>>>,
@@ -21,15 +21,16 @@ pub struct DryRunPermit {
 }
 
 impl DryRuns {
-    /// Takes a permit for a dry run.
+    /// Acquires a permit for a dry run.
     ///
     /// # Errors
-    /// `overloaded` if the tenant has no permit left.
+    /// Returns `overloaded` if the tenant already has `DRY_RUNS_PER_TENANT_MAX` dry runs in
+    /// progress.
     pub fn enter(&self, tenant: &str) -> Result<DryRunPermit, Problem> {
         let mut held = self.0.lock();
         let count = held.entry(tenant.to_owned()).or_default();
         if *count >= DRY_RUNS_PER_TENANT_MAX {
-            let detail = format!("{DRY_RUNS_PER_TENANT_MAX} dry runs of this tenant are waiting");
+            let detail = format!("this tenant already has {DRY_RUNS_PER_TENANT_MAX} dry runs in progress");
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         *count += 1;
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_takes_its_own_places_alone_and_gives_them_back() {
+    fn permits_are_counted_per_tenant_and_released_on_drop() {
         let dry_runs = DryRuns::default();
         let held: Vec<DryRunPermit> =
             (0..DRY_RUNS_PER_TENANT_MAX).map(|_| dry_runs.enter("a").expect("a permit")).collect();

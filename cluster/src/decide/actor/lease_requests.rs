@@ -1,4 +1,5 @@
-//! Tracks a leader's requests for shares of limits, so that many actions wait for one answer.
+//! Tracks a leader's requests for leases on shared limits, and coalesces them so that many actions
+//! can wait for one response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +12,15 @@ use nethical_ledger::share::FairMap;
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 
-/// Pause before asking again after all partitions reported that nothing is left. Otherwise each
-/// request at an exhausted limit would make all partitions write empty returns.
+/// How long a lease is treated as exhausted after all partitions have reported that they have no
+/// capacity to return. Without this pause, every request against an exhausted limit would make all
+/// partitions write an empty lease return to their logs.
 const DRAINED: Duration = Duration::from_millis(500);
 
-/// Maximum number of leases remembered as exhausted.
+/// Maximum number of leases that are cached as exhausted.
 const DRAINED_MAX: usize = 4_096;
 
-/// Answer of the lease's parent group, already recorded in this group's own log.
+/// The parent partition's response to a lease request, already recorded in this partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseOutcome {
     Granted,
@@ -27,41 +29,44 @@ pub(crate) enum LeaseOutcome {
 
 type Fetched = Option<Result<LeaseOutcome, Problem>>;
 
-/// A request that has not been sent yet. All actions that need the lease join it and receive its
-/// answer.
+/// A lease request that has not been sent yet. Every action that needs the lease joins this request
+/// and receives its response.
 pub(crate) struct PendingLeaseRequest {
     pub(crate) request: LeaseDemandV1,
     pub(crate) result_sender: watch::Sender<Fetched>,
-    /// True if no action waits for it. Its purpose is only to report usage and need early.
+    /// Whether this is a prefetch that no action is waiting for. A prefetch only reports usage and
+    /// demand in advance.
     pub(crate) is_ahead: bool,
 }
 
-/// A request under way, and the one after it.
+/// State of a lease that has a request in flight, including the request to send next.
 #[derive(Default)]
 struct InFlight {
     is_renewal: bool,
     next: Option<PendingLeaseRequest>,
 }
 
-/// A leader's requests for leases, one at a time for each lease. A parent also remembers the leases
-/// that were exhausted a moment ago.
+/// A leader's lease requests. At most one request per lease is in flight at a time. On a parent
+/// partition, this also caches which leases were recently exhausted.
 #[derive(Default)]
 pub struct Fetches {
-    /// Leases with a request under way, each with its next request. An action that comes too late
-    /// for the current request joins the next one: the current one did not include its need, and
-    /// its result belongs to those who joined it.
+    /// Leases that have a request in flight, each with its next request. An action that arrives
+    /// after a request was sent joins the next request, because the one in flight does not include
+    /// the action's demand, and its grant is meant for the actions that joined it.
     in_flight: Mutex<FairMap<(LeaseKey, bool), InFlight>>,
     drained: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
 }
 
-/// Requests for critical actions are separate, because their reserve is not available to others.
+/// Returns the key under which lease requests are coalesced. Requests for critical actions are kept
+/// separate, because the capacity reserved for them is not available to other actions.
 pub(crate) fn place_of(request: &LeaseDemandV1) -> (LeaseKey, bool) {
     (request.lease, request.is_critical)
 }
 
 impl Fetches {
-    /// Joins the next request for a lease. Returns true if none was under way; the caller must then
-    /// send it.
+    /// Adds a demand to the next request for its lease, and returns a receiver for the response.
+    /// The flag is `true` if no request was in flight, in which case the caller must send the
+    /// request.
     pub(crate) fn join(&self, request: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
         let mut in_flight = self.in_flight.lock();
         let is_first = !in_flight.contains_key(&place_of(request));
@@ -79,8 +84,9 @@ impl Fetches {
         (receiver, is_first)
     }
 
-    /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like
-    /// [`Fetches::join`]. Drops the request if its tenant has too many under way.
+    /// Queues a lease request in advance, without waiting for the response. As with
+    /// [`Fetches::join`], returns `true` if the caller must send the request. The request is
+    /// dropped if the tenant already has too many requests in flight.
     pub(crate) fn request_prefetch(&self, request: LeaseDemandV1) -> bool {
         let mut in_flight = self.in_flight.lock();
         let is_first = !in_flight.contains_key(&place_of(&request));
@@ -96,7 +102,8 @@ impl Fetches {
         is_first
     }
 
-    /// Next request to send. If there is none, the lease counts as not under way.
+    /// Takes the next request to send for a lease. If there is none, the lease is no longer marked
+    /// as in flight.
     pub(crate) fn next(&self, lease_key: &(LeaseKey, bool)) -> Option<PendingLeaseRequest> {
         let mut in_flight = self.in_flight.lock();
         let current = in_flight.get_mut(lease_key)?;
@@ -108,7 +115,8 @@ impl Fetches {
         next
     }
 
-    /// True if a renewal is under way, whose grant may not be in this group's log yet.
+    /// Returns `true` if a renewal of the lease is in flight. Its grant may not be in this
+    /// partition's log yet.
     pub(crate) fn is_renewing(&self, lease: &LeaseKey) -> bool {
         self.in_flight.lock().get(&(*lease, false)).is_some_and(|current| current.is_renewal)
     }
@@ -138,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_with_many_keys_leaves_renewals_to_others() {
+    fn a_tenant_with_many_keys_does_not_block_other_tenants_renewals() {
         let fetches = Fetches::default();
         assert_eq!(
             (0..1_000).filter(|key| fetches.request_prefetch(renewal(1, *key))).count(),

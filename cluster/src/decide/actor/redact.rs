@@ -1,8 +1,9 @@
-//! Redacts actions before they are sealed, and arguments if an obligation requires it.
+//! Redacts actions before they are encrypted for the audit trail, and redacts the arguments
+//! returned to the caller if an obligation requires it.
 //!
-//! The rules are in `nethical-analysis`; this module applies the tenant's settings and keys. The
-//! result depends only on the arguments and the obligations. A repeated request with the same
-//! arguments therefore gets the same result.
+//! The redaction rules are in `nethical-analysis`. This module applies them with the tenant's
+//! settings and keys. The redacted arguments depend only on the original arguments and the
+//! obligations, so a retried request gets the same result.
 
 use std::sync::Arc;
 
@@ -25,33 +26,34 @@ use nethical_protocol::topology::Topology;
 
 use crate::rules::view::Tenant;
 
-/// The storage policy of a tenant in a partition: its own, but at least that of the partition's
-/// home.
+/// Returns the storage redaction level for a tenant in a partition: the stricter of the tenant's
+/// level and the level of the partition's home.
 pub fn policy(topology: &Topology, group: GroupId, tenant: &Tenant) -> Redaction {
     let floor = topology.home_of(group).map_or(Redaction::Aggressive, |home| home.spec.storage_redaction);
     floor.max(tenant.storage_redaction())
 }
 
-/// What the audit trail keeps of one action.
+/// Specifies how much of an action the audit trail stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// The redaction of what is kept. Never `None` if content is omitted, since a replay looks for
-    /// missing values only in redacted bodies.
+    /// Redaction level for the stored content. It is never `None` if content is omitted, because a
+    /// replay checks for missing values only in redacted bodies.
     pub redaction: Redaction,
-    /// True if the content of an observation is left out.
+    /// Whether the content of an observation is omitted from the audit record.
     pub omits_content: bool,
 }
 
 impl Retention {
-    /// Returns the retention of an evaluated action, with at least the storage policy `floor`.
+    /// Determines how to store an evaluated action. The redaction level is at least `floor`.
     ///
-    /// Detected secrets are always redacted. The content of an observation is kept only if policy
-    /// withholds it, because a person may have to read it then, or if an obligation is `log-full`.
+    /// Detected secrets are always redacted. The content of an observation is stored only if an
+    /// obligation is `log-full`, or if the policy withholds the content from the agent, because a
+    /// person may then have to review it.
     pub fn of(floor: Redaction, kind: ActionKind, evaluation: &EvaluationV1, obligations: &[Arc<str>]) -> Self {
         let obliges = |id: &str| obligations.iter().any(|duty| &**duty == id);
         let is_observation = kind == ActionKind::Observation;
         let has_secret = evaluation.detections.iter().any(|found| found.detector == SECRETS);
-        // The detectors may not have reached a secret.
+        // If the action was too complex to scan completely, it may contain an undetected secret.
         let is_unscanned = evaluation.rules.contains(&rule_hash(TOO_COMPLEX));
         let is_sensitive = is_observation || has_secret || is_unscanned || obliges("redact-logs");
         Self {
@@ -61,7 +63,8 @@ impl Retention {
     }
 }
 
-/// Returns an observation with a label in the place of every argument but `from`.
+/// Returns a copy of an observation in which every argument except `from` is replaced with
+/// `[OMITTED]`.
 pub fn without_content(action: &Action) -> Action {
     let label = format!("\"[{OMITTED}]\"");
     let args_json = match JsonFields::of("args", &action.args_json) {
@@ -78,8 +81,9 @@ pub fn without_content(action: &Action) -> Action {
     Action { args_json, ..action.clone() }
 }
 
-/// The action as it will be sealed, and what policy read in it, according to the tenant's storage
-/// policy. Names and ids of the actors stay, because the audit trail is about them.
+/// Redacts an action and its analysis results for storage, at the redaction level `policy`. The
+/// names and ids that identify who acted are not redacted, because recording them is the purpose of
+/// the audit trail.
 pub fn stored(
     detectors: &Detectors,
     policy: Redaction,
@@ -91,7 +95,8 @@ pub fn stored(
     }
     let redactor = Redactor::new(detectors, policy, Mode::Mask);
     let cut = |text: &str, form| redactor.redact(text, form).0.into_owned();
-    // The short texts come first, because the long ones may use up the redactor's steps.
+    // Redact the short strings first, because the long strings may exhaust the redactor's work
+    // budget.
     let resource_id = cut(&action.resource_id, Form::Plain);
     let places = read.places.map(|places| places.iter().map(|place| cut(place, Form::Plain)).collect());
     let finding = |found: &Finding| Finding {
@@ -105,8 +110,8 @@ pub fn stored(
     (Action { args_json, context_json, resource_id, ..action.clone() }, AnalysisFactsV1 { places, findings, ..read })
 }
 
-/// Adds redacted arguments to the decision if the action may proceed and an obligation requires
-/// them. Of several obligations, the strictest policy and the least revealing mode apply.
+/// Adds redacted arguments to the decision if the action is allowed and an obligation requires
+/// redaction. If several obligations do, the strictest level and the least revealing mode apply.
 pub fn apply_obligations(detectors: &Detectors, tenant: &Tenant, args_json: &str, decision: &mut Decision) {
     let asked = decision.obligations.iter().filter_map(|found| obligation(&found.id)?.ok());
     let Some((policy, mode)) = asked.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1))) else { return };
@@ -166,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_home_raises_the_policy_of_its_tenants_and_never_lowers_it() {
+    fn a_home_can_raise_but_not_lower_a_tenants_redaction_level() {
         let home = HomeSpec { storage_redaction: Redaction::Standard, ..HomeSpec::of_region("a") };
         let initial = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 1);
         let topology = initial.with_homes(&[home], None, Default::default()).expect("a valid home");
@@ -175,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn content_is_kept_only_if_it_is_withheld_or_policy_asks_for_it() {
+    fn content_is_stored_only_if_it_is_withheld_or_the_policy_requires_it() {
         let of = |verdict, obligations: &[Arc<str>]| {
             let evaluation = EvaluationV1 { verdict: VerdictOrAllow(verdict), ..EvaluationV1::default() };
             Retention::of(Redaction::None, ActionKind::Observation, &evaluation, obligations)
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_is_cut_by_the_tenants_policy_and_amounts_stay() {
+    fn stored_actions_are_redacted_at_the_tenants_level_but_keep_their_amounts() {
         let action = Action {
             request_id: "r".into(),
             client_chosen: true,
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_keyed_by_the_tenant_and_a_bounded_number_of_cuts_is_named() {
+    fn hashes_are_keyed_per_tenant_and_the_list_of_redacted_spans_is_bounded() {
         let detectors = Detectors::new();
         let of = |key: u8, args: &str| {
             let tenant = Tenant { keys: TenantKeys::new(&[key; 32]), ..tenant(Redaction::None) };

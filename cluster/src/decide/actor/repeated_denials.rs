@@ -1,11 +1,11 @@
-//! Answers repeated denials from memory, so that a runaway agent cannot flood the log (SPEC, G1).
-//! This applies to an agent that keeps asking for the same action although limits refuse it. The
-//! memory answers until the passage of time could change the result.
+//! Caches denials, so that a runaway agent cannot flood the log by retrying an action that a limit
+//! keeps denying. This is the exception to guarantee G1 in ARCHITECTURE.md. A cached denial is used
+//! only until the passage of time could change the result.
 //!
-//! Only recorded denials are repeated, only for an action with the same content, and only while
-//! policy, rules and agent are unchanged. The answer is a refusal without a new decision. Within a
-//! second, the number of repeats is written to the log as one leaf per denial. Repeats counted
-//! shortly before a crash are lost.
+//! Only denials that are recorded in the log are cached. They apply only to an action with the same
+//! content, and only while the policy, the control state and the agent are unchanged. A cache hit
+//! returns an error and creates no new decision. Within a second, the number of hits is written to
+//! the log as one leaf per denial. Hits counted shortly before a crash are lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +21,14 @@ use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{CACHED_DENIALS_MAX, DENIALS_BEFORE_CACHING};
 use nethical_protocol::sometimes;
 
-/// Maximum time for answering from memory, whatever Retry-After says. Settlements can free amounts
-/// sooner than time does.
+/// Maximum time for which a denial is cached, regardless of its Retry-After time. A settlement can
+/// free capacity before that time is reached.
 const DENIAL_TTL: Duration = Duration::from_secs(1);
-/// Maximum number of remembered denials per agent.
+/// Maximum number of cached denials per agent.
 const DENIALS_MAX: usize = 4;
 
-/// State on which a denial depended.
+/// The versions of the state that a denial was based on. A change to any of them invalidates the
+/// cached denial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DenialContext {
     policy_rev: u64,
@@ -40,20 +41,22 @@ struct Denial {
     content: [u8; 8],
     id: DecisionId,
     basis: DenialContext,
-    /// Number of consecutive decisions with this result.
+    /// Number of consecutive times that this action has been denied.
     times: u32,
-    /// Monotonic time until which the denial is valid, and time from which a retry makes sense.
+    /// Monotonic time at which the cached denial expires. `retry_at` is the earliest time at which
+    /// a retry can succeed.
     valid_until: Duration,
     retry_at: Duration,
 }
 
-/// Remembered denials of one agent, held by its actor.
+/// The cached denials of one agent. The agent's actor owns the cache.
 #[derive(Debug, Default)]
 pub struct DenialCache(Mutex<Vec<Denial>>);
 
 impl DenialCache {
-    /// Remembers a decision that limits refused, and forgets denials that a new decision
-    /// contradicts. `asked` is the start of its evaluation and never later than its timestamp.
+    /// Updates the cache with a new decision. A denial by limits is cached, and any other result
+    /// removes the cached denial of the same action. `asked` is the time at which the evaluation
+    /// began, which is never later than the decision's timestamp.
     pub fn note(&self, leaf: &LeafV1, id: DecisionId, agent_version: [u8; 8], asked: Duration) {
         let LeafEvent::Decision(decision) = &leaf.event else { return };
         let mut denials = self.0.lock();
@@ -73,13 +76,14 @@ impl DenialCache {
         }
     }
 
-    /// True if nothing is remembered, which is the usual case.
+    /// Returns `true` if no denials are cached, which is the usual case.
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 
-    /// Denial that the action would repeat. `None` if it is no longer valid or if the log has seen
-    /// this request before.
+    /// Returns the id of the cached denial that this request repeats, and the time to wait before
+    /// retrying. Returns `None` if there is no valid cached denial, or if this request id has
+    /// already been decided.
     pub fn lookup(
         &self,
         ledger: &Ledger,
@@ -100,28 +104,30 @@ impl DenialCache {
     }
 }
 
-/// True if only limits refused the action and waiting will help. A blend refuses nothing.
+/// Returns `true` if the action was blocked only by limits and can succeed after waiting. A
+/// `BLENDED` reason is ignored, because a blended risk score does not block an action.
 fn is_by_limits(decision: &DecisionLeaf) -> bool {
     decision.verdict == Verdict::Block as u8
         && decision.retry_after_ns > 0
         && decision.reasons.iter().all(|(kind, _)| matches!(*kind, reason::QUOTA_EXCEEDED | reason::BLENDED))
 }
 
-/// Answer to a repeated action.
+/// Builds the `denial-repeated` error for an action that repeats the denial `of`.
 pub fn problem(of: DecisionId, wait: Duration) -> Problem {
     sometimes!(true, "a denial was answered from memory");
     metrics::counter!("nethical_repeated_denials_total").increment(1);
     let detail =
-        format!("the same action was denied as {of} a moment ago; nothing was decided and nothing was charged");
+        format!("the same action was just denied in decision {of}; no new decision was made and nothing was charged");
     Problem::new(Code::DenialRepeated, detail).repeat_of(of).retry_after_ms(wait.as_millis() as u64 + 1)
 }
 
-/// Number of repeats of each denial since they were last written to the log, on one leader.
+/// Number of cache hits per denial on one leader since the counts were last written to the log.
 #[derive(Debug, Default)]
 pub struct RepeatCounts(Mutex<BTreeMap<u64, (ActorKeys, u64)>>);
 
 impl RepeatCounts {
-    /// Counts one repeat. Beyond the bound, repeats are answered but not counted.
+    /// Counts one cache hit. Once `CACHED_DENIALS_MAX` denials are being counted, hits on further
+    /// denials are still served but not counted.
     pub fn count(&self, actor: ActorKeys, of: DecisionId) {
         let mut counts = self.0.lock();
         if counts.len() < CACHED_DENIALS_MAX || counts.contains_key(&of.leaf_index) {
@@ -129,7 +135,7 @@ impl RepeatCounts {
         }
     }
 
-    /// Takes the counts to be written to the log.
+    /// Resets the counts, and returns them as commands to be written to the log.
     pub fn take(&self) -> Vec<HeaderV1> {
         let counts = std::mem::take(&mut *self.0.lock());
         let repeats = counts.into_iter();

@@ -1,4 +1,4 @@
-//! An action on its way to its agent's actor, and the answer.
+//! The request that carries an action to its agent's actor, and the actor's reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,48 +15,49 @@ use crate::decide::apply::AppliedEntry;
 use crate::rules::view::Tenant;
 use crate::runtime::spans::StageSpan;
 
-/// Result of an ask.
+/// An actor's reply to an [`ActionRequest`].
 pub enum ActorReply {
-    /// The command was applied. Its result is at this position of the entry. The sentences say what
-    /// made its rules match.
+    /// The command was applied. Contains the applied entry, the index of the command's result in
+    /// it, and human-readable explanations of why the policy's rules matched.
     Applied(Arc<AppliedEntry>, usize, Vec<String>),
-    /// The group's shares of leased limits are too small. The action is returned and must be
-    /// submitted again.
+    /// The partition's leases on shared limits are too small for the action. The action is handed
+    /// back, and the caller must obtain larger leases and submit it again.
     Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Arc<Action>)>),
     /// The command was not applied.
     Problem(Problem),
-    /// The command may have been applied.
+    /// The outcome is unknown: the command may or may not have been applied.
     Unknown,
 }
 
-/// One action on its way through an actor.
+/// A request to an agent's actor to decide one action.
 pub struct ActionRequest {
-    /// The action.
+    /// The action to decide.
     pub action: Arc<Action>,
-    /// Tenant of the action.
+    /// The tenant that the agent belongs to.
     pub tenant: Arc<Tenant>,
-    /// Monotonic time after which the caller no longer waits.
+    /// Monotonic time at which the caller stops waiting for the reply.
     pub deadline: Duration,
-    /// True if larger shares were already requested for this action.
+    /// Whether larger leases have already been requested for this action.
     pub has_asked: bool,
-    /// Number of stale evaluations so far.
+    /// Number of times that the action has been evaluated again because its evaluation was stale.
     pub stale: u32,
-    /// Receives the result once.
+    /// Channel on which the reply is sent.
     pub reply: oneshot::Sender<ActorReply>,
-    /// Its permits among the waiting actions of its tenant and of its agent.
+    /// Permits that count this action against the tenant's and the agent's limits on queued
+    /// actions.
     pub permits: (QueuePermit, AgentPermit),
-    /// Span of its current stage.
+    /// Tracing span of the request's current stage.
     pub span: StageSpan,
 }
 
 impl ActionRequest {
-    /// Releases the ask's permits and answers the caller.
+    /// Releases the request's permits and sends the reply to the caller.
     pub fn settle(self, settled: ActorReply) {
         drop((self.permits, self.span));
         let _ = self.reply.send(settled);
     }
 
-    /// Returns the action to the caller, who must first get larger shares.
+    /// Hands the action back to the caller, which must obtain larger leases before resubmitting it.
     pub(crate) fn return_to_caller(self, short: Vec<LeaseDemandV1>) {
         let Self { action, tenant, reply, permits, .. } = self;
         drop(permits);
@@ -64,8 +65,11 @@ impl ActionRequest {
     }
 }
 
-/// The message of an agent's actor. It answers its ask if the actor stops or panics before it has
-/// evaluated it. No command of the ask has had an effect then, so the outcome is known.
+/// The message type of an agent's actor: a drop guard around an [`ActionRequest`].
+///
+/// If the actor stops or panics before it has evaluated the request, dropping the envelope replies
+/// with an error. No command of the request has taken effect at that point, so the outcome is
+/// known.
 pub struct Envelope {
     request: Option<ActionRequest>,
     is_open: bool,
@@ -74,22 +78,24 @@ pub struct Envelope {
 impl ractor::Message for Envelope {}
 
 impl Envelope {
-    /// Puts an ask into an actor's mailbox, or refuses it if the actor has stopped.
+    /// Sends a request to an actor's mailbox. If the actor has stopped, the caller receives an
+    /// `overloaded` error.
     pub fn send(request: ActionRequest, actor: &ActorRef<Self>) {
-        // The error holds the envelope, which answers when it is dropped.
+        // A send error contains the envelope, which replies to the caller when it is dropped.
         let _ = actor.send_message(Self { request: Some(request), is_open: false });
     }
 
-    /// Bytes of all texts of the action.
+    /// Returns the total size of the action's strings in bytes.
     pub fn text_bytes(&self) -> usize {
         self.request.as_ref().map_or(0, |request| request.action.text_bytes())
     }
 
-    /// Evaluates the ask and returns it. If `evaluate` panics, the ask fails with `internal`.
+    /// Runs `evaluate` on the request, and returns the request with the result. If `evaluate`
+    /// panics, the caller receives an `internal` error.
     pub fn open<T>(mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> (ActionRequest, T) {
         self.is_open = true;
         let evaluated = self.request.as_ref().map(evaluate);
-        self.request.take().zip(evaluated).expect("an envelope has its ask until it is opened")
+        self.request.take().zip(evaluated).expect("an envelope contains its request until it is opened")
     }
 }
 
@@ -97,9 +103,10 @@ impl Drop for Envelope {
     fn drop(&mut self) {
         let Some(request) = self.request.take() else { return };
         let problem = match self.is_open {
-            // Not retryable, because the same action would make the next actor panic too.
-            true => Problem::new(Code::Internal, "the agent's actor panicked at this action; nothing was decided"),
-            false => Problem::new(Code::Overloaded, "the agent's actor is starting over").retry_after_ms(50),
+            // This error is not retryable, because the same action would make the next actor panic
+            // too.
+            true => Problem::new(Code::Internal, "the agent's actor panicked on this action; nothing was decided"),
+            false => Problem::new(Code::Overloaded, "the agent's actor is restarting").retry_after_ms(50),
         };
         request.settle(ActorReply::Problem(problem));
     }

@@ -1,11 +1,12 @@
-//! Encrypts bodies with the keys of their subjects: the agent, and the person whom the action
-//! concerns.
+//! Encrypts audit bodies with the keys of their data subjects: the agent, and the person that the
+//! action is about.
 //!
-//! A subject's first key follows from a seed of the group. A subject that was erased and acts again
-//! gets a new key. The command that carries the encrypted body also carries this key, itself
-//! encrypted. Apply stores the key, or reports the command as stale if another command was faster.
-//! Only a group's leader encrypts, with keys from the group's own state and its own key-encryption
-//! keys. Decryption for readers is in [`crate::audit::reader::open_body`].
+//! A subject's first key is derived from a seed of the partition. A subject that acts again after
+//! being erased gets a new random key. The command that carries the encrypted body also carries
+//! this new key in wrapped form. The apply stage stores the key, or rejects the command as stale if
+//! another command stored a key first. Only the partition's leader encrypts, using the subject keys
+//! in the partition's state and the partition's key-encryption keys. For decryption, see
+//! [`crate::audit::reader::open_body`].
 
 use std::collections::BTreeMap;
 
@@ -21,10 +22,11 @@ use nethical_protocol::ids::{GroupId, KeyedId};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::keys::Keys;
 
-/// Maximum number of keys that one actor remembers.
+/// Maximum number of subject keys that one actor caches.
 const REMEMBERED_MAX: usize = 32;
 
-/// Recently used subject keys in the clear. The replicated state takes precedence over them.
+/// Encrypts audit bodies, and caches recently used subject keys in plaintext. The keys in the
+/// replicated state take precedence over the cache.
 #[derive(Default)]
 pub struct BodyEncryptor {
     known: BTreeMap<SubjectId, CachedKey>,
@@ -32,26 +34,26 @@ pub struct BodyEncryptor {
 
 struct CachedKey {
     generation: u32,
-    /// The key, or the seed from which it follows.
+    /// The wrapped key, or the wrapped seed from which the key is derived.
     wrapped: WrappedV1,
     key: [u8; 32],
 }
 
-/// An encrypted body with the data for its command.
+/// An encrypted audit body, with the metadata that its command must carry.
 pub struct EncryptedBody {
-    /// Bytes to store.
+    /// The encrypted body as it is stored.
     pub bytes: Vec<u8>,
-    /// Commitment to these bytes.
+    /// Cryptographic commitment to the body, which is recorded in the leaf.
     pub commitment: [u8; 32],
-    /// Keys used, for the command's header.
+    /// Identifies the keys that were used. It goes into the command's header.
     pub sealing: BodyEncryptionV1,
 }
 
 impl BodyEncryptor {
-    /// Encrypts a body for an agent, and for a person if one is named.
+    /// Encrypts a body with the agent's key and, if `person` is given, with that person's key too.
     ///
     /// # Errors
-    /// `not-ready` if the group's key-encryption key is not on this node yet.
+    /// Returns `not-ready` if this node does not have the partition's key-encryption key yet.
     pub fn seal(
         &mut self,
         leader_state: &LeaderState,
@@ -70,7 +72,7 @@ impl BodyEncryptor {
         Ok(EncryptedBody { bytes, commitment, sealing })
     }
 
-    /// Key of a subject, and its description for the command.
+    /// Returns a subject's key, and the reference to that key that the command must carry.
     fn key_of(&mut self, leader_state: &LeaderState, id: SubjectId) -> Result<([u8; 32], KeyUseV1), Problem> {
         let (generation, held, ring) = {
             let machine = leader_state.machine().lock();
@@ -79,7 +81,7 @@ impl BodyEncryptor {
             (generation, held, subjects.ring())
         };
         if self.known.get(&id).is_some_and(|known| known.generation != generation) {
-            // The subject was erased meanwhile.
+            // The subject has been erased since its key was cached.
             self.known.remove(&id);
         }
         let known = self.known.get(&id);
@@ -92,8 +94,8 @@ impl BodyEncryptor {
         let ring = ring.ok_or_else(|| {
             Problem::new(Code::NotReady, "the partition has no key-encryption key yet").retry_after_ms(200)
         })?;
-        // Reuses a new key from an earlier command that is still under way, so that both commands
-        // match.
+        // If an earlier command that is still in flight introduced a new key, reuse that key so
+        // that the two commands do not conflict.
         if let Some(known) = known.filter(|known| known.wrapped.ring == ring) {
             return Ok((known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) }));
         }
@@ -111,17 +113,17 @@ impl BodyEncryptor {
     }
 }
 
-/// Creates a key and encrypts it under a key-encryption key of this node.
+/// Generates a random subject key and wraps it with the key-encryption key whose id is `ring`.
 fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<CachedKey, Problem> {
     let mut key = [0; 32];
     keys.env.scope.fill(&mut key);
     Ok(CachedKey { generation, wrapped: wrap(keys, group, ring, &key)?, key })
 }
 
-/// Encrypts a secret under a key-encryption key of this node.
+/// Encrypts a secret with the partition's key-encryption key whose id is `ring`.
 ///
 /// # Errors
-/// `not-ready` if the key-encryption key is not on this node.
+/// Returns `not-ready` if this node does not have the key-encryption key.
 pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result<WrappedV1, Problem> {
     let ring_key = keys.ring_keys.get(group, ring).ok_or_else(lacking)?;
     let mut nonce = [0; 12];
@@ -129,24 +131,24 @@ pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result
     Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, secret) })
 }
 
-/// Decrypts a subject's key, or computes it from the decrypted seed.
+/// Returns a subject's key by decrypting it, or by decrypting a seed and deriving the key from it.
 ///
 /// # Errors
-/// `not-ready` if the key-encryption key is not on this node.
+/// Returns `not-ready` if this node does not have the key-encryption key.
 pub fn open_held(keys: &Keys, group: GroupId, held: &WrappedSecret) -> Result<[u8; 32], Problem> {
     Ok(descend(open(keys, group, &held.wrapped)?, held.path_bits()))
 }
 
-/// Decrypts a secret with a key-encryption key of this node.
+/// Decrypts a secret with the key-encryption key that wrapped it.
 ///
 /// # Errors
-/// `not-ready` if the key-encryption key is not on this node.
+/// Returns `not-ready` if this node does not have the key-encryption key.
 pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32], Problem> {
     let ring_key = keys.ring_keys.get(group, wrapped.ring).ok_or_else(lacking)?;
-    let broken = || Problem::new(Code::Internal, "a subject's key does not open under its key-encryption key");
+    let broken = || Problem::new(Code::Internal, "cannot decrypt a data subject's key with its key-encryption key");
     unwrap_subject(&ring_key, &wrapped.bytes).ok_or_else(broken)
 }
 
 fn lacking() -> Problem {
-    Problem::new(Code::NotReady, "the partition's key-encryption key is on its way to this node").retry_after_ms(200)
+    Problem::new(Code::NotReady, "this node does not have the partition's key-encryption key yet").retry_after_ms(200)
 }

@@ -1,9 +1,10 @@
-//! The supervisor of the agents' actors of one term.
+//! The supervisor of all agent actors in one leadership term.
 //!
-//! It counts and logs an actor's panic, which affects no other actor (one-for-one supervision, as
-//! in Erlang/OTP). It starts no replacement: an actor keeps nothing that the log does not have, so
-//! the agent's next action starts a new one. [`Envelope`](super::request::Envelope) answers the actions
-//! that the failed actor held.
+//! When an actor panics, the supervisor logs and counts the panic. Other actors are not affected
+//! (one-for-one supervision, as in Erlang/OTP). The supervisor does not restart the actor: all
+//! lasting state is in the log, so the agent's next action simply starts a new actor.
+//! [`Envelope`](super::request::Envelope) sends an error reply for each action that the failed
+//! actor had not processed.
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
@@ -12,17 +13,18 @@ use nethical_protocol::ids::GroupId;
 
 use crate::runtime::tasks::NoMessage;
 
-/// Name of the metric that counts panics of agents' actors.
+/// Name of the metric that counts panics in agent actors.
 pub const ACTOR_PANICS_TOTAL: &str = "nethical_actor_panics_total";
 
 struct AgentSupervisor {
     partition: GroupId,
 }
 
-/// Starts a supervisor, to which actors can be linked at once. Killing it kills them.
+/// Starts a supervisor. Actors can be linked to it immediately, and killing the supervisor kills
+/// them too.
 pub(super) fn start(partition: GroupId) -> Result<ActorCell, Problem> {
     let (supervisor, _starting) = ActorRuntime::spawn_instant(None, AgentSupervisor { partition }, ())
-        .map_err(|error| Problem::new(Code::Internal, format!("the supervisor of actors does not start: {error}")))?;
+        .map_err(|error| Problem::new(Code::Internal, format!("cannot start the actor supervisor: {error}")))?;
     Ok(supervisor.get_cell())
 }
 
@@ -72,7 +74,8 @@ mod tests {
     use crate::decide::actor::waiting::QueuePermits;
     use crate::rules::view::Tenant;
 
-    /// Panics while it evaluates the action `poison`, and answers all others with `Unknown`.
+    /// Test actor that panics on the action named `poison` and replies `Unknown` to all other
+    /// actions.
     struct FragileActor;
 
     impl Actor for FragileActor {
@@ -91,7 +94,7 @@ mod tests {
         }
     }
 
-    /// Records the counter of panics.
+    /// Metrics recorder that captures the panic counter.
     #[derive(Default)]
     struct PanicCount(Arc<AtomicU64>);
 

@@ -1,9 +1,9 @@
-//! One term of leadership of a partition: its actors, its proposer, and the conditions for
-//! deciding.
+//! The state of a partition leader during one term: its actors, its proposer, and the preconditions
+//! for making decisions.
 //!
-//! A term begins after three steps: its blank entry is applied, a quorum has confirmed its clock,
-//! and the control group was reached. At its end, all actors are stopped in order of their keys and
-//! their handles stop working.
+//! A new leader starts deciding after three steps: it has applied the term's blank entry, a quorum
+//! has confirmed its clock, and it has reached the control group. When the term ends, all actors
+//! are stopped in key order and their handles stop working.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,9 +36,9 @@ use crate::rules::view::Tenant;
 use crate::runtime::log_time::LogTimeStamper;
 use crate::runtime::spans::StageSpan;
 
-/// One term of leadership.
+/// The state of a partition leader during one term.
 pub struct LeaderState {
-    /// Number of the term.
+    /// The Raft term.
     pub term: u64,
     group: Group,
     machine: Arc<Mutex<PartitionMachine>>,
@@ -46,20 +46,20 @@ pub struct LeaderState {
     context: Arc<LeaderContext>,
     actors: Mutex<FairMap<AgentName, Active>>,
     supervisor: ActorCell,
-    /// Places of what waits for tenants.
+    /// Permits that limit how many requests each tenant can have queued in this partition.
     pub waiting: QueuePermits,
-    /// Requests for leases.
+    /// Lease requests in flight.
     pub fetches: Fetches,
-    /// Repeated denials that are not yet written to the log.
+    /// Counts of repeated denials that have not been written to the log yet.
     pub repeats: RepeatCounts,
-    /// Dry runs under way.
+    /// Dry runs in progress.
     pub dry_runs: DryRuns,
     pub(super) memo_counters: MemoCounters,
     ended: AtomicBool,
 }
 
-/// Counts evaluations of policy by whether memory had the result. Keeps the metrics' handles,
-/// because looking one up takes as long as such an evaluation.
+/// Counts hits and misses of the policy evaluation cache. The metric handles are stored here
+/// because looking up a handle takes as long as a cached evaluation.
 pub(super) struct MemoCounters {
     hits: Counter,
     misses: Counter,
@@ -79,7 +79,8 @@ impl MemoCounters {
 }
 
 impl LeaderState {
-    /// Begins a term. The caller has confirmed leadership; this function confirms the clock.
+    /// Begins a leadership term. The caller must already have confirmed leadership. This function
+    /// verifies the node's clock.
     pub fn begin(
         context: Arc<LeaderContext>,
         group: Group,
@@ -115,71 +116,74 @@ impl LeaderState {
         self.ended.store(true, Ordering::SeqCst);
         let actors = std::mem::take(&mut *self.actors.lock());
         actors.values().for_each(|active| active.actor.kill());
-        // Last, because the supervisor would kill its actors in the order of a hash map.
+        // Kill the supervisor last, because it would kill its actors in nondeterministic hash map
+        // order.
         self.supervisor.kill();
     }
 
-    /// True after [`LeaderState::end`].
+    /// Returns `true` once [`LeaderState::end`] has been called or the node is shutting down.
     pub fn has_ended(&self) -> bool {
         self.ended.load(Ordering::SeqCst) || self.context.env.scope.is_dead()
     }
 
-    /// Monotonic time.
+    /// Returns the current monotonic time.
     pub fn now(&self) -> Duration {
         self.context.env.clock.now()
     }
 
-    /// Proposes commands to the log.
+    /// Returns the handle for proposing commands to the partition's log.
     pub fn proposer(&self) -> &Proposer {
         &self.proposer
     }
 
-    /// The group.
+    /// Returns the id of the partition's Raft group.
     pub fn group(&self) -> GroupId {
         self.group.id()
     }
 
-    /// Replicated state. Lock it only briefly.
+    /// Returns the partition's replicated state. Hold the lock only briefly.
     pub fn machine(&self) -> &Mutex<PartitionMachine> {
         &self.machine
     }
 
-    /// What the leader needs to decide.
+    /// Returns the node-wide handles that the leader needs to make decisions.
     pub fn context(&self) -> &Arc<LeaderContext> {
         &self.context
     }
 
-    /// Number of live actors.
+    /// Returns the number of live actors.
     pub fn actor_count(&self) -> usize {
         self.actors.lock().len()
     }
 
-    /// Checks that decisions are allowed now. The problem gives the reason if not.
+    /// Checks that this leader may make decisions now. If it may not, the error gives the reason.
     pub fn check_may_decide(&self) -> Result<(), Problem> {
         if self.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "leadership moved"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
         }
         self.check_contact()?;
         self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
-            true => Err(Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(500)),
+            true => Err(Problem::new(Code::Overloaded, "writing the audit log to disk is lagging").retry_after_ms(500)),
             false => Ok(()),
         }
     }
 
-    /// Checks that the control group was reached recently for this group, and that this group has
-    /// applied the control revision reported then. This node must know the rules that its group
-    /// has applied, or its answers could not name them.
+    /// Checks that this node has recently contacted the control group on behalf of this partition,
+    /// and that the partition has applied the control revision reported at that time. The node's
+    /// own control state must also be at least as new as the partition's, because responses take
+    /// the names of rules and limits from it.
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
-            let detail = "this node has not heard all rules of its partition yet";
+            let detail = "this node has not yet received all configuration changes that its partition has applied";
             return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(200));
         }
         self.context.rules.contact.check_group(self.group(), applied, self.now())
     }
 
-    /// Checks that there is capacity for further decisions on the disks of most replicas.
+    /// Checks that a majority of the partition's replicas have enough disk space for more
+    /// decisions.
     fn check_space(&self) -> Result<(), Problem> {
         let topology = self.context.topology.now();
         let env = &self.context.env;
@@ -187,8 +191,9 @@ impl LeaderState {
         self.context.machine.check_space(members, || env.directory.present())
     }
 
-    /// Hands an action to its agent's actor. The order of calls is the order of the agent's
-    /// decisions. Set `has_asked` for a returned action after larger shares were requested.
+    /// Submits an action to its agent's actor. An agent's actions are decided in the order in which
+    /// they are submitted. Set `has_asked` when resubmitting an action after requesting larger
+    /// leases.
     pub fn submit(
         self: &Arc<Self>,
         tenant: Arc<Tenant>,
@@ -198,9 +203,10 @@ impl LeaderState {
     ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
         let now = self.now();
         let mut actors = self.actors.lock();
-        // Checked under the lock: whoever ends the term stops all actors in the table afterwards.
+        // This check must be made under the lock. `end` sets the flag first and then stops all
+        // actors in the table, so it cannot miss an actor that is added here.
         if self.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "leadership moved"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
         }
         let key = (tenant.id, action.agent.clone());
         if actors.get(&key).is_none_or(|active| !is_alive(&active.actor)) {
@@ -228,12 +234,12 @@ impl LeaderState {
         }
         let (actor, _starting) =
             ActorRuntime::spawn_linked_instant(None, AgentActor, self.clone(), self.supervisor.clone())
-                .map_err(|error| Problem::new(Code::Internal, format!("an agent's actor does not start: {error}")))?;
+                .map_err(|error| Problem::new(Code::Internal, format!("cannot start the agent's actor: {error}")))?;
         Ok(Active { actor, pending: Pending::default(), used: now })
     }
 
-    /// Stops actors that have been idle for a while, and returns their number. Their state in the
-    /// ledger remains.
+    /// Stops the actors that have been idle for `ACTOR_IDLE_MS`, and returns how many were stopped.
+    /// The agents' state in the ledger is not affected.
     pub fn passivate_idle(&self) -> usize {
         let now = self.now();
         let idle_ms = probe::knob("actor.idle-ms", ACTOR_IDLE_MS);
@@ -248,8 +254,9 @@ impl LeaderState {
     }
 }
 
-/// Stops idle actors for a new one of a tenant: the tenant's least recently used ones, or else
-/// those of the tenant that has most.
+/// Evicts idle actors to make room for a new actor of `tenant`. The tenant's own least recently
+/// used actors are evicted first. If it has no idle actors, they are taken from the tenant with the
+/// most actors.
 fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);
@@ -261,16 +268,18 @@ fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Resul
         evicted = idle_of(actors.tenants().giver(tenant));
     }
     if evicted.is_empty() {
-        let detail = "too many agents of this tenant are active at once";
+        let detail = "this tenant has too many concurrently active agents";
         return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
     }
     evicted.iter().filter_map(|name| actors.remove(name)).for_each(|active| active.actor.stop(None));
     Ok(())
 }
 
-/// The least recently used sixteenth of idle actors, each given with the time of its last use.
+/// Selects the least recently used sixteenth of the idle actors. `idle` pairs each actor with the
+/// time of its last use.
 ///
-/// Evicting a fixed fraction amortises the scan: a new actor costs constant time on average.
+/// Evicting a fixed fraction amortises the scan, so that creating an actor takes constant time on
+/// average.
 fn eviction_batch(mut idle: Vec<(Duration, &AgentName)>) -> Vec<AgentName> {
     let count = idle.len().div_ceil(16);
     if count < idle.len() {

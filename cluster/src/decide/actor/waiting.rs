@@ -1,5 +1,6 @@
-//! Places of what waits at a leader. An agent has few, and tenants share those of the group
-//! ([`nethical_ledger::share`]), so that one tenant's flood does not keep others out.
+//! Permits that bound the number of requests queued at a leader. Each agent has a small fixed
+//! number of permits. Tenants get fair shares of the partition's permits
+//! ([`nethical_ledger::share`]), so that one overloading tenant cannot starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,24 +12,24 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};
 
-/// Places of what waits for tenants: actions, settlements, requests for shares of limits.
+/// A partition's permits for queued tenant requests: actions, settlements and lease requests.
 #[derive(Clone, Default)]
 pub struct QueuePermits(Arc<Mutex<Shares>>);
 
 impl QueuePermits {
-    /// Number of permits that are taken.
+    /// Returns the number of permits in use.
     pub fn count(&self) -> usize {
         self.0.lock().total()
     }
 
-    /// Takes a permit for a tenant.
+    /// Acquires a permit for a tenant.
     ///
     /// # Errors
-    /// `overloaded` if the tenant has as many permits as are free.
+    /// Returns `overloaded` if the tenant already holds at least as many permits as remain free.
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {
-            let detail = format!("{} actions of this tenant are waiting in the partition", shares.of(tenant));
+            let detail = format!("this tenant already has {} requests queued in the partition", shares.of(tenant));
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         shares.add(tenant);
@@ -36,7 +37,7 @@ impl QueuePermits {
     }
 }
 
-/// A tenant's permit, until it is dropped.
+/// A tenant's permit for one queued request. It is released when dropped.
 pub struct QueuePermit {
     tenant: KeyedId,
     waiting: QueuePermits,
@@ -48,32 +49,32 @@ impl Drop for QueuePermit {
     }
 }
 
-/// Number of an agent's waiting actions.
+/// Counter of an agent's pending actions.
 #[derive(Clone, Default)]
 pub struct Pending(Arc<AtomicUsize>);
 
 impl Pending {
-    /// True if an action waits.
+    /// Returns `true` if the agent has at least one pending action.
     pub fn is_busy(&self) -> bool {
         self.0.load(Ordering::Acquire) > 0
     }
 
-    /// Takes a permit for an action.
+    /// Acquires a permit for an action.
     ///
     /// # Errors
-    /// `overloaded` if too many actions of the agent wait.
+    /// Returns `overloaded` if the agent already has `AGENT_PENDING_MAX` pending actions.
     pub fn enter(&self) -> Result<AgentPermit, Problem> {
         let before = self.0.fetch_add(1, Ordering::AcqRel);
         let permit = AgentPermit(self.clone());
         if before < AGENT_PENDING_MAX {
             return Ok(permit);
         }
-        let detail = format!("{AGENT_PENDING_MAX} actions of this agent are waiting");
+        let detail = format!("this agent already has {AGENT_PENDING_MAX} actions waiting for a decision");
         Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
     }
 }
 
-/// An action's permit among those of its agent, until it is dropped.
+/// An agent's permit for one pending action. It is released when dropped.
 pub struct AgentPermit(Pending);
 
 impl Drop for AgentPermit {
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_that_floods_a_leader_leaves_places_to_others() {
+    fn a_tenant_that_overloads_a_leader_cannot_take_all_permits() {
         let waiting = QueuePermits::default();
         let id = |tenant| KeyedId([tenant; 16]);
         let flood: Vec<QueuePermit> = std::iter::from_fn(|| waiting.enter(id(1)).ok()).collect();
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_has_few_places_and_gets_them_back() {
+    fn an_agents_permits_are_bounded_and_released_on_drop() {
         let pending = Pending::default();
         let permits: Vec<AgentPermit> = std::iter::from_fn(|| pending.enter().ok()).collect();
         assert!(permits.len() == AGENT_PENDING_MAX && pending.is_busy());

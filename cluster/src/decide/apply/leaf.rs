@@ -1,4 +1,4 @@
-//! Creates the audit leaf of a command from its outcome.
+//! Builds the audit leaf of a command from the command's outcome.
 
 use sha2::{Digest, Sha256};
 
@@ -15,22 +15,23 @@ use nethical_ledger::subject::{ErasedV1, SubjectId};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LogId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-/// Position and time of a leaf.
+/// The position of a leaf in its audit log, and the time at which it was created.
 #[derive(Debug, Clone, Copy)]
 pub struct LeafPosition {
-    /// The log.
+    /// The audit log that the leaf belongs to.
     pub log: LogId,
-    /// Index in the log.
+    /// Index of the leaf in the audit log.
     pub leaf_index: u64,
-    /// Log time, nanoseconds since 1970.
+    /// Log time, in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// Term of the entry.
+    /// Raft term of the entry that created the leaf.
     pub term: u64,
-    /// Control revision applied by the group before the entry.
+    /// The partition's control revision before the command was applied.
     pub control_before: ControlRevision,
 }
 
-/// Leaf of a command's first execution. `None` for outcomes without a leaf.
+/// Builds the leaf for the first execution of a command. Returns `None` for outcomes that are not
+/// recorded in the audit log.
 pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) -> Option<LeafV1> {
     let (event, body_commitment) = match (&command.header, outcome) {
         (HeaderV1::Decide(asked), OutcomeV1::Decided(decided)) => {
@@ -59,7 +60,7 @@ pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1)
     Some(LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event })
 }
 
-/// Leaf of an expired reservation or approval.
+/// Builds the leaf for an expired reservation or approval.
 pub fn lapsed(position: LeafPosition, what: &ExpiredKindV1) -> LeafV1 {
     let LeafPosition { log, leaf_index, now_ns, term, .. } = position;
     let event = match what {
@@ -70,14 +71,15 @@ pub fn lapsed(position: LeafPosition, what: &ExpiredKindV1) -> LeafV1 {
     LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event }
 }
 
-/// First leaf of a new log.
+/// Builds the first leaf of a new audit log.
 pub fn era_opened(log: LogId) -> LeafV1 {
     let event = LeafEvent::EraOpened { old_size: 0, old_root: [0; 32] };
     let body_commitment = Sha256::digest([]).into();
     LeafV1 { group: log.group.0, era: log.era, leaf_index: 0, now_ns: 0, term: 0, body_commitment, event }
 }
 
-/// Commitment of a body without personal data. Without a body, the commitment of the empty one.
+/// Returns the commitment to a plaintext body, which contains no personal data. If there is no
+/// body, returns the hash of the empty string.
 fn plain_commitment(body: &[u8]) -> [u8; 32] {
     match nethical_audit::body::open_plain(body) {
         Ok((_, commitment)) => commitment,
@@ -85,7 +87,7 @@ fn plain_commitment(body: &[u8]) -> [u8; 32] {
     }
 }
 
-/// Record of a decision.
+/// Builds the leaf content for a decision from its command and its outcome.
 pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
     let evaluation = &asked.evaluation;
     DecisionLeaf {
@@ -133,8 +135,8 @@ fn decision_flags(asked: &DecideV1) -> DecisionFlags {
     flags
 }
 
-/// Findings about the text and the behaviour, by detector number. If the leaf has no space for all,
-/// the weakest are left out.
+/// Returns the findings about the action's text and the agent's behaviour, as (detector number,
+/// severity). If there are more than `DETECTIONS_MAX`, the least severe findings are dropped.
 fn detections(asked: &DecideV1, decided: &DecidedV1) -> Vec<(u8, u16)> {
     let found = asked.evaluation.detections.iter().chain(&decided.findings);
     let mut found: Vec<(u8, u16)> = found.map(|found| (found.detector, found.severity)).collect();

@@ -1,15 +1,16 @@
-//! Proofs that are returned with an answer: they show that the entry's leaves are in a checkpoint
-//! of the tree that ends with them.
+//! Inclusion proofs that are returned with a decision. Each proves that a leaf is included in a
+//! checkpoint of the Merkle tree as it was right after the leaf's Raft entry was applied.
 //!
-//! Computed from data that apply already has, only on request, and signed once per entry. Applied
-//! entries are committed, so two such checkpoints can never contradict each other.
+//! Proofs are computed only on request, from data that the apply stage already has. The checkpoint
+//! is signed once per entry. Applied entries are committed, so two such checkpoints can never be
+//! inconsistent.
 
 use std::sync::OnceLock;
 
 use nethical_audit::proof::Proof;
 use nethical_audit::tree::{Batch, Frontier, Hash};
 
-/// Inputs for the proofs of one entry's leaves.
+/// Lazily computed inclusion proofs for the leaves of one Raft entry.
 #[derive(Debug)]
 pub struct Proofs {
     before: Frontier,
@@ -18,13 +19,15 @@ pub struct Proofs {
 }
 
 impl Proofs {
-    /// Takes the tree before the entry, and the hashes of the entry's leaves.
+    /// Creates the proofs from the tree's frontier before the entry and the hashes of the entry's
+    /// leaves.
     pub fn new(before: Frontier, leaves: Vec<Hash>) -> Self {
         Self { before, leaves, made: OnceLock::new() }
     }
 
-    /// Proof for a leaf of this entry as text (c2sp.org/tlog-proof). `sign` creates the
-    /// checkpoint's note from size and root. It returns `None` if this node may not sign.
+    /// Returns the inclusion proof for one of this entry's leaves, in the text format of
+    /// c2sp.org/tlog-proof. `sign` turns the tree size and root into a signed checkpoint, and
+    /// returns `None` if this node may not sign. In that case there is no proof.
     pub fn of(&self, leaf_index: u64, sign: impl FnOnce(u64, Hash) -> Option<String>) -> Option<String> {
         let made = self.made.get_or_init(|| {
             let batch = Batch::new(self.before.clone(), self.leaves.clone());

@@ -1,5 +1,5 @@
-//! Tests the leaves of expiries, which no command requests. Their position must be the same on
-//! every replica, after replay and after a snapshot.
+//! Tests for expiry leaves, which are not caused by any command. Their position in the audit log
+//! must be the same on every replica, including after a log replay or a snapshot restore.
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_fakes::MemoryDisk;
@@ -65,7 +65,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
     })
 }
 
-/// Applies one command and returns the entry's bytes.
+/// Applies an entry with a single command, and returns the encoded entry.
 fn apply(machine: &mut PartitionMachine, index: u64, now_ns: u64, header: HeaderV1) -> Bytes {
     let commands = vec![CommandV1 { header, body: vec![] }];
     let entry = EntryV1 { apply_version: APPLY_VERSION, term: 1, now_ns, commands };
@@ -75,12 +75,13 @@ fn apply(machine: &mut PartitionMachine, index: u64, now_ns: u64, header: Header
 }
 
 #[tokio::test]
-async fn an_expiry_is_a_leaf_before_those_of_the_commands_that_came_later() {
+async fn an_expiry_leaf_precedes_the_leaves_of_later_commands() {
     let mut first = machine().await;
     let mut log = vec![apply(&mut first, 1, SECOND_NS, control())];
     let reserving = decide(&first.ledger, 8, 1);
     log.push(apply(&mut first, 2, SECOND_NS + 1, reserving));
-    // It is encoded only after later entries, and must not show them.
+    // The snapshot is encoded only after a later entry has been applied, and must not include that
+    // entry.
     let encode = first.snapshot();
     // All ten units are available again, because the expiry was applied first.
     let spending = decide(&first.ledger, 10, 0);

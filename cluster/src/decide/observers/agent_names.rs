@@ -1,9 +1,11 @@
-//! Directory of agents' names. The ledger and the leaves have only keyed ids.
+//! A directory that maps the keyed ids of agents to their names. The ledger and the audit leaves
+//! store only keyed ids.
 //!
-//! The map is local and can be deleted at any time: it is filled again from the audit trail. Each
-//! name is encrypted under its agent's own key, like a body, so an erasure makes every copy
-//! unreadable, even one that sled has not yet overwritten. A name expires with the record in which
-//! it was seen. [`crate::agents::names`] seals, opens and forgets names.
+//! The directory is local to the node and can be deleted at any time, because it is rebuilt from
+//! the audit trail. Like an audit body, each name is encrypted with its agent's own key. An erasure
+//! therefore makes every copy unreadable, including copies that sled has not overwritten yet. A
+//! name expires together with the audit record that it came from. [`crate::agents::names`]
+//! encrypts, decrypts and removes names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,40 +22,41 @@ use nethical_ledger::retention::BodyFacts;
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::settings::retention::RetentionClass;
 
-/// Number of names that were not written, because the writer was behind.
+/// Name of the metric that counts names dropped because the write queue was full.
 pub const DROPPED_TOTAL: &str = "nethical_agent_names_dropped_total";
 
-/// Maximum number of names that wait to be written (about 300 B each).
+/// Maximum number of names in the write queue. Each takes about 300 bytes.
 const NOTED_MAX: usize = 4_096;
-/// First bytes of every key.
+/// Prefix of every key in the key-value store.
 const PREFIX: &[u8] = b"agent";
-/// Entries read at once.
+/// Number of entries that a scan reads per batch.
 const SCANNED: usize = 1_024;
 
-/// A name as seen in a record.
+/// An agent's name, together with the audit record in which it appeared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameSighting {
-    /// Group of the agent.
+    /// The agent's partition.
     pub group: GroupId,
-    /// Keyed ids of the agent.
+    /// The agent's slot and keyed ids.
     pub key: AgentKey,
-    /// The record.
+    /// The audit record in which the name appeared.
     pub seen: NameOrigin,
-    /// The name.
+    /// The agent's name in plaintext.
     pub name: String,
 }
 
-/// The record in which a name was seen.
+/// Retention data of the audit record in which a name appeared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameOrigin {
-    /// Retention class.
+    /// Retention class of the record.
     pub class: RetentionClass,
-    /// Log time.
+    /// Log time of the record, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
 }
 
 impl NameSighting {
-    /// An agent's name, as seen in the record of this leaf. `None` if its body has no name.
+    /// Associates `name` with the agent of an audit leaf. Returns `None` for kinds of leaves whose
+    /// body contains no agent name.
     pub fn of(leaf: &LeafV1, name: String) -> Option<Self> {
         let (slot, tenant, agent) = leaf.event.agent()?;
         let seen = NameOrigin { class: class_of(&leaf.event)?, at_ns: leaf.now_ns };
@@ -62,19 +65,19 @@ impl NameSighting {
 }
 
 impl NameOrigin {
-    /// Facts that decide if a name may still be read.
+    /// Returns the retention attributes that determine whether the name may still be read.
     pub fn facts(self, key: &AgentKey) -> BodyFacts {
         let AgentKey { tenant, agent, .. } = *key;
         BodyFacts { tenant, agent, person: None, class: self.class, at_ns: self.at_ns }
     }
 }
 
-/// A stored name.
+/// An agent's name as it is stored in the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncryptedName {
-    /// The record in which it was seen.
+    /// The audit record in which the name appeared.
     pub seen: NameOrigin,
-    /// The name, sealed like a body.
+    /// The name, encrypted in the same way as an audit body.
     pub sealed: Vec<u8>,
 }
 
@@ -91,25 +94,25 @@ impl EncryptedName {
     }
 }
 
-/// Names of agents on this node.
+/// This node's directory of agent names.
 pub struct AgentNames {
     kv: Arc<dyn Kv>,
     noted: Mutex<Vec<NameSighting>>,
     is_noted: Notify,
-    /// Groups for which a reader lacked names.
+    /// Partitions for which a lookup failed to find some names.
     lacking: Mutex<BTreeSet<GroupId>>,
-    /// Number of names stored for each group since its last removal of names.
+    /// Number of names stored per partition since the last call to `retain` for that partition.
     stored: Mutex<BTreeMap<GroupId, usize>>,
 }
 
 impl AgentNames {
-    /// Opens the directory in a map.
+    /// Opens the directory on top of a key-value store.
     pub fn new(kv: Arc<dyn Kv>) -> Self {
         let (noted, lacking, stored) = Default::default();
         Self { kv, noted, is_noted: Notify::new(), lacking, stored }
     }
 
-    /// Queues a name for writing. Never waits: drops the name if the queue is full.
+    /// Queues a name to be written. Never blocks: if the queue is full, the name is dropped.
     pub fn note(&self, named: NameSighting) {
         let mut noted = self.noted.lock();
         if noted.len() >= NOTED_MAX {
@@ -119,39 +122,42 @@ impl AgentNames {
         self.is_noted.notify_one();
     }
 
-    /// Waits for queued names and takes them.
+    /// Waits until names have been queued, then removes them from the queue and returns them.
     pub async fn noted(&self) -> Vec<NameSighting> {
         self.is_noted.notified().await;
         std::mem::take(&mut *self.noted.lock())
     }
 
-    /// Records that a reader lacked names of a group's agents.
+    /// Records that a lookup failed to find the names of some agents in a partition.
     pub fn lack(&self, group: GroupId) {
         self.lacking.lock().insert(group);
     }
 
-    /// True if a reader has lacked names of this group since the last call.
+    /// Returns `true` if a lookup has failed to find names for this partition since the previous
+    /// call.
     pub fn take_missing_flag(&self, group: GroupId) -> bool {
         self.lacking.lock().remove(&group)
     }
 
-    /// The stored name of an agent.
+    /// Returns the encrypted name of an agent, or `None` if it is missing or corrupt.
     pub fn get(&self, group: GroupId, key: &AgentKey) -> Option<EncryptedName> {
         EncryptedName::decode(&self.kv.get(&bytes_of(group, key))?)
     }
 
-    /// Stores a name.
+    /// Stores the encrypted name of an agent.
     pub fn put(&self, group: GroupId, key: &AgentKey, kept: &EncryptedName) {
         self.kv.put(&bytes_of(group, key), &kept.encode());
         *self.stored.lock().entry(group).or_default() += 1;
     }
 
-    /// Number of names stored for a group since the last [`AgentNames::retain`].
+    /// Returns the number of names stored for a partition since the last call to
+    /// [`AgentNames::retain`].
     pub fn stored(&self, group: GroupId) -> usize {
         self.stored.lock().get(&group).copied().unwrap_or(0)
     }
 
-    /// Removes the names of a group's agents for which `keep` is false, and damaged entries.
+    /// Removes a partition's names for which `keep` returns `false`, as well as any corrupt
+    /// entries.
     pub fn retain(&self, group: GroupId, keep: impl Fn(&AgentKey, &EncryptedName) -> bool) {
         self.stored.lock().remove(&group);
         let prefix = [PREFIX, &group.0.to_be_bytes()].concat();
@@ -170,12 +176,13 @@ impl AgentNames {
     }
 }
 
-/// Key in the map: prefix, group 4, slot 2, tenant 16, agent 16 bytes.
+/// Encodes a store key: the prefix, then the group (4 bytes), slot (2 bytes), tenant (16 bytes) and
+/// agent (16 bytes).
 fn bytes_of(group: GroupId, key: &AgentKey) -> Vec<u8> {
     [PREFIX, &group.0.to_be_bytes(), &key.slot.0.to_be_bytes(), &key.tenant.0, &key.agent.0].concat()
 }
 
-/// Reads the part of a key after the group.
+/// Decodes the part of a store key that follows the group.
 fn key_in(bytes: &[u8]) -> Option<AgentKey> {
     let mut reader = Reader::new(bytes);
     let slot = Slot(u16::from_be_bytes(reader.array()?));
@@ -211,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_kept_by_group_and_forgotten_one_by_one() {
+    fn names_are_stored_per_partition_and_removed_individually() {
         let kv = Arc::new(MemoryKv::new());
         let names = AgentNames::new(kv.clone());
         (0..3).for_each(|agent| names.put(GROUP, &key(agent), &kept(u64::from(agent))));
@@ -223,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_entry_is_no_name_and_goes_away() {
+    fn a_corrupt_entry_is_ignored_and_removed() {
         let kv = Arc::new(MemoryKv::new());
         let names = AgentNames::new(kv.clone());
         for damaged in [&[][..], &[9; 40], &[0; 8]] {

@@ -1,9 +1,9 @@
-//! Counts the verdicts of a canary and of the active bundle on this node, so that an operator can
-//! compare them.
+//! Counts the verdicts of the canary bundle and of the active bundle on this node, so that an
+//! operator can compare them.
 //!
-//! The ledger chooses the bundle for each agent. The counters restart with the process
-//! and with each new pair of bundles, but not when the canary's share changes. The permanent record
-//! is in the leaves.
+//! The ledger determines which bundle applies to each agent. The counters are reset when the
+//! process restarts or either bundle changes, but not when the canary's rollout percentage changes.
+//! The audit leaves are the permanent record.
 
 use parking_lot::Mutex;
 
@@ -11,25 +11,25 @@ use nethical_protocol::decision::Verdict;
 
 use crate::runtime::report::CanaryReportV1;
 
-/// A decision made during a canary. Counted after it is applied.
+/// A decision made during a canary rollout. It is counted after the decision has been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CanarySample {
     /// Digest of the active bundle.
     pub active: [u8; 32],
-    /// Digest of the canary.
+    /// Digest of the canary bundle.
     pub canary: [u8; 32],
-    /// True if the canary decided.
+    /// Whether the canary bundle made the decision.
     pub by_canary: bool,
-    /// Verdict of the policy.
+    /// The verdict that the policy returned.
     pub verdict: Verdict,
 }
 
-/// Decisions by bundle and verdict. Counts one pair of bundles at a time.
+/// Decision counts per bundle and verdict, for the current pair of active and canary bundles only.
 #[derive(Debug, Default)]
 pub struct CanaryCounts(Mutex<Option<CanaryReportV1>>);
 
 impl CanaryCounts {
-    /// Counts a decision here and in the metrics.
+    /// Adds a decision to these counts and to the node's metrics.
     pub fn note(&self, judged: CanarySample) {
         let CanarySample { active, canary, by_canary, verdict } = judged;
         let bundle = if by_canary { "canary" } else { "active" };
@@ -45,7 +45,7 @@ impl CanaryCounts {
         }
     }
 
-    /// Counts for the latest pair of bundles.
+    /// Returns the counts for the most recent pair of bundles.
     pub fn report(&self) -> Option<CanaryReportV1> {
         self.0.lock().clone()
     }

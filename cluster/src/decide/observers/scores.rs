@@ -1,4 +1,4 @@
-//! Measures the accuracy of risk scores, compared with the verdicts of the rules.
+//! Measures the accuracy of risk scorers by comparing their scores with the rule-based results.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +14,33 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SCORED_TENANTS_MAX;
 use nethical_protocol::settings::model::ModelBlending;
 
-/// Number of compared scores, by scorer and agreement.
+/// Name of the metric that counts compared scores, by scorer and by whether the score agreed.
 pub const SCORES_TOTAL: &str = "nethical_scores_total";
 
-/// The compared scorers: our heuristic, the caller's model, and the blend of that model with the
-/// rules.
+/// Names of the scorers that are compared: the built-in heuristic, the caller's model, and the
+/// blend of the model's score with the rule-based score.
 pub const SCORERS: [&str; 3] = ["heuristic", "client", "blended"];
 
 pub(crate) type Tallies = [Tally; SCORERS.len()];
 
-/// Data about an action from before its decision.
+/// The scorers' inputs for one action, captured before the action is decided.
 #[derive(Debug, Clone, Copy)]
 pub struct ScorerInput {
-    /// Tenant of the action.
+    /// Keyed id of the action's tenant.
     pub tenant: KeyedId,
     /// The tenant's setting for blending model scores.
     pub blending: ModelBlending,
-    /// Score of the caller's model.
+    /// The risk score that the caller's model reported, if any.
     pub model: Option<u16>,
-    /// History of the agent.
+    /// Risk terms derived from the agent's history.
     pub past: Option<HistoryTerms>,
-    /// Severity of the worst finding of the text detectors.
+    /// Highest severity among the findings of the text detectors.
     severity: u16,
     refused: bool,
 }
 
 impl ScorerInput {
-    /// Collects the data of an evaluated action before its decision.
+    /// Captures the scorers' inputs from an action that has been evaluated but not yet decided.
     pub fn of(
         (tenant, blending): (KeyedId, ModelBlending),
         model: Option<u16>,
@@ -59,8 +59,8 @@ impl ScorerInput {
         }
     }
 
-    /// Score and confidence by scorer, in the order of [`SCORERS`]. The confidence of a model is
-    /// unknown.
+    /// Returns each scorer's (score, confidence), in the order of [`SCORERS`]. A model's confidence
+    /// is unknown and is reported as 0.
     fn scores(&self, rule: u16, of_behaviour: &[DetectionV1]) -> [Option<(u16, u16)>; SCORERS.len()] {
         let heuristic = self.features(of_behaviour).score();
         let mixed = self.model.filter(|_| self.blending != ModelBlending::Off);
@@ -73,7 +73,8 @@ fn worst_severity(detections: &[DetectionV1]) -> u16 {
     detections.iter().map(|found| found.severity).max().unwrap_or(0)
 }
 
-/// Counts of this node for all tenants together, and for single tenants while there is capacity.
+/// This node's accuracy counts, in total and per tenant. Only the first `SCORED_TENANTS_MAX`
+/// tenants are counted individually.
 #[derive(Debug, Default)]
 pub struct ScoreCounts(Mutex<ScoreTallies>);
 
@@ -84,7 +85,7 @@ struct ScoreTallies {
 }
 
 impl ScoreCounts {
-    /// Counts a decision here and in the metrics.
+    /// Adds a decision to these counts and to the node's metrics.
     pub fn note(&self, scorer_input: &ScorerInput, decided: &DecidedV1) {
         let truth = ScoreReference { rule: score_of(decided.risk_terms), refused: scorer_input.refused };
         let scores = scorer_input.scores(truth.rule, &decided.findings);
@@ -118,8 +119,8 @@ mod tests {
 
     const TENANT: KeyedId = KeyedId([7; 16]);
 
-    /// A decision with this score by the rules. All risk terms are equal, which gives exactly that
-    /// score.
+    /// Returns a decision whose rule-based score is `rule`. Setting all risk terms to the same
+    /// value yields exactly that score.
     fn decided(rule: u16) -> DecidedV1 {
         DecidedV1 {
             verdict: Verdict::Allow,
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn each_scorer_is_counted_where_it_has_a_score() {
+    fn a_scorer_is_counted_only_if_it_produced_a_score() {
         let counts = ScoreCounts::default();
         counts.note(&scorer_input(ModelBlending::Off, None, Verdict::Allow), &decided(500));
         counts.note(&scorer_input(ModelBlending::Off, Some(900), Verdict::Block), &decided(500));
@@ -152,15 +153,15 @@ mod tests {
         let all = counts.read(None);
         assert_eq!(all.map(|tally| tally.samples), [4, 3, 2]);
         assert_eq!(all.map(|tally| tally.gray), [3, 2, 1]);
-        // The blend of 600 and 1000 is 720, a denial. Outside the gray zone, the blend equals the
-        // rules' score.
+        // Blending 600 with 1000 gives 720, which is classified as a denial. Outside the gray zone,
+        // the blended score equals the rule-based score.
         assert_eq!(all.map(|tally| tally.confusion.true_positives), [0, 2, 1]);
         assert_eq!((all[2].confusion.false_positives, all[2].agreed), (1, 1));
         assert_eq!((counts.read(Some(TENANT)), counts.read(Some(KeyedId([8; 16])))), (all, Tallies::default()));
     }
 
     #[test]
-    fn policys_verdict_is_no_feature_and_findings_of_behaviour_are() {
+    fn features_include_behaviour_findings_but_not_the_policy_verdict() {
         let blocked = scorer_input(ModelBlending::Off, None, Verdict::Terminate);
         assert_eq!(blocked.features(&[]), scorer_input(ModelBlending::Off, None, Verdict::Allow).features(&[]));
         let odd = [DetectionV1 { detector: 9, severity: 250 }];
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_beyond_the_bound_are_counted_together_only() {
+    fn tenants_beyond_the_maximum_are_counted_only_in_the_total() {
         let counts = ScoreCounts::default();
         for number in 0..=SCORED_TENANTS_MAX as u64 {
             let mut tenant = [0; 16];

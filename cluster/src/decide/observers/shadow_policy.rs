@@ -1,8 +1,9 @@
-//! Evaluates a candidate bundle in the shadow of the active policy and counts their agreement.
+//! Evaluates a candidate bundle in shadow mode, and counts how often it agrees with the active
+//! policy.
 //!
-//! The result influences neither the command's header nor the answer. The candidate's verdict is
-//! stored in the encrypted body and counted on this node. The counters restart with the process and
-//! with each new candidate; they are no permanent record.
+//! The shadow result affects neither the command's header nor the response. The candidate's verdict
+//! is stored in the encrypted audit body and counted on this node. The counters are not a permanent
+//! record: they are reset when the process restarts or the candidate changes.
 
 use parking_lot::Mutex;
 
@@ -14,25 +15,27 @@ use crate::runtime::report::{PairV1, ShadowReportV1};
 
 const VERDICTS: usize = Verdict::ALL.len();
 
-/// Verdict of a candidate for an action that the active policy has evaluated. The tenant's bundle
-/// stands beside the candidate, as it does beside the active one.
+/// Returns the candidate bundle's verdict for an action that the active policy has already
+/// evaluated. The tenant's bundle is evaluated together with the candidate, just as it is with the
+/// active bundle.
 pub fn shadow_verdict(candidate: &DecidingBundles, evaluate: impl Fn(&Bundle) -> PolicyResult) -> ShadowV1 {
     let evaluation = candidate.evaluate(evaluate);
     ShadowV1 { digest: candidate.cluster.digest(), verdict: evaluation.verdict, rules: evaluation.rules }
 }
 
-/// Both policy verdicts of a decision. Counted after it is applied.
+/// The active policy's verdict and the shadow verdict for one decision. The pair is counted after
+/// the decision has been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pair {
-    /// Digest of the candidate.
+    /// Digest of the candidate bundle.
     pub digest: [u8; 32],
     /// Verdict of the active policy.
     pub enforced: Verdict,
-    /// Verdict of the candidate.
+    /// Verdict of the candidate bundle.
     pub shadow: Verdict,
 }
 
-/// Decisions by pair of verdicts. Counts one candidate at a time.
+/// Decision counts per pair of enforced and shadow verdicts, for the current candidate bundle only.
 #[derive(Debug, Default)]
 pub struct ShadowCounts(Mutex<Option<VerdictPairs>>);
 
@@ -43,7 +46,7 @@ struct VerdictPairs {
 }
 
 impl ShadowCounts {
-    /// Counts a decision here and in the metrics.
+    /// Adds a decision to these counts and to the node's metrics.
     pub fn note(&self, pair: Pair) {
         let enforced = pair.enforced.as_str();
         let shadow = pair.shadow.as_str();
@@ -57,7 +60,7 @@ impl ShadowCounts {
         }
     }
 
-    /// Counts for the latest candidate, without pairs that never occurred.
+    /// Returns the counts for the most recent candidate bundle, omitting pairs whose count is zero.
     pub fn report(&self) -> Option<ShadowReportV1> {
         let held = self.0.lock();
         let counted = held.as_ref()?;

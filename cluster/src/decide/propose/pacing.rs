@@ -1,43 +1,46 @@
-//! Decides when the next entry leaves while others are in flight.
+//! Decides when to send the next Raft entry while earlier entries are still in flight.
 //!
-//! On a fast link, an entry waits until it is full or the previous ones are done (Nagle's
-//! algorithm, RFC 896). That costs little time and saves much work. Between regions it would cost a
-//! second round trip, so entries are paced instead: they leave a small fraction of a commit apart.
+//! On a low-latency link, an entry waits until it is full or the previous entries are committed
+//! (Nagle's algorithm, RFC 896). This adds little latency and saves a lot of work. Between regions,
+//! the wait would cost a second round trip, so entries are paced instead: they are sent at
+//! intervals of a small fraction of the commit latency.
 //!
-//! The link is judged by the shortest commit of the last minute or two, as BBR estimates a path's
-//! round trip. A saturated machine makes most commits slow, and more entries would make that worse.
+//! The link's latency is estimated as the minimum commit latency of the last one to two minutes, in
+//! the same way that BBR estimates a path's round-trip time. The minimum is used because most
+//! commits are slow on a saturated host, where sending more entries would only add to the load.
 
 use std::time::Duration;
 
 use nethical_protocol::limits::ENTRIES_IN_FLIGHT_MAX;
 
-/// Shortest commit from which a link counts as long. Neighbouring regions are 15 ms apart.
+/// Commit latency at or above which entries are paced. Neighbouring regions are 15 ms apart.
 const LONG_COMMIT: Duration = Duration::from_millis(10);
-/// Entries that leave during one commit on a long link.
+/// Number of entries sent during one commit latency on a high-latency link.
 const ENTRIES_PER_COMMIT: u32 = 16;
-/// Least time between paced entries, which bounds their number at 500 a second.
+/// Minimum interval between paced entries, which limits them to 500 per second.
 const SPACING_MIN: Duration = Duration::from_millis(2);
-/// Number of entries in flight up to which a full one leaves at once.
+/// A full entry is sent immediately if fewer than this many entries are in flight.
 const FULL_IN_FLIGHT_MAX: usize = 4;
-/// Length of a period. The shortest commit is that of the current and the previous one.
+/// Length of a measurement period. The minimum commit latency is taken over the current and the
+/// previous period.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// What a batcher knows about its link. Times are those of its monotonic clock.
+/// A batcher's latency estimate and pacing state. All times come from the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    /// Shortest commit of the current period, and of the previous one.
+    /// Minimum commit latency in the current period and in the previous period.
     shortest: [Option<Duration>; 2],
     period_began: Duration,
     last_sent: Duration,
 }
 
 impl Pacing {
-    /// Records that an entry has left.
+    /// Records that an entry was sent.
     pub(super) fn record_sent(&mut self, now: Duration) {
         self.last_sent = now;
     }
 
-    /// Records that an entry which left at `sent` is committed and applied.
+    /// Records that the entry sent at time `sent` has been committed and applied.
     pub(super) fn record_committed(&mut self, sent: Duration, now: Duration) {
         if now.saturating_sub(self.period_began) >= PERIOD {
             self.shortest = [None, self.shortest[0]];
@@ -47,7 +50,8 @@ impl Pacing {
         self.shortest[0] = Some(self.shortest[0].map_or(latency, |shortest| shortest.min(latency)));
     }
 
-    /// Time until the next entry leaves. `None` if it waits for an entry in flight, or to be full.
+    /// Returns how long to wait before sending the next entry. `None` means that the entry must
+    /// wait until it is full or an entry in flight completes.
     pub(super) fn delay(&self, in_flight: usize, is_full: bool, now: Duration) -> Option<Duration> {
         if in_flight == 0 || is_full && in_flight < FULL_IN_FLIGHT_MAX {
             return Some(Duration::ZERO);
@@ -86,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_long_link_an_entry_waits_for_a_sixteenth_of_a_commit_at_most() {
+    fn on_a_slow_link_an_entry_waits_at_most_a_sixteenth_of_the_commit_latency() {
         let mut pacing = after_commit_of(ms(160));
         pacing.record_sent(ms(1_000));
         assert_eq!(pacing.delay(1, false, ms(1_004)), Some(ms(6)));
@@ -95,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thousand_commands_a_second_do_not_queue_at_200_ms() {
+    fn a_thousand_commands_per_second_do_not_queue_at_200_ms_latency() {
         let mut pacing = after_commit_of(ms(200));
         let mut flights = VecDeque::new();
         let mut oldest = None;
@@ -115,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_commits_make_a_link_long_only_after_a_whole_period_without_a_fast_one() {
+    fn pacing_starts_only_after_a_whole_period_without_a_fast_commit() {
         let mut pacing = after_commit_of(ms(2));
         for second in 1..=120 {
             let now = Duration::from_secs(second);

@@ -1,5 +1,5 @@
-//! Commands that wait for their entry: those of administrators first, then one of each tenant in
-//! turn.
+//! The queue of commands that are waiting to be batched. Administrative commands have priority.
+//! Tenants' commands are served round-robin, one command per tenant.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,8 @@ use nethical_protocol::ids::KeyedId;
 
 use crate::decide::propose::Proposal;
 
-/// Waiting commands. Both channels are bounded, and what was taken from them is too.
+/// Commands waiting to be batched. Both input channels are bounded, and so is the round-robin
+/// buffer.
 pub(super) struct Queue {
     orders: mpsc::Receiver<Proposal>,
     tenants: mpsc::Receiver<Proposal>,
@@ -17,12 +18,13 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Creates a queue over the commands of administrators and those for tenants.
+    /// Creates a queue that reads administrative commands from `orders` and tenants' commands from
+    /// `tenants`.
     pub(super) fn new(orders: mpsc::Receiver<Proposal>, tenants: mpsc::Receiver<Proposal>) -> Self {
         Self { orders, tenants, turns: TenantRoundRobin::default() }
     }
 
-    /// Next command, if one waits.
+    /// Returns the next command without waiting, or `None` if the queue is empty.
     pub(super) fn next(&mut self) -> Option<Proposal> {
         if let Ok(order) = self.orders.try_recv() {
             return Some(order);
@@ -35,7 +37,7 @@ impl Queue {
         self.turns.pop()
     }
 
-    /// Waits for a command. None once nobody can send any more.
+    /// Waits for the next command. Returns `None` once all senders have been dropped.
     pub(super) async fn wait(&mut self) -> Option<Proposal> {
         if let Some(waiting) = self.next() {
             return Some(waiting);
@@ -48,10 +50,10 @@ impl Queue {
     }
 }
 
-/// Items by tenant. Tenants take turns; the items of each stay in order.
+/// A queue that serves tenants round-robin and keeps each tenant's items in FIFO order.
 struct TenantRoundRobin<T> {
     waiting: BTreeMap<KeyedId, VecDeque<T>>,
-    /// Tenants with items, the next one first.
+    /// Tenants that have queued items, in the order in which they will be served.
     next: VecDeque<KeyedId>,
     len: usize,
 }
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenants_take_turns_and_each_keeps_its_order() {
+    fn tenants_are_served_round_robin_and_each_stays_in_order() {
         let mut turns = TenantRoundRobin::default();
         let id = |tenant| KeyedId([tenant; 16]);
         (0..1_000).for_each(|number| turns.push(id(1), (1, number)));
