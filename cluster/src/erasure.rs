@@ -1,4 +1,4 @@
-//! Erasures, legal holds and retention.
+//! Erasure of data subjects, legal holds and retention.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub mod erase;
 pub mod legal_holds;
 pub mod messages;
 
-/// Erases subjects, unless a legal hold forbids it.
+/// The erasure service. It erases the records of data subjects, unless a legal hold prevents it.
 pub struct Erasure {
     pub env: Env,
     pub options: Arc<Options>,
@@ -47,7 +47,7 @@ pub struct Erasure {
     pub agents: Arc<Agents>,
 }
 
-/// Registers the handlers of its operations.
+/// Registers the API handlers for erasures, tenant deletion, legal holds and retention.
 pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
     handlers
         .of(erasure)
@@ -81,7 +81,8 @@ pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
         .on(|erasure, _, GetRetention { query }| legal_holds::retention(erasure, query.tenant));
 }
 
-/// Returns a tenant. If this node does not know it, the node first fetches the newest rules.
+/// Looks up a tenant by name. If this node does not know the tenant, it first fetches the latest
+/// control state.
 async fn tenant_of(erasure: &Erasure, name: &str) -> Result<Arc<Tenant>, Problem> {
     let is_known = erasure.rules.view().tenant(name).is_some();
     if !is_known {
@@ -90,9 +91,10 @@ async fn tenant_of(erasure: &Erasure, name: &str) -> Result<Arc<Tenant>, Problem
     erasure.rules.tenant(name)
 }
 
-/// Returns the erasure that was just committed under this id.
+/// Returns the status of the erasure that was just committed with this id. Fails with `not-ready`
+/// if this node has not received the erasure yet.
 async fn erasure_of(erasure: Arc<Erasure>, id: Option<u64>) -> Result<ErasureView, Problem> {
-    let late = || Problem::new(Code::NotReady, "the erasure is on its way to this node").retry_after_ms(200);
+    let late = || Problem::new(Code::NotReady, "this node has not received the erasure yet").retry_after_ms(200);
     erase::views(erasure, Some(id.ok_or_else(late)?)).await.pop().ok_or_else(late)
 }
 

@@ -1,4 +1,4 @@
-//! Handles the operations that place, lift and list holds.
+//! API handlers that place, lift and list holds (the kill switch).
 
 use std::sync::Arc;
 
@@ -34,10 +34,10 @@ pub mod listing;
 pub mod messages;
 pub mod seen;
 
-/// Maximum length of a reason, which is stored encrypted in the audit trail.
+/// Maximum length of a hold's reason in bytes. The reason is stored encrypted in the audit trail.
 const REASON_BYTES_MAX: usize = 2_048;
 
-/// Places, lifts and lists holds.
+/// The service that places, lifts and lists holds.
 pub struct Holds {
     pub env: Env,
     pub options: Arc<Options>,
@@ -48,7 +48,7 @@ pub struct Holds {
     pub reader: Arc<AuditReader>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for holds and quarantine rules.
 pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
     handlers
         .of(holds)
@@ -67,7 +67,8 @@ pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
         });
 }
 
-/// Checks a hold's bounds, and puts the caller's name in place of typed ones.
+/// Validates a hold request, and sets `by` and `approver` to the caller's authenticated name. Only
+/// the development credential may supply other names.
 fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
     check_bytes("reason", &spec.reason, REASON_BYTES_MAX)?;
     spec.check_release()?;
@@ -81,7 +82,8 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
 async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
     let warning = seen::check(&holds, &spec).await?;
-    // In an open cluster, a hold may come before its tenant's first action.
+    // If tenants are created automatically, a hold may be placed before its tenant's first action.
+    // Create the tenant in that case.
     let is_new = |name: &&str| holds.options.open_tenants && holds.rules.view().tenant(name).is_none();
     if let Some(name) = spec.scope.tenant().filter(is_new) {
         holds.rules.may_create(name)?;
@@ -94,7 +96,7 @@ async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result
     Ok(HoldView { approvals_needed: missing(&holds, &spec), hold: spec, ack, decision_id: None, warning })
 }
 
-/// Lifts a hold. If there is none, the problem names similar ones.
+/// Lifts a hold. If the scope has no hold, the error suggests similarly named scopes that do.
 async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
     let lifted = async {
@@ -111,7 +113,8 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
     }
 }
 
-/// Places or lifts a hold on one agent. One entry in the agent's own group puts it in force.
+/// Places or lifts a hold on one agent. The change takes effect through a single entry in the
+/// agent's partition, without involving the control group.
 async fn on_agent(
     holds: &Arc<Holds>,
     (tenant, agent): (&str, &str),
@@ -138,8 +141,8 @@ async fn on_agent(
     Ok(HoldView { hold: request.spec, ack, approvals_needed, decision_id: Some(decision_id), warning: None })
 }
 
-/// Number of further persons needed to release a scope, as far as this node knows. 0 if one person
-/// is enough or if nothing is held.
+/// Returns how many more people must approve before the holds on a scope are lifted, according to
+/// this node's control state. Returns 0 if one person is enough or if the scope has no hold.
 fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
     let missing = holds.rules.view().missing(&spec.scope, holds.env.clock.wall_ns());
     if missing == 1 && !spec.is_guarded() && spec.approver.is_empty() { 0 } else { missing }

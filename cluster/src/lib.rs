@@ -1,8 +1,8 @@
-//! Decides actions of agents in a cluster. Each action passes through these steps: **route → actor
-//! → propose → replicate → apply → reply**.
+//! The cluster that authorizes the actions of AI agents. Each action passes through these steps:
+//! **route → actor → propose → replicate → apply → reply**.
 //!
-//! The crate accesses arguments, environment, time and randomness only through `nethical_env`.
-//! Listeners call [`api::Service`]; the crate never calls a listener.
+//! This crate accesses process arguments, the environment, time and randomness only through
+//! `nethical_env`. Listeners call [`api::Service`]; this crate never calls a listener.
 
 pub mod admission;
 pub mod agents;

@@ -1,4 +1,4 @@
-//! Handles the operations on members, on homes, and on the placement of replicas.
+//! API handlers and background tasks for cluster members, homes and replica placement.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -61,7 +61,8 @@ pub struct Membership {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
-    /// Id of the cluster, once this node knows it: from its keyring, disk or bootstrap record.
+    /// The cluster id. It is set once this node learns it from its keyring, its disk or the
+    /// bootstrap record.
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,
     pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<MachineStatus>,
@@ -73,17 +74,19 @@ pub struct Membership {
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     pub signer: Arc<CheckpointSigner>,
-    /// Set if the configuration contradicts the bootstrap record. The process then ends.
+    /// Set if the node must not keep running, for example because its configuration contradicts the
+    /// bootstrap record. Setting it makes the process exit.
     pub refusal: watch::Sender<Option<Refusal>>,
-    /// Replicas that are ready for a vote. Used while this node leads their groups.
+    /// Learners that have reported that they are ready to become voters, in the groups that this
+    /// node leads.
     pub ready: Ready,
-    /// Round trips to the other nodes.
+    /// Round-trip times to the other nodes.
     pub round_trips: RoundTripMonitor,
-    /// Start of this node: monotonic time, and nanoseconds since 1970.
+    /// When this node started, as monotonic time and as nanoseconds since the Unix epoch.
     pub started: (Duration, u64),
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for cluster status, members, homes and partitions.
 pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
     use {GroupOperation::*, MemberOperation::*};
     handlers
@@ -115,8 +118,11 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
 }
 
 impl Membership {
-    /// Saves a bootstrap record received from other nodes, then uses it. If it does not match this
-    /// node's configuration, the node must stop.
+    /// Validates a bootstrap record, saves it to disk and applies it to this node.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be saved, or if it does not match this node's configuration or
+    /// cluster id. After a mismatch, the node must stop.
     pub async fn learn(&self, record: BootstrapRecordV1) -> Result<(), Refusal> {
         let options = &self.options;
         let mut differences = bootstrap::differences(&record, options);

@@ -1,7 +1,8 @@
-//! Reply: converts a leaf to the decision that the client receives.
+//! The reply stage: converts an audit leaf into the decision that the client receives.
 //!
-//! First executions and repeats are answered from the same leaf, so their answers are equal.
-//! Numbers are converted to names known to this node; unknown ones are shown as numbers.
+//! The first response to a request and the responses to its retries are built from the same leaf,
+//! so they are equal. A leaf refers to rules and limits by number. This module resolves the numbers
+//! to names, and shows the number itself if this node does not know the name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,33 +29,34 @@ use nethical_protocol::taxonomy::ClassifiedFinding;
 
 use crate::rules::view::ControlView;
 
-/// Code of the reason for a model call that a limit of money cannot count.
+/// Reason code for a model call whose cost cannot be computed in the currency of a monetary limit.
 const UNPRICED: &str = "unpriced";
 
-/// Options of the caller for the answer.
+/// Options that control how a response is built.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReplyOptions {
-    /// True to include risk factors and detections.
+    /// Whether to include risk factors and findings.
     pub explain: bool,
-    /// True if this is the recorded outcome of an earlier execution.
+    /// Whether the response repeats the recorded outcome of an earlier request with the same id.
     pub replayed: bool,
 }
 
-/// Sources of names for an answer.
+/// The data needed to resolve the numbers in a leaf to names.
 #[derive(Clone, Copy)]
 pub struct NameSources<'a> {
     /// Name of the cluster.
     pub cluster: &'a str,
-    /// Names of rules, limits and holds.
+    /// Control state, which provides the names of rules, limits and holds.
     pub view: &'a ControlView,
 }
 
-/// Checks that this node can tell the caller the obligations of a recorded decision. A leaf has only
-/// the hashes of its rules, so without their bundles an allowed action would lose its obligations.
+/// Checks that this node can determine the obligations of a recorded decision. A leaf stores only
+/// the hashes of the matching rules, so without their bundles an allowed action would be returned
+/// without its obligations.
 ///
 /// # Errors
-/// [`Code::OutcomeUnknown`] if the bundles have not reached this node yet, and [`Code::RequestTooOld`]
-/// if it no longer keeps them.
+/// Returns [`Code::OutcomeUnknown`] if this node has not received the bundles yet, and
+/// [`Code::RequestTooOld`] if it no longer stores them.
 pub fn check_obligations_known(view: &ControlView, recorded: &DecisionLeaf) -> Result<(), Problem> {
     let may_have_obligations =
         recorded.verdict == Verdict::Restrict as u8 && recorded.policy_verdict != Verdict::Allow as u8;
@@ -62,13 +64,13 @@ pub fn check_obligations_known(view: &ControlView, recorded: &DecisionLeaf) -> R
         return Ok(());
     }
     if view.revision().0 < recorded.control_rev {
-        return Err(Problem::new(Code::OutcomeUnknown, "the decision's policy has not reached this node yet"));
+        return Err(Problem::new(Code::OutcomeUnknown, "this node has not received the decision's policy yet"));
     }
-    let detail = "the request was decided under a policy bundle that is no longer kept, so its obligations are unknown";
+    let detail = "the policy bundle that decided this request is no longer stored, so the obligations are unknown";
     Err(Problem::new(Code::RequestTooOld, detail))
 }
 
-/// Decision recorded in a leaf.
+/// Builds the client-facing [`Decision`] from the leaf that records it.
 pub fn decision_of(
     words: NameSources<'_>,
     request_id: &str,
@@ -115,7 +117,7 @@ fn findings(recorded: &DecisionLeaf) -> Vec<ClassifiedFinding> {
     recorded.detections.iter().filter_map(|(number, _)| taxonomy::describe(*number)).collect()
 }
 
-/// Answer to a dry run, from the record that the decision would leave.
+/// Builds the response to a dry run from `foretold`, the leaf that a real decision would write.
 pub fn dry_run_of(
     NameSources { view, .. }: NameSources<'_>,
     request_id: &str,
@@ -123,8 +125,8 @@ pub fn dry_run_of(
     explain: bool,
 ) -> DryRunResult {
     let verdict = Verdict::ALL[usize::from(foretold.verdict).min(4)];
-    // 0 means that no enforced limit refused the action, or that waiting would not help. Then no
-    // time is given.
+    // A value of 0 means that no enforced limit denied the action, or that waiting would not help.
+    // The response then has no retry time.
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
     let reasons = foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found));
     let obligations = obligations(view, foretold);
@@ -149,16 +151,18 @@ pub fn dry_run_of(
     }
 }
 
-/// Says who may answer the approval that a decision has opened, unless anybody may.
+/// Returns a reason that lists the groups allowed to approve the action. Returns `None` if the
+/// decision opened no approval, or if its rules name no approver groups.
 fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     recorded.reason(reason::APPROVAL_OPENED)?;
     let rules = view.rules_of(recorded).into_iter().filter(|rule| !rule.approvers.is_empty());
-    let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(", and of ");
-    let detail = format!("only a member of {groups} may approve it");
+    let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(" and a member of ");
+    let detail = format!("the approver must be a member of {groups}");
     (!groups.is_empty()).then(|| Reason { code: Reason::APPROVERS.to_owned(), detail })
 }
 
-/// Says so if an action goes ahead under the obligation `notify`, and no channel takes that event.
+/// Returns a warning if the action is allowed with the `notify` obligation, but no channel
+/// subscribes to the resulting event.
 fn no_notification_channel(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
     obligations.iter().find(|obligation| obligation.id == Obligation::NOTIFY && recorded.is_allowed())?;
     let tenant = view.tenant_of(recorded.tenant).ok()?;
@@ -166,35 +170,38 @@ fn no_notification_channel(view: &ControlView, recorded: &DecisionLeaf, obligati
         .channels()
         .subscribed_to(EventType::ActionNotify, &tenant.spec.tenant)
         .any(|channel| channel.spec.approvers.is_empty());
-    let detail = "nobody is told, because no channel takes `action.notify`; see `nethical channel put`";
+    let detail = "no notification is sent: no channel subscribes to `action.notify`; see `nethical channel put`";
     (!is_told).then(|| Reason { code: "no-notification-channel".to_owned(), detail: detail.to_owned() })
 }
 
-/// Says so if a limit on calls in flight binds an action that takes no place under it.
+/// Returns a warning if a concurrency limit applies to an allowed action that made no reservation,
+/// and that the limit therefore does not count.
 fn concurrency_not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     let limits = recorded.quota.iter().filter(|_| recorded.reserve_ttl_s == 0 && recorded.is_allowed());
     let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
     let limit = &limits.find(|spec| matches!(spec.kind, LimitKind::Concurrency { .. }))?.id;
     let detail = format!(
-        "limit {limit} counts calls in flight, and this one takes no place: reserve `{IN_FLIGHT}` and settle it"
+        "concurrency limit `{limit}` does not count this call, because it has no reservation; \
+         reserve `{IN_FLIGHT}` and settle it when the call ends"
     );
     Some(Reason { code: "concurrency-not-counted".to_owned(), detail })
 }
 
-/// Names the model in the reason of a call that a limit of money cannot count.
+/// Appends the model's name and pricing status to every `unpriced` reason.
 pub fn name_unpriced(reasons: &mut [Reason], view: &ControlView, model: &str) {
     for reason in reasons.iter_mut().filter(|reason| reason.code == UNPRICED) {
         reason.detail += &match view.prices().of(model) {
-            None => format!(": the model {model} has no price; give it one with `nethical limit price set`"),
+            None => format!(": model `{model}` has no price; set one with `nethical limit price set`"),
             Some(price) => {
                 let currency = money::written(&price.unit, 0).1;
-                format!(": the model {model} has a price in {currency}, for calls that state their tokens")
+                format!(": model `{model}` is priced in {currency}, and only for calls that report token counts")
             }
         };
     }
 }
 
-/// Settlement recorded in a leaf. `units` has the names of units by their keyed ids.
+/// Builds the client-facing [`Settlement`] from the leaf that records it. `units` maps the keyed
+/// ids of cost units to their names.
 pub fn settlement_of(
     cluster: &str,
     (view, units): (&ControlView, &BTreeMap<KeyedId, String>),
@@ -223,12 +230,13 @@ pub fn settlement_of(
     }
 }
 
-/// The name of a unit, or else its keyed id.
+/// Returns the name of a cost unit, or its keyed id if the name is unknown.
 pub fn unit_name(units: &BTreeMap<KeyedId, String>, unit: KeyedId) -> String {
     units.get(&unit).cloned().unwrap_or_else(|| unit.to_string())
 }
 
-/// A digest in hex. Several times as fast as `hex::encode`, which appends character by character.
+/// Encodes a digest as hex. This is several times faster than `hex::encode`, which appends one
+/// character at a time.
 fn hex_of(digest: &[u8; 32]) -> String {
     let mut digits = vec![0; 2 * digest.len()];
     hex::encode_to_slice(digest, &mut digits).expect("there are two digits for each byte");
@@ -275,12 +283,13 @@ fn risk(recorded: &DecisionLeaf, explain: bool) -> Risk {
     Risk { score: recorded.risk, tier, factors }
 }
 
-/// The two blended scores: of the rules and of the model.
+/// Unpacks the value of a `BLENDED` reason into the rule-based risk score and the model's score.
 fn blended(number: u64) -> (u16, u16) {
     ((number >> 16) as u16, number as u16)
 }
 
-/// Text for a reason. `None` if another part of the answer already contains it.
+/// Converts a recorded reason to a code and a message. Returns `None` if another part of the
+/// response already conveys the reason.
 fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8, u64)) -> Option<Reason> {
     let limit = || view.limit_name(LimitNumber(number as u32));
     let (code, detail) = match kind {
@@ -288,37 +297,37 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
         reason::AGENT_STATE => {
             ("agent-state", format!("the agent is {}", AgentStatus::ALL[(number as usize).min(3)].as_str()))
         }
-        reason::AGENT_HOLD => ("hold", "a hold on this agent is in force".to_owned()),
-        reason::HOLD => ("hold", format!("hold {number} is in force")),
+        reason::AGENT_HOLD => ("hold", "the agent is under an active hold (kill switch)".to_owned()),
+        reason::HOLD => ("hold", format!("hold {number} (kill switch) applies to this action")),
         reason::QUOTA_EXCEEDED => {
             let has_rest = recorded.quota.iter().any(|quota| u64::from(quota.limit) == number && quota.remaining > 0);
-            let state = if has_rest { "has too little left for this action" } else { "is exhausted" };
-            ("quota-exceeded", format!("limit {} {state}", limit()))
+            let state = if has_rest { "would be exceeded by this action" } else { "is exhausted" };
+            ("quota-exceeded", format!("limit `{}` {state}", limit()))
         }
         reason::COST_ABOVE_CAP => {
-            ("cost-above-cap", format!("the cost is above the cap of limit {}; waiting will not help", limit()))
+            ("cost-above-cap", format!("the action costs more than limit `{}` allows; waiting will not help", limit()))
         }
         reason::COUNTERS_FULL => {
-            let detail = format!("limit {} needs another counter, and the tenant has as many as it may", limit());
+            let detail = format!("limit `{}` needs a new usage counter, but the tenant has too many", limit());
             ("counters-full", detail)
         }
         reason::UNPRICED => {
             let currency =
                 view.limit(LimitNumber(number as u32)).map_or("money", |spec| money::written(&spec.unit, 0).1);
-            (UNPRICED, format!("limit {} counts {currency}, and cannot count this call", limit()))
+            (UNPRICED, format!("limit `{}` cannot be checked, because this call has no cost in {currency}", limit()))
         }
         reason::RISK_TIER => {
             ("risk", format!("the agent's risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str()))
         }
         reason::RESERVATIONS_FULL => {
-            let detail = "the agent or its tenant has as many live reservations as it may; settle or release some";
+            let detail = "the agent or its tenant has too many open reservations; settle or release some of them";
             ("reservations-full", detail.to_owned())
         }
         reason::AUTOMATIC_HOLD => {
             let position = number & 0xff;
             let revision = number >> 8;
             let detail =
-                format!("automatic quarantine: rule {position} of control revision {revision} holds the agent");
+                format!("the agent triggered automatic quarantine rule {position} (control revision {revision})");
             ("automatic-hold", detail)
         }
         reason::BLENDED => {
@@ -328,42 +337,44 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
             }
             (
                 "risk",
-                format!("the action's risk is {}: {rule} by the rules, blended with {model} by a model", recorded.risk),
+                format!("risk score {} is a blend of rule-based score {rule} and model score {model}", recorded.risk),
             )
         }
         reason::REPETITION => (
             "repetition",
-            format!("the agent has made the same call {number} times or more without a pause: is it stuck?"),
+            format!("the agent may be stuck in a loop: it repeated the same call at least {number} times in a row"),
         ),
         reason::APPROVAL_OPENED => return None,
         reason::APPROVALS_FULL => {
-            let detail = "the agent or its tenant has asked for as many approvals as it may; have some decided first";
+            let detail = "the agent or its tenant has too many approval requests; wait until some are resolved";
             ("approvals-full", detail.to_owned())
         }
-        reason::APPROVED => ("approved", format!("the approval of leaf {number} lifted policy's escalation")),
+        reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),
         kind if (reason::UNAPPROVED..).contains(&kind) => unapproved_text(kind - reason::UNAPPROVED, number),
-        other => ("other", format!("reason {other}, number {number}")),
+        other => ("other", format!("unrecognized reason type {other} with value {number}")),
     };
     Some(Reason { code: code.to_owned(), detail })
 }
 
-/// Reason why the approval named by the action does not count.
+/// Returns the reason code and message that explain why the approval named by the action was not
+/// accepted.
 fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
     let (code, words) = match InvalidApproval::ALL[usize::from(why).min(6)] {
-        InvalidApproval::Unknown => ("approval-unknown", "is none of this agent's, or is forgotten"),
-        InvalidApproval::Pending => ("approval-pending", "waits for a person"),
+        InvalidApproval::Unknown => ("approval-unknown", "was not found for this agent, or ended too long ago"),
+        InvalidApproval::Pending => ("approval-pending", "is still pending"),
         InvalidApproval::Denied => ("approval-denied", "was denied"),
         InvalidApproval::Expired => ("approval-expired", "has expired"),
-        InvalidApproval::Used => ("approval-used", "was used before"),
-        InvalidApproval::Mismatch => ("approval-mismatch", "is for another action"),
+        InvalidApproval::Used => ("approval-used", "has already been used"),
+        InvalidApproval::Mismatch => ("approval-mismatch", "is for a different action"),
         InvalidApproval::Invalidated => {
-            ("approval-invalidated", "was opened under another policy than the one in force")
+            ("approval-invalidated", "is no longer valid, because the policy changed after it was opened")
         }
     };
-    (code, format!("the approval of leaf {named} {words}"))
+    (code, format!("the approval (audit record {named}) {words}"))
 }
 
-/// Approval that a decision opened or used. `leaf_index` is the decision's own.
+/// Returns the approval that a decision opened or used. `leaf_index` is the index of the decision's
+/// own leaf.
 fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<ApprovalRef> {
     let found = |(kind, number): &(u8, u64)| match *kind {
         reason::APPROVAL_OPENED => Some((leaf_index, "pending", Some(*number))),
@@ -382,7 +393,7 @@ fn policy_text(view: &ControlView, recorded: &DecisionLeaf) -> String {
         None => format!("rule {}", hex::encode(rule)),
     });
     let words: Vec<String> = words.collect();
-    if words.is_empty() { "no policy permits it".to_owned() } else { words.join("; ") }
+    if words.is_empty() { "no policy permits this action".to_owned() } else { words.join("; ") }
 }
 
 fn quota_text(view: &ControlView, quota: &nethical_audit::leaf::QuotaLeaf) -> QuotaState {
@@ -404,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blend_is_a_factor_with_both_scores_and_a_reason_where_it_restricts() {
+    fn a_blended_score_lists_both_factors_and_is_a_reason_only_if_it_restricts() {
         let view = ControlView::default();
         for (risk_now, is_told) in [(699, false), (700, true)] {
             let number = 592 << 16 | 1_000;
@@ -420,13 +431,13 @@ mod tests {
             assert!(risk(&recorded, false).factors.is_empty());
             let words = reason_text(&view, &recorded, (reason::BLENDED, number));
             assert_eq!(words.as_ref().map(|reason| reason.code.as_str()), is_told.then_some("risk"));
-            let detail = "the action's risk is 700: 592 by the rules, blended with 1000 by a model";
+            let detail = "risk score 700 is a blend of rule-based score 592 and model score 1000";
             assert!(words.is_none_or(|reason| reason.detail == detail));
         }
     }
 
     #[test]
-    fn a_restricted_action_is_not_answered_without_its_bundles() {
+    fn a_restrict_verdict_is_not_returned_without_its_bundles() {
         let check = |verdict: Verdict, control_rev: u64| {
             let verdict = verdict as u8;
             let recorded = DecisionLeaf { verdict, policy_verdict: verdict, control_rev, ..DecisionLeaf::default() };

@@ -1,8 +1,8 @@
-//! Key-encryption keys on this node. A key is durable before it is used, and gone from the disk
-//! before its destruction is reported (ARCHITECTURE 4).
+//! Durable storage for this node's key-encryption keys (KEKs). A key is written to disk before it
+//! is used, and removed from disk before it is reported as destroyed.
 //!
-//! The file has two slots ([`crate::runtime::key_file`]), so that no copy survives a destruction.
-//! Other modules decide which keys to destroy.
+//! The key file has two slots that are both overwritten ([`crate::runtime::key_file`]), so that no
+//! copy of a destroyed key remains. Other modules decide which keys to destroy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,27 +18,30 @@ use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::runtime::key_file::Slots;
 
-/// Directory and file names of the slots.
+/// Directory of the key file, and the file names of its two slots.
 const DIR: &str = "keys";
 const SLOTS: [&str; 2] = ["rings-0", "rings-1"];
-/// Purpose string for deriving the key that encrypts the file.
+/// Key derivation label for the key that encrypts the key file.
 const AT_REST: &[u8] = b"nethical rings at rest 1";
 
-/// Key-encryption keys of all groups on this node.
+/// Stores the key-encryption keys of all partitions on this node.
 pub struct KekStore {
     slots: Slots,
     held: RwLock<KeyFileState>,
-    /// Groups that have moved away. A key may still be on its way to this node.
+    /// Partitions that have moved to other nodes. A key for such a partition may still arrive late,
+    /// and must be rejected.
     closed: Mutex<BTreeSet<u32>>,
-    /// Sequence number of the last write. Locked during a write.
+    /// Sequence number of the last write to the key file. The lock is held for the duration of a
+    /// write.
     writing: tokio::sync::Mutex<u64>,
 }
 
-/// Content of the file.
+/// In-memory copy of the key file's contents.
 #[derive(Clone, Default)]
 struct KeyFileState {
-    /// Keys with their numbers.
+    /// The stored keys, each with its KEK id.
     keys: Vec<(u64, KeyEncryptionKey)>,
+    /// For each partition, the lowest key sequence number that this node still accepts. See
     /// [`KekSet::promised`].
     promised: BTreeMap<u32, u64>,
 }
@@ -58,11 +61,11 @@ impl KeyFileState {
 }
 
 impl KekStore {
-    /// Opens the file with the newest valid slot. Starts empty if there is none; peers still have
-    /// the keys.
+    /// Loads the keys from the newest valid slot. If neither slot is valid, the store starts empty,
+    /// and the keys can be fetched again from peers.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the keyring has no key for encrypting the file.
+    /// Fails on a disk error, or if the keyring has no key for encrypting the key file.
     pub async fn open(disk: Arc<dyn Disk>, scope: Scope, keyring: &Keyring, node: NodeId) -> io::Result<Self> {
         let at_rest = at_rest(keyring, node)?;
         disk.create_dir(DIR).await?;
@@ -72,24 +75,26 @@ impl KekStore {
         let held = RwLock::new(KeyFileState::of(rings));
         let writing = tokio::sync::Mutex::new(sequence);
         let keys = Self { slots, held, closed: Mutex::default(), writing };
-        // After a crash between the two writes, one slot may still contain destroyed keys. Writes
-        // both again.
+        // Rewrite both slots, because after a crash between the two slot writes, one slot may still
+        // contain destroyed keys.
         keys.change(|_| true).await?;
         Ok(keys)
     }
 
-    /// Key-encryption key with this number.
+    /// Returns the key material of the partition's key-encryption key whose id is `ring`.
     pub fn get(&self, group: GroupId, ring: u64) -> Option<[u8; 32]> {
         self.find(group, ring).map(|held| held.key)
     }
 
-    /// Key-encryption key with this number, together with its order.
+    /// Returns the partition's key-encryption key whose id is `ring`, including its sequence
+    /// number.
     pub fn find(&self, group: GroupId, ring: u64) -> Option<KeyEncryptionKey> {
         let held = self.held.read();
         held.keys.iter().find(|(number, held)| held.group == group.0 && *number == ring).map(|(_, held)| *held)
     }
 
-    /// A group's key with this order. A leader may have created it without using it yet.
+    /// Returns the partition's key with the sequence number `order`. A leader may have created this
+    /// key without having activated it yet.
     pub fn of_order(&self, group: GroupId, order: u64) -> Option<KeyEncryptionKey> {
         let held = self.held.read();
         held.keys.iter().map(|(_, held)| *held).find(|held| (held.group, held.order) == (group.0, order))
@@ -98,8 +103,8 @@ impl KekStore {
     /// Stores a key durably.
     ///
     /// # Errors
-    /// Fails if the disk fails, if there are too many keys, or if a promise forbids this key. The
-    /// key is then not stored.
+    /// Fails without storing the key on a disk error, if the store is full, if the partition has
+    /// moved to other nodes, or if an earlier call to [`KekStore::promise`] rules the key out.
     pub async fn put(&self, key: KeyEncryptionKey) -> io::Result<()> {
         let number = kek_id(&key.key);
         let mut refused = None;
@@ -110,9 +115,9 @@ impl KekStore {
             }
             let is_new = !held.keys.contains(&(number, key));
             refused = match held.forbids(&key) {
-                true => Some("this node has promised not to hold a key-encryption key as old as this one"),
+                true => Some("the key-encryption key is older than the oldest that this node still accepts"),
                 false => {
-                    (is_new && held.keys.len() >= KEKS_MAX).then_some("this node holds too many key-encryption keys")
+                    (is_new && held.keys.len() >= KEKS_MAX).then_some("this node stores too many key-encryption keys")
                 }
             };
             let adds = is_new && refused.is_none();
@@ -123,10 +128,11 @@ impl KekStore {
         refused.map_or(Ok(()), |why| Err(io::Error::other(why)))
     }
 
-    /// Destroys keys of a group by their numbers. Returns true if there were any.
+    /// Destroys the partition's keys whose ids are in `past`. Returns `true` if any such key was
+    /// stored.
     ///
     /// # Errors
-    /// Fails if the disk fails. The keys may then still be on disk and stay in use.
+    /// Fails on a disk error. The keys may then still be on disk, and they remain usable.
     pub async fn destroy(&self, group: GroupId, past: &[u64]) -> io::Result<bool> {
         let goes = |(number, held): &(u64, KeyEncryptionKey)| held.group == group.0 && past.contains(number);
         if !self.held.read().keys.iter().any(goes) {
@@ -140,15 +146,16 @@ impl KekStore {
         Ok(true)
     }
 
-    /// Accepts keys of a group again, because it has a replica here.
+    /// Accepts keys for a partition again, because this node hosts a replica of it again.
     pub fn reopen(&self, group: GroupId) {
         self.closed.lock().remove(&group.0);
     }
 
-    /// Destroys all keys of a group that has moved to other nodes, and accepts none any more.
+    /// Destroys all keys of a partition that has moved to other nodes, and rejects further keys for
+    /// it.
     ///
     /// # Errors
-    /// Fails if the disk fails. The keys may then still be on disk.
+    /// Fails on a disk error. The keys may then still be on disk.
     pub async fn forget(&self, group: GroupId) -> io::Result<()> {
         self.closed.lock().insert(group.0);
         self.change(|held| {
@@ -159,11 +166,14 @@ impl KekStore {
         .await
     }
 
-    /// Lists which of a group's past keys are still stored. If none is, promises to accept no key
-    /// with an order below `least`, and destroys unused keys below it. Durable on return.
+    /// Returns the ids in `past` whose keys this node still stores for the partition.
+    ///
+    /// If there are none, the node commits to rejecting every key with a sequence number below
+    /// `least`, and destroys any unused keys below that number. The commitment is durable when this
+    /// function returns.
     ///
     /// # Errors
-    /// Fails if the disk fails. Nothing is then promised.
+    /// Fails on a disk error, in which case no commitment is made.
     pub async fn promise(&self, group: GroupId, past: &[u64], least: u64) -> io::Result<Vec<u64>> {
         let mut left = Vec::new();
         self.change(|held| {
@@ -181,18 +191,19 @@ impl KekStore {
         Ok(left)
     }
 
-    /// Groups and numbers of all keys in any slot on a disk. Used to check that destroyed keys are
-    /// gone.
+    /// Returns the partition and id of every key in either slot on `disk`. This is used to verify
+    /// that destroyed keys have been removed.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the keyring has no key for this file.
+    /// Fails on a disk error, or if the keyring has no key for decrypting the key file.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(GroupId, u64)>> {
         let whole = Slots::read(disk, ring_keys::KIND, &at_rest(keyring, node)?, DIR, SLOTS).await?;
         let keys = read(whole).into_iter().flat_map(|(rings, _)| rings.keys);
         Ok(keys.map(|held| (GroupId(held.group), kek_id(&held.key))).collect())
     }
 
-    /// Changes the stored keys. The change takes effect after both slots are written.
+    /// Applies `change` to a copy of the stored keys and, if it returns `true`, persists the copy.
+    /// The change becomes visible only after both slots have been written.
     async fn change(&self, change: impl FnOnce(&mut KeyFileState) -> bool) -> io::Result<()> {
         let mut sequence = self.writing.lock().await;
         let mut next = self.held.read().clone();
@@ -206,14 +217,15 @@ impl KekStore {
     }
 }
 
-/// Key that encrypts a node's file.
+/// Derives the key that encrypts a node's key file at rest.
 fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
     let ring_key = keyring.ring_keys.last_key_value().map(|(_, key)| key);
     let ring_key = ring_key.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
     Ok(TenantKeys::new(ring_key).derive(AT_REST, &node.0.to_le_bytes()))
 }
 
-/// Decodes the valid slots, with their sequence numbers.
+/// Decodes the contents of the slots, skips invalid ones, and returns each key set with its
+/// sequence number.
 fn read(slots: Vec<(Vec<u8>, u64)>) -> Vec<(KekSet, u64)> {
     slots.into_iter().filter_map(|(contents, sequence)| Some((KekSet::decode(&contents)?, sequence))).collect()
 }

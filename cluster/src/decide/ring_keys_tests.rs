@@ -1,5 +1,5 @@
-//! Tests that late key-encryption keys are refused: a node that reported having none must not
-//! accept them afterwards.
+//! Tests that key-encryption keys are rejected if they arrive late. Once a node has reported that
+//! it does not have an old key, it must never accept that key.
 
 use nethical_fakes::MemoryDisk;
 
@@ -17,13 +17,13 @@ fn key(order: u64, byte: u8) -> (u64, KeyEncryptionKey) {
 }
 
 #[tokio::test]
-async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
+async fn an_old_key_is_rejected_after_the_node_reported_not_having_it() {
     let disk = MemoryDisk::new();
     let keys = open(&disk).await;
     let (past, first) = key(1, 1);
     let (number, second) = key(2, 2);
-    assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "it was on its way here");
-    assert!(keys.put(first).await.is_err(), "and comes late");
+    assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "the key is still in flight");
+    assert!(keys.put(first).await.is_err(), "the late key is rejected");
     keys.put(second).await.expect("the key in force");
     keys.put(KeyEncryptionKey { group: 5, ..first }).await.expect("another partition's");
     let again = open(&disk.reincarnate()).await;
@@ -31,7 +31,7 @@ async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
 }
 
 #[tokio::test]
-async fn nothing_is_promised_while_a_past_key_is_here() {
+async fn no_commitment_is_made_while_an_old_key_is_still_stored() {
     let keys = open(&MemoryDisk::new()).await;
     let (past, first) = key(1, 1);
     let (_, in_vain) = key(1, 3);
@@ -43,6 +43,6 @@ async fn nothing_is_promised_while_a_past_key_is_here() {
     keys.put(first).await.expect("it is still to be used");
     assert!(keys.destroy(GROUP, &[past]).await.expect("destroyed"));
     assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty());
-    assert_eq!(keys.of_order(GROUP, 1), None, "what was made in vain goes too");
+    assert_eq!(keys.of_order(GROUP, 1), None, "the unused key is destroyed too");
     assert!(keys.put(first).await.is_err() && keys.get(GROUP, number).is_some());
 }

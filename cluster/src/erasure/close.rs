@@ -1,5 +1,5 @@
-//! Closes the erasures that are complete, so that they no longer count against the bound on open
-//! ones ([`crate::rules::erasures`]).
+//! Marks completed erasures as closed, so that they no longer count towards the maximum number of
+//! open erasures ([`crate::rules::erasures`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use crate::erasure::{Erasure, erase};
 use crate::replicas::leaders::local_control_leader;
 use crate::rules::ControlCommandV1;
 
-/// Interval between two checks.
+/// Interval between checks for completed erasures.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// Number of open erasures from which closing is worth a revision.
+/// Minimum number of open erasures at which closing them is worth a control revision.
 const OPEN_MIN: usize = 256;
-/// Maximum number of erasures that one revision closes.
+/// Maximum number of erasures that are closed in one control revision.
 const CLOSED_MAX: usize = 4_096;
 
-/// Closes erasures while this node leads the control group. Runs until the node stops.
+/// Closes completed erasures while this node leads the control group. Runs until the node stops.
 pub async fn run(erasure: Arc<Erasure>) {
     loop {
         erasure.env.clock.tick(CHECK_EVERY).await;
@@ -36,7 +36,7 @@ pub async fn run(erasure: Arc<Erasure>) {
             }
         }
         if !complete.is_empty() {
-            // A proposal that fails is made again after the next check.
+            // If the proposal fails, the next check retries it.
             let _ = propose_as_leader(&erasure.control, &control, "", ControlCommandV1::CloseErasures(complete)).await;
         }
     }

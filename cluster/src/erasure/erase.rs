@@ -1,13 +1,13 @@
-//! Completes erasures: takes erased subjects out of the group's seeds, changes its key-encryption
-//! key, encrypts the remaining keys again, and waits until no replica has the old key-encryption
-//! key any more (ARCHITECTURE 4).
+//! Completes erasures by crypto-shredding. The partition's leader removes the erased subjects from
+//! the partition's key derivation seeds (puncturing), rotates the key-encryption key (KEK), rewraps
+//! the remaining keys, and waits until no replica stores the old KEK.
 //!
-//! The log records which keys must be destroyed. This task does it in small steps. It may stop
-//! after any step; the next leader continues from the replicated state. A new key-encryption key is
-//! used only after a quorum of the group's nodes holds it durably. Each node destroys the old keys
-//! named in its own applied state. A node that reports having none of them never accepts them
-//! again, however late they arrive. Decisions do not wait for this, except that a group without any
-//! key-encryption key cannot decide.
+//! The log records which KEKs must be destroyed. This task works in small steps and may stop after
+//! any of them, because the next leader resumes from the replicated state. A new KEK is used only
+//! after a quorum of the partition's nodes has stored it durably. Each node destroys the old KEKs
+//! that its own applied state lists. Once a node has reported that it has none of them, it never
+//! accepts them again, however late they arrive. Decisions do not wait for this process, except
+//! that a partition cannot decide until it has its first KEK.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,31 +38,33 @@ use crate::rules::ErasureV1;
 use crate::rules::ended::DeletedTenant;
 use crate::runtime::tasks::ReconcileResult;
 
-/// Interval between checks of a group that needs nothing.
+/// Polling interval for a partition that has no pending work.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between checks of a group that lacks its key-encryption key or has unfinished erasures.
+/// Polling interval for a partition that is missing its key-encryption key or has unfinished
+/// erasures.
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
-/// Time limit for another node.
+/// Timeout for a call to another node or for a proposal.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of keys encrypted again in one command.
+/// Maximum number of subject keys that one command rewraps.
 const REWRAPPED_MAX: usize = 256;
 
-/// Shown while nobody can read the data any more but old key-encryption keys still exist.
+/// The pending step that is shown when the data is no longer readable, but old key-encryption keys
+/// still exist.
 const DESTROYING: &str = "key-encryption keys to be destroyed";
-/// Shown while the backup may still have old key-encryption keys.
+/// The pending step that is shown while the backup may still contain old key-encryption keys.
 const FORGETTING: &str = "key-encryption keys to be removed from the backup";
-/// Maximum number of erasures in one answer.
+/// Maximum number of erasures in one response.
 const VIEWS_MAX: usize = 1_000;
 
-/// Provides a replica with key-encryption keys, and completes erasures while it leads its group.
-/// Runs until the replica is retired.
+/// Keeps a replica supplied with its partition's key-encryption key, and completes erasures while
+/// the replica is the leader. Runs until the replica is retired.
 pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
     erasure.env.scope.spawn(text_index::run_purge(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
         let result = reconcile(&erasure, &replica).await;
         if let Err(problem) = &result {
-            tracing::debug!(partition = %group, %problem, "key-encryption keys are looked after later");
+            tracing::debug!(partition = %group, %problem, "key-encryption key maintenance failed; will retry");
         }
         let is_bootstrap = current_kek_id(&replica).is_none();
         let wait =
@@ -71,7 +73,8 @@ pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     }
 }
 
-/// Number of the group's current key-encryption key, according to the state applied here.
+/// Returns the id of the partition's current key-encryption key, according to this replica's
+/// applied state.
 fn current_kek_id(replica: &PartitionReplica) -> Option<u64> {
     replica.machine.lock().ledger.subjects().ring()
 }
@@ -99,7 +102,8 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
     Ok(ReconcileResult::Requeue)
 }
 
-/// Fetches a missing current key-encryption key from another node and stores it before use.
+/// If this node is missing the current key-encryption key, fetches the key from another node and
+/// stores it durably.
 async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
     let group = replica.group.id();
     let Some(ring) = current_kek_id(replica) else { return Ok(ReconcileResult::Idle) };
@@ -116,10 +120,10 @@ async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Res
             return Ok(ReconcileResult::Requeue);
         }
     }
-    Err(Problem::new(Code::NotReady, "no node that can be reached holds the partition's key-encryption key"))
+    Err(Problem::new(Code::NotReady, "no reachable node has the partition's key-encryption key"))
 }
 
-/// Destroys old key-encryption keys named in this replica's applied state.
+/// Destroys the old key-encryption keys that this replica's applied state lists.
 async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Problem> {
     let group = replica.group.id();
     let (past, may_settle) = {
@@ -127,14 +131,14 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
         let subjects = machine.ledger.subjects();
         (subjects.past().to_vec(), subjects.may_settle())
     };
-    // The remaining subjects' keys must first be encrypted again. This may be the task of this
-    // node.
+    // The old keys are needed until the remaining subjects' keys have been rewrapped, and this node
+    // may be the one that has to rewrap them.
     if !may_settle || probe::planted("ring-key-kept") {
         return Ok(());
     }
     if !text_index::is_clean(&erasure.storage, replica) {
-        // Keeps the old key until erased words are gone too, so that this node stays listed as
-        // unfinished.
+        // Keep the old key until the erased text has also been purged from the text indexes, so
+        // that this node is still reported as unfinished.
         return Ok(());
     }
     if past.iter().any(|ring| erasure.keys.ring_keys.get(group, *ring).is_some()) {
@@ -147,7 +151,8 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     Ok(())
 }
 
-/// Takes the next erased subject out of the group's seeds. False if nothing has changed.
+/// Removes the next erased subject from the partition's seeds, so that its key can no longer be
+/// derived. Returns `false` if nothing changed.
 async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
@@ -166,12 +171,13 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &
     Ok(entry.results[at].outcome == OutcomeV1::KeysChanged)
 }
 
-/// Creates a key-encryption key, stores it on a quorum and makes the group use it.
+/// Generates a new key-encryption key, stores it on a quorum of nodes, and proposes it as the
+/// partition's current key.
 async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let order = order(erasure, replica)? + 1;
-    // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
-    // creating new ones.
+    // Reuse the key from an earlier attempt that reached too few nodes. Otherwise a leader without
+    // a quorum would keep generating new keys.
     let key = match erasure.keys.ring_keys.of_order(group, order) {
         Some(made) => made.key,
         None => {
@@ -189,7 +195,7 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
     let kept = join_all(others.map(|node| call(erasure, *node, &request))).await;
     let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(KekResponseV1::Kept)).count();
     if holders <= placed.len() / 2 {
-        return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
+        return Err(Problem::new(Code::NoQuorum, "cannot store the new key-encryption key on a quorum of nodes"));
     }
     nethical_env::pass(&*erasure.env.clock, "ring.held").await;
     let turn = RotationV1 { ring: kek_id(&key), root: root(erasure, replica, kek_id(&key))? };
@@ -197,8 +203,8 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
     Ok(())
 }
 
-/// The first seed of a new group, encrypted under its first key-encryption key. None for other
-/// groups.
+/// Generates the root seed of a new partition, wrapped with its first key-encryption key. Returns
+/// `None` if the partition already has a key-encryption key.
 fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
     if current_kek_id(replica).is_some() {
         return Ok(None);
@@ -208,15 +214,16 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
     seal::wrap(&erasure.keys, replica.group.id(), ring, &seed).map(Some)
 }
 
-/// Order of the current key-encryption key. 0 if there is none yet.
+/// Returns the sequence number of the current key-encryption key, or 0 if the partition has none
+/// yet.
 fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
     let Some(ring) = current_kek_id(replica) else { return Ok(0) };
     let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
     held.map(|held| held.order)
-        .ok_or_else(|| Problem::new(Code::NotReady, "the key-encryption key in force is not here"))
+        .ok_or_else(|| Problem::new(Code::NotReady, "this node does not have the current key-encryption key"))
 }
 
-/// Encrypts the remaining keys under the current key-encryption key.
+/// Rewraps the remaining subject keys with the current key-encryption key, in batches.
 async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let mut from = None;
@@ -238,8 +245,9 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &Le
     }
 }
 
-/// Asks every node of the group for old key-encryption keys. If none has any, records this in the
-/// log.
+/// Asks every node that may have the partition's keys whether it still stores an old key-encryption
+/// key. If no node does and the backup has deleted them too, records in the log that the erasures
+/// are complete.
 async fn settle(
     erasure: &Erasure,
     replica: &PartitionReplica,
@@ -279,8 +287,9 @@ async fn settle(
     Ok(())
 }
 
-/// True if these nodes are all that this node may have given a key of the group to. A leader with
-/// an old topology does not know of a node that has just got one.
+/// Returns `true` if `asked` includes every node to which this node may have sent one of the
+/// partition's keys. The check is needed because a leader with an outdated topology may not know of
+/// a node that has just received a key.
 fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("former-holders-not-asked");
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
@@ -291,13 +300,14 @@ async fn call(erasure: &Erasure, node: NodeId, request: &KekRequestV1) -> Option
 }
 
 impl KekRequestV1 {
-    /// The group whose keys it is about.
+    /// Returns the partition whose keys the request is about.
     pub(crate) fn group(&self) -> GroupId {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = self;
         GroupId(*group)
     }
 
-    /// Answers about key-encryption keys. Refuses nodes without a replica of the group.
+    /// Handles a request about key-encryption keys. Requests from nodes without a replica of the
+    /// partition are refused.
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> KekResponseV1 {
         let group = self.group();
         answer(&erasure, group, from, self).await.unwrap_or_else(|why| KekResponseV1::Refused(why.to_string()))
@@ -313,26 +323,26 @@ async fn answer(
     let keys = &erasure.keys.ring_keys;
     let holders = erasure.topology.holders(group);
     if !holders.contains(&from) {
-        return Err(format!("node {from} keeps no replica of partition {group}").into());
+        return Err(format!("node {from} has no replica of partition {group}").into());
     }
     match request {
         KekRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
-            Err("the partition is not wanted here".into())
+            Err("the partition is not assigned to this node".into())
         }
         KekRequestV1::Put { order, key, .. } => {
             keys.put(KeyEncryptionKey { group: group.0, order, key }).await?;
             Ok(KekResponseV1::Kept)
         }
         KekRequestV1::Get { ring, .. } => {
-            let KeyEncryptionKey { order, key, .. } = keys.find(group, ring).ok_or("it is not here")?;
+            let KeyEncryptionKey { order, key, .. } = keys.find(group, ring).ok_or("the key is not on this node")?;
             Ok(KekResponseV1::Key { order, key })
         }
         KekRequestV1::Held { past, least, asked, asks_backup, .. } => {
             if erasure.replicas.backup.is_configured() && !asks_backup {
-                return Err("the backup may have the keys, and the leader has none in its settings".into());
+                return Err("the backup may contain the keys, but the leader has no backup configured".into());
             }
-            // Destroys old keys now, without waiting for the replica's next check. A node without a
-            // replica of the group destroys none.
+            // Destroy the old keys now instead of waiting for the replica's next poll. A node
+            // without a replica of the partition destroys nothing.
             if let Some(replica) = erasure.replicas.partition(group) {
                 destroy(erasure, &replica).await.map_err(|problem| problem.detail)?;
             }
@@ -340,19 +350,19 @@ async fn answer(
                 return Ok(KekResponseV1::Held(Vec::new()));
             }
             if may_index_erased_text(erasure, group, &past) {
-                return Err("text indexes here may still have words of whom was erased".into());
+                return Err("this node's text indexes may still contain text about an erased subject".into());
             }
             let left = keys.promise(group, &past, least).await?;
             if !covers(erasure, group, &asked) {
-                return Err("the partition may have a holder that was not asked".into());
+                return Err("a node that the leader did not query may have the partition's keys".into());
             }
             Ok(KekResponseV1::Held(left))
         }
     }
 }
 
-/// True if this node has text indexes of a group and no up-to-date replica confirms that they are
-/// free of erased words.
+/// Returns `true` if this node's text indexes for the partition may still contain erased text. Only
+/// an up-to-date local replica can confirm that existing indexes are clean.
 fn may_index_erased_text(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     let Some(replica) = erasure.replicas.partition(group) else { return erasure.reader.texts.has_any(group) };
     let has_heard = {
@@ -382,13 +392,16 @@ impl ErasuresRequestV1 {
     }
 }
 
-/// Progress of erasures in a tenant's partitions. `None` for one whose leader does not answer.
+/// Erasure progress in each of a tenant's partitions. The value is `None` if the partition's leader
+/// did not respond.
 pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 
-/// Asks the leaders of all partitions. Returns a function from a tenant's name to its reports.
+/// Queries the erasure progress of all partition leaders. Returns a function that maps a tenant's
+/// name to the reports of that tenant's partitions.
 pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     let view = erasure.rules.view();
-    // Every partition that was open at one of the view's revisions must answer.
+    // Update the topology from the view first, because every partition that was serving at any of
+    // the view's revisions must report.
     view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
     let answers = erasure.rpc.call_all(&ErasuresRequestV1 {}, TIMEOUT).await;
     let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);
@@ -400,8 +413,8 @@ pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     }
 }
 
-/// The latest erasures of the cluster, newest first, or a single one. Contains the progress reported by
-/// the groups' leaders.
+/// Returns the cluster's latest erasures, newest first, or just the erasure with the id `only`.
+/// Each includes the progress that the partition leaders report.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let view = erasure.rules.view();
     let reports_of = reports(&erasure).await;
@@ -418,7 +431,8 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView>
     views
 }
 
-/// Progress of a tenant's end. Nobody can read its records once every group has heard of the end.
+/// Returns the progress of a tenant's deletion. The tenant's records are unreadable once every
+/// partition has applied the deletion.
 fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
     let DeletedTenant { revision, event, last, .. } = ending;
     let mut awaiting = awaited(*revision, reports);
@@ -427,7 +441,7 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
         (false, _) => "pending",
         (true, None) => {
             let group = GroupId::CONTROL.0;
-            let step = "all agents with records to be found".to_owned();
+            let step = "the list of the tenant's agents that have records".to_owned();
             awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
             "erasing"
         }
@@ -469,13 +483,13 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
     }
 }
 
-/// Unfinished parts of an erasure, one for each group in which it is not complete.
+/// Returns the pending step of an erasure for each partition that has not completed it.
 pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<PendingErasureStep> {
     let awaits = |(group, report): (&u32, &Option<GroupErasureV1>)| {
         let step = match report {
-            None => "its leader's answer",
+            None => "a progress report from the leader",
             Some(report) if report.state.is_complete(revision) => return None,
-            Some(report) if report.state.control_rev < revision => "to hear of it",
+            Some(report) if report.state.control_rev < revision => "the erasure to be applied",
             Some(report) if report.in_backup => FORGETTING,
             Some(_) => DESTROYING,
         };
@@ -485,11 +499,12 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Pendi
     reports.iter().filter_map(awaits).collect()
 }
 
-/// True if the group may not have heard of the erasure, so that its data may still be read.
+/// Returns `true` if the partition may not have applied the erasure yet, in which case the data may
+/// still be readable.
 fn is_pending(awaits: &PendingErasureStep) -> bool {
     ![DESTROYING, FORGETTING].contains(&awaits.step.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {
-    Problem::new(Code::Internal, format!("the key-encryption keys: {error}"))
+    Problem::new(Code::Internal, format!("cannot update the key-encryption key store: {error}"))
 }

@@ -1,6 +1,6 @@
-//! Sets, lifts and lists legal holds and retention periods. The ledger enforces them.
+//! Sets, lifts and lists legal holds, and reports retention periods. The ledger enforces both.
 //!
-//! Changes go through [`crate::control::change`].
+//! Changes are committed through [`crate::control::change`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,27 +19,28 @@ use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::view::ControlView;
 use crate::runtime::problem::not_found;
 
-/// Maximum time until this node must have received the change.
+/// Maximum time to wait for this node to receive a committed change.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between two checks.
+/// Polling interval while waiting for this node to receive a committed change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of holds in one answer.
+/// Maximum number of legal holds in one response.
 const VIEWS_MAX: usize = 1_000;
 
-/// Sets a legal hold. A repeat returns the existing one.
+/// Sets a legal hold. Repeating the request returns the existing hold.
 pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
     let tenant = tenant_of(&erasure, &spec.tenant).await?;
     let asked = hold_of(&tenant, spec)?;
     let ack =
         change::submit_change_as(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
-    // A repeat is answered with the current revision, which may have set another hold.
+    // Find the hold by its content instead of its revision. A repeated request is acknowledged with
+    // the current revision, which may belong to a different hold.
     let same = view.legal_holds().range(..=ack.revision).rfind(|(_, (hold, _))| hold.is_same(&asked));
-    let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, and lifted meanwhile");
+    let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, but has since been lifted");
     one(erasure, *same.ok_or_else(gone)?.0).await
 }
 
-/// Lifts a legal hold. A repeat changes nothing.
+/// Lifts a legal hold. Repeating the request has no effect.
 pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
     let ack =
@@ -52,9 +53,9 @@ async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView
     views(erasure, Some(id.0), None).await.pop().ok_or_else(|| not_found("legal hold", id))
 }
 
-/// Legal holds, newest first, optionally only one hold or one tenant. Each lists the groups that
-/// have not applied it yet. A silent group counts as one of them, because its bodies may still
-/// expire.
+/// Returns legal holds, newest first, optionally filtered by hold id or tenant. Each hold lists the
+/// partitions that have not applied it yet. An unreachable partition is listed too, because its
+/// audit bodies may still expire.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
     let view = erasure.rules.view();
     let reports_of = erase::reports(&erasure).await;
@@ -70,7 +71,7 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<Stri
     asked.take(VIEWS_MAX).map(|(id, (hold, end))| view_of(*id, hold, end.as_ref(), awaiting)).collect()
 }
 
-/// Retention periods of a tenant's bodies, and its active legal holds.
+/// Returns the retention periods of a tenant's audit bodies, and the tenant's active legal holds.
 pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<RetentionView, Problem> {
     let view = erasure.rules.view();
     let known = view.tenant(&tenant).ok_or_else(|| erasure.rules.unknown_tenant_error(&tenant))?;
@@ -80,7 +81,8 @@ pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<Retentio
     Ok(RetentionView { tenant, ages, dropped_after_s: grace_ns() / 1_000_000_000, legal_holds })
 }
 
-/// Waits until this node has received a revision, and returns its view.
+/// Waits until this node has received `revision`, and returns its view of the control state. Fails
+/// with `outcome-unknown` after `REVISION_TIMEOUT`.
 pub(crate) async fn wait_for_revision(
     erasure: &Erasure,
     revision: ControlRevision,
@@ -93,7 +95,7 @@ pub(crate) async fn wait_for_revision(
             return Ok(view);
         }
         if clock.now() >= until {
-            let detail = format!("control revision {revision} is on its way to this node; ask for the same again");
+            let detail = format!("this node has not received control revision {revision} yet; repeat the same request");
             return Err(Problem::new(Code::OutcomeUnknown, detail));
         }
         clock.sleep(POLL_INTERVAL).await;

@@ -1,80 +1,85 @@
-//! Messages about key-encryption keys and the progress of erasures.
+//! RPC messages for distributing key-encryption keys and for reporting erasure progress.
 
 use nethical_ledger::subject::ErasureState;
 
 use crate::runtime::message::message;
 
 message! {
-    /// Requests about a group's key-encryption keys.
+    /// A request about a partition's key-encryption keys.
     enum KekRequestV1 {
-        /// Store this key durably. Subjects' keys will be encrypted under it.
+        /// Asks the receiver to store a key durably. The keys of data subjects will be wrapped with
+        /// it.
         Put {
-            /// The group.
+            /// Id of the partition.
             group: u32,
-            /// Order of the key within the group.
+            /// Sequence number of the key within the partition.
             order: u64,
-            /// The key.
+            /// The key material.
             key: [u8; 32],
         },
-        /// Send this key.
+        /// Asks the receiver to return a key.
         Get {
-            /// The group.
+            /// Id of the partition.
             group: u32,
-            /// Number of the key.
+            /// Id of the key-encryption key.
             ring: u64,
         },
-        /// List which of these keys are still stored. A node without any of them promises to accept
-        /// no key older than `least`.
+        /// Asks which of the keys in `past` the receiver still stores. A receiver that stores none
+        /// of them commits to rejecting every key with a sequence number below `least`.
         Held {
-            /// The group.
+            /// Id of the partition.
             group: u32,
-            /// Numbers of the keys.
+            /// Ids of the old key-encryption keys.
             past: Vec<u64>,
-            /// Order of the current key.
+            /// Sequence number of the current key.
             least: u64,
-            /// All nodes that are asked. A node that knows of another holder refuses.
+            /// All nodes that the sender is querying. The receiver refuses the request if it knows
+            /// of another node that may have the keys.
             asked: Vec<u64>,
-            /// True if the sender waits for the backup too. A node with a backup refuses otherwise.
+            /// Whether the sender also waits for the backup to delete the keys. If not, a receiver
+            /// that has a backup configured refuses the request.
             asks_backup: bool,
         },
     }
 
-    /// Answer about key-encryption keys.
+    /// The response to a [`KekRequestV1`].
     enum KekResponseV1 {
-        /// The key is stored durably.
+        /// The key has been stored durably.
         Kept,
-        /// A key with its order.
+        /// The requested key.
         Key {
-            /// Order of the key.
+            /// Sequence number of the key within the partition.
             order: u64,
-            /// The key.
+            /// The key material.
             key: [u8; 32],
         },
-        /// Requested keys that are still stored.
+        /// Ids of the queried keys that the receiver still stores.
         Held(Vec<u64>),
-        /// The key is missing or cannot be stored. Contains the reason.
+        /// The request failed, for example because the key is missing or cannot be stored. Contains
+        /// the reason.
         Refused(String),
     }
 
-    /// Asks for the progress of erasures in the groups that the receiver leads.
+    /// Requests the erasure progress of the partitions that the receiver leads.
     struct ErasuresRequestV1 {}
 
-    /// Progress of erasures in the groups that the node leads.
+    /// The erasure progress of the partitions that the responding node leads.
     struct ErasuresResponseV1 {
-        /// Progress of each group.
+        /// One report per partition.
         pub groups: Vec<GroupErasureV1>,
     }
 }
 
-/// Progress of erasures in one group.
+/// The erasure progress of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct GroupErasureV1 {
-    /// The group.
+    /// Id of the partition.
     pub group: u32,
-    /// Revisions that it has applied, erased and completed.
+    /// The control revisions up to which the partition has applied changes, erased keys and
+    /// completed erasures.
     pub state: ErasureState,
-    /// Nodes that still hold a key-encryption key to be destroyed, or that do not answer.
+    /// Nodes that still store a key-encryption key that must be destroyed, or that did not respond.
     pub awaiting: Vec<u64>,
-    /// True if the backup may still have a key-encryption key to be destroyed.
+    /// Whether the backup may still contain a key-encryption key that must be destroyed.
     pub in_backup: bool,
 }

@@ -1,4 +1,4 @@
-//! Places and lifts holds on single agents, as leader of the agent's group.
+//! Places and lifts holds on single agents. This code runs on the leader of the agent's partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +23,15 @@ use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
 use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader, wrong_partition_error};
 use crate::runtime::rpc::LeaderError;
 
-/// Time limit for an administrative proposal.
+/// Timeout for proposing an administrative command.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl HoldAgentRequestV1 {
-    /// Places or lifts an agent's hold, if this node leads the agent's group.
+    /// Places or lifts a hold on an agent if this node leads the agent's partition.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
         match self.place_or_lift(holds).await {
-            // The group lacks the tenant or the agent's slot, so the sender asks again.
+            // The partition does not have the tenant or the agent's slot. Respond with `NotLeader`
+            // so that the sender retries.
             Err(LeaderError::Problem(problem)) if problem.code == Code::NotReady => Err(LeaderError::NotLeader(None)),
             response => response,
         }
@@ -38,10 +39,11 @@ impl HoldAgentRequestV1 {
 
     async fn place_or_lift(self, holds: Arc<Holds>) -> HoldAgentResponseV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
-            return Err(Problem::new(Code::InvalidChange, "only a hold on one agent goes to its partition").into());
+            return Err(Problem::new(Code::InvalidChange, "a partition accepts only holds on a single agent").into());
         };
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
-        // Only a leader confirmed by a quorum can be sure that nothing is held.
+        // Lifting can fail with `not-held` without writing to the log. Only a leader that a quorum
+        // has confirmed can be sure that the agent has no hold.
         let found = if self.lift {
             confirmed_local_leader(&holds.replicas, group, TIMEOUT).await
         } else {
@@ -50,7 +52,8 @@ impl HoldAgentRequestV1 {
         let (replica, leader_state) = found?;
         let view = holds.rules.view();
         let tenant = view.tenant(&tenant_name).ok_or(LeaderError::NotLeader(None))?;
-        // The order names this view's revision. The group may be from an older one.
+        // The command carries the revision of this view, but `group` may have been computed from an
+        // older view. Check that the partition still owns the agent.
         if !holds.replicas.owns_agent(&leader_state, &tenant.spec, &agent) {
             return Err(LeaderError::NotLeader(None));
         }
@@ -82,8 +85,11 @@ impl HoldAgentRequestV1 {
     }
 }
 
-/// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents
-/// that are not held, and persons whose decision apply would not count.
+/// Rejects requests that would not have the intended effect when applied:
+///
+/// - a hold that could never be lifted, or whose approvers would be ignored;
+/// - a release of an agent that is not under a hold;
+/// - a release by a person whose approval would not count.
 fn check_release(
     leader_state: &LeaderState,
     order: &HoldCommandV1,
@@ -95,19 +101,20 @@ fn check_release(
     if !machine.ledger.owns(order.actor.slot) {
         return Err(wrong_partition_error());
     }
-    // A repeat of an order whose first answer was lost must still return its record.
+    // Let a retry through, because it must return the original record even if the first response
+    // was lost.
     if machine.ledger.is_duplicate_request(order) {
         return Ok(());
     }
     let agent = machine.ledger.agent_view(&order.actor);
     let release = machine.ledger.release_of(&order.actor);
     if !request.lift {
-        // A hold that has lapsed stays in the ledger until the next entry.
+        // An expired hold remains in the ledger until the next entry is applied.
         let has_lapsed = agent.hold.is_some_and(|hold| hold.until_ns != 0 && hold.until_ns <= now_ns);
         return release.filter(|_| !has_lapsed).map_or(Ok(()), |old| check_adopted(old, order));
     }
     if agent.hold.is_none() && agent.status != AgentStatus::Terminated {
-        return Err(Problem::new(Code::NotHeld, format!("{} is not held", request.spec.scope)));
+        return Err(Problem::new(Code::NotHeld, format!("there is no active hold on {}", request.spec.scope)));
     }
     release.map_or(Ok(()), |release| check_approver(release, order, &request.spec.approver))
 }
@@ -116,7 +123,8 @@ fn check_adopted(old: &ReleaseApprovals, order: &HoldCommandV1) -> Result<(), Pr
     if ReleaseApprovals::new(order).is_none_or(|new| old.can_adopt(&new)) {
         return Ok(());
     }
-    let detail = "the agent's hold has other conditions for its release, which stay: place this one without approvers";
+    let detail = "the agent already has a hold with different release conditions, which cannot be changed; \
+                  place this hold without approvers";
     Err(Problem::new(Code::InvalidChange, detail))
 }
 
@@ -125,13 +133,13 @@ fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) 
         return Ok(());
     }
     if release.names.contains(&order.approver) {
-        return Err(forbidden(format!("the tenant created this key, so it is not the {who:?} that the hold names")));
+        return Err(forbidden(format!("this tenant-created API key cannot act as approver {who:?} of this hold")));
     }
     if release.names.is_empty() && release.is_cluster_wide && !order.authority.is_cluster_wide {
-        return Err(forbidden("a cluster-wide credential placed this hold, and only such a one lifts it"));
+        return Err(forbidden("a hold placed with a cluster-wide credential can only be lifted with one"));
     }
     let detail = match who.is_empty() {
-        true => format!("approver is empty: the release needs {} different approvers", release.needed),
+        true => format!("`approver` is required: lifting this hold needs {} different approvers", release.needed),
         false => format!("{who:?} is not among the hold's approvers"),
     };
     Err(Problem::new(Code::InvalidChange, detail))
@@ -158,11 +166,12 @@ async fn held(
             Ok((DecisionId { log, leaf_index: *leaf_index }, missing_in(&leaf)))
         }
         OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant | OutcomeV1::SlotElsewhere => Err(LeaderError::NotLeader(None)),
-        other => Err(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")).into()),
+        other => Err(Problem::new(Code::RequestConflict, format!("unexpected outcome of the hold: {other:?}")).into()),
     }
 }
 
-/// Number of further persons that a release needed, according to an order's record.
+/// Returns the number of additional approvers needed to lift the hold, as recorded in the leaf of a
+/// hold or release.
 fn missing_in(leaf: &LeafV1) -> u8 {
     match &leaf.event {
         LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => hold.missing,

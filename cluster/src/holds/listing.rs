@@ -1,8 +1,8 @@
-//! Lists active holds. Those on agents come from every partition's leader. All others come
-//! from the cluster's rules, with the partitions that enforce them.
+//! Lists active holds. Holds on single agents are collected from the partition leaders. All other
+//! holds come from the control state, and each lists the partitions that do not enforce it yet.
 //!
-//! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
-//! are in the encrypted body of its record.
+//! Listing does not modify any state. For a hold on an agent, the agent's name, the person who
+//! placed the hold and the reason are read from the encrypted body of the hold's audit record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,10 +33,11 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
-/// Time limit for a partition's leader.
+/// Timeout for a call to a partition's leader.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Start of a page: after an order from the cluster's rules, or after one on an agent.
+/// A decoded pagination cursor. A page starts either after a hold in the control state, identified
+/// by its revision, or after a hold on an agent, identified by its audit record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PageStart {
     Revision(u64),
@@ -52,8 +53,8 @@ impl PageStart {
         revision.or_else(|| text.parse().map(Self::Record).ok()).ok_or_else(none)
     }
 
-    /// Record after which the holds on agents continue. It need not be in the log of the agent's
-    /// present partition.
+    /// Returns the id of the audit record after which the listing of holds on agents continues. The
+    /// record may be in the log of a partition that no longer owns the agent.
     fn record(self) -> Option<DecisionId> {
         match self {
             Self::Revision(_) => None,
@@ -62,14 +63,15 @@ impl PageStart {
     }
 }
 
-/// One page of active holds.
+/// Returns one page of active holds.
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let view = holds.rules.view();
     let after = PageStart::parse(query.cursor.as_deref())?;
     let reach = reach_of(&holds, &query)?;
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
-    // Partitions elsewhere name no agent, but they say which holds of the rules they enforce.
+    // Partitions in remote homes must not return agents, because of data residency. They are still
+    // queried to learn which holds from the control state they enforce.
     let remote: Vec<GroupId> = reach.missing(Vec::new()).into_iter().map(GroupId).collect();
     let request = |group, ended_below| {
         let count = if holds.topology.now().is_resident(group, holds.options.node) { limit as u64 + 1 } else { 0 };
@@ -100,8 +102,8 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     Ok(HoldList { holds: page, missing_partitions: reach.missing(silent), remote_homes: reach.elsewhere, cursor })
 }
 
-/// The partitions to ask. Every node lists the holds of the rules, so only a question about one
-/// home is redirected.
+/// Returns the partitions to query. Every node can list the holds in the control state, so only a
+/// query for a specific home is redirected.
 fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<VisiblePartitions, Problem> {
     if query.home.is_some() {
         return holds.replicas.reach(query.tenant.as_deref(), query.home.as_deref());
@@ -110,8 +112,8 @@ fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<VisiblePartitions, Probl
     holds.replicas.residency().reach(tenant.as_ref().map(|tenant| &tenant.spec), None)
 }
 
-/// Orders from the cluster's rules after a revision, with the partitions that have not confirmed
-/// enforcing them.
+/// Returns the holds in the control state that were placed after revision `after`. Each lists the
+/// partitions that have not confirmed that they enforce it.
 fn of_rules(
     holds: &Holds,
     view: &ControlView,
@@ -152,7 +154,8 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> ActiveH
 }
 
 impl HeldAgentsRequestV1 {
-    /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
+    /// Returns the partition's agents that are under a hold. The node must first confirm with a
+    /// quorum that it is the leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
         let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
         let machine = replica.machine.lock();
@@ -173,7 +176,8 @@ impl HeldAgentsRequestV1 {
     }
 }
 
-/// Adds the text of the records to held agents, as far as they can be decrypted.
+/// Builds the API views of holds on agents. Names and reasons are filled in from the audit records
+/// that can be decrypted.
 async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<ActiveHoldView> {
     let records = held.iter().map(|held| record(holds, held.id));
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
@@ -227,12 +231,12 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
     }
 }
 
-/// Lifts all holds of a scope. One change lifts one order, so changes are repeated until
-/// nothing changes any more.
+/// Lifts all holds on a scope. Each control change lifts one hold, so the change is repeated until
+/// it has no further effect. If a hold remains that the caller is not permitted to lift, the reason
+/// is returned as a warning.
 ///
 /// # Errors
-/// `not-held` if there was none.
-/// Returns the reason too if a hold remains that this caller may not lift.
+/// Returns `not-held` if the scope has no hold.
 pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(ControlAck, Option<String>), Problem> {
     let lift = || submit_change_as(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
@@ -241,7 +245,7 @@ pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(
             Ok(next) if next.revision == ack.revision => break,
             Ok(next) => ack = next,
             Err(problem) if problem.code == Code::NotHeld => break,
-            // A remaining hold of the scope cannot be lifted with this request.
+            // The scope has another hold, which this request is not permitted to lift.
             Err(problem) if problem.code == Code::Forbidden => return Ok((ack, Some(problem.detail))),
             Err(problem) if problem.code == Code::InvalidChange => break,
             Err(problem) => return Err(problem),
@@ -250,7 +254,7 @@ pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(
     Ok((ack, None))
 }
 
-/// Adds names of similar held scopes to the problem of a release that lifted nothing.
+/// Extends a `not-held` error with the names of similar scopes that do have a hold.
 pub async fn not_held(holds: Arc<Holds>, scope: &HoldScope, problem: Problem) -> Problem {
     let tenant = scope.tenant().map(str::to_owned);
     let query = HoldQuery { tenant, home: None, cursor: None, limit: Some(HOLDS_PAGE_MAX) };
@@ -269,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_goes_on_behind_the_last_order_of_either_sort() {
+    fn a_page_continues_after_the_last_hold_of_either_kind() {
         assert_eq!(PageStart::parse(None).expect("a beginning").record(), None);
         assert_eq!(PageStart::parse(Some("17")).ok(), Some(PageStart::Revision(17)));
         let behind = PageStart::parse(Some("5.1.40")).expect("a record");

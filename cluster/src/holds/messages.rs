@@ -1,4 +1,5 @@
-//! Messages about holds on agents, and about the decisions that an order matches.
+//! RPC messages for holds on single agents, and for checking whether a hold's scope matches any
+//! past decision.
 
 use nethical_audit::filter::Filter;
 use nethical_ledger::agent::{AgentHold, AgentKey};
@@ -9,66 +10,70 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Places or lifts a hold on an agent.
+    /// Requests that a hold on an agent be placed or lifted.
     struct HoldAgentRequestV1 {
-        /// The order. Its scope is one agent.
+        /// The hold. Its scope must be a single agent.
         pub spec: HoldSpec,
-        /// True to lift the order, false to place it.
+        /// `true` to lift the hold, `false` to place it.
         pub lift: bool,
-        /// Idempotency key.
+        /// Idempotency key of the request.
         pub request_id: String,
-        /// Time contained in the request id.
+        /// Time at which the request was issued, in milliseconds since the Unix epoch.
         pub issued_at_ms: u64,
     }
 
-    /// Asks if any decision matches.
+    /// Asks whether any decision in a partition's audit log matches a filter.
     struct HasActedRequestV1 {
-        /// The group.
+        /// The partition to search.
         pub group: GroupId,
-        /// Filters. One of them must match.
+        /// The filters to search with. A decision needs to match only one of them.
         pub any: Vec<Filter>,
     }
 
-    /// Asks for held agents.
+    /// Requests a page of the agents that are under a hold in a partition.
     struct HeldAgentsRequestV1 {
-        /// Group.
+        /// The partition to query.
         pub group: GroupId,
-        /// Returns only agents whose record is after this one.
+        /// If set, only agents whose hold record comes after this id are returned.
         pub after: Option<DecisionId>,
-        /// Id below which the sender knows all handoffs in the group's home to have ended.
+        /// The sender knows that every handoff in the partition's home with an id below this value
+        /// has ended.
         pub ended_below: u64,
-        /// Returns only agents of this tenant.
+        /// If set, only this tenant's agents are returned.
         pub tenant: Option<KeyedId>,
-        /// Maximum number. With 0, the answer has only the control revision.
+        /// Maximum number of agents to return. With 0, the response contains only the control
+        /// revision.
         pub count: u64,
     }
 
-    /// Held agents of a partition.
+    /// A page of the agents that are under a hold in a partition.
     struct HeldAgentsV1 {
-        /// Control revision that the partition has applied.
+        /// The control revision that the partition has applied.
         pub control_rev: ControlRevision,
-        /// The agents, ordered by the ids of their records.
+        /// The agents, sorted by the ids of their hold records.
         pub held: Vec<HeldAgentV1>,
     }
 
-    /// A held agent.
+    /// An agent that is under a hold.
     struct HeldAgentV1 {
-        /// Id of the record that holds the agent.
+        /// Id of the audit record that placed the hold.
         pub id: DecisionId,
-        /// The agent.
+        /// The agent's slot and keyed ids.
         pub key: AgentKey,
-        /// The hold.
+        /// The hold on the agent.
         pub hold: AgentHold,
-        /// Number of further persons needed for the release.
+        /// Number of additional people who must approve before the hold is lifted.
         pub missing: u8,
     }
 }
 
 leader_responses! {
-    /// Id of the order's audit record, and the number of further persons needed for the release.
+    /// The id of the audit record that the request created, and the number of additional people who
+    /// must approve before the hold is lifted.
     HoldAgentResponseV1 = (DecisionId, u8);
-    /// True if a decision matches, false if none does. `None` if the search is incomplete.
+    /// Whether any decision matches, or `None` if the search could not be completed.
     HasActedResponseV1 = Option<bool>;
-    /// Held agents, confirmed by a quorum.
+    /// The agents under a hold, reported by a leader that has confirmed its leadership with a
+    /// quorum.
     HeldAgentsResponseV1 = HeldAgentsV1;
 }

@@ -1,11 +1,11 @@
-//! Checks that a new hold matches somebody, because a misspelt name must not look like an
-//! active order.
+//! Checks that the scope of a new hold matches at least one past decision. Without this check, a
+//! hold with a misspelt name would look effective while stopping nothing.
 //!
-//! Every decision has a leaf, so the leaders of the partitions search their logs for one in the
-//! order's scope. A single match is enough. The order is refused only if every leader has searched
-//! its whole log without a match. If a partition does not answer, or its log is too long to search
-//! in time, the hold is placed and the answer reports this. An order without matches is harmless;
-//! a refused order might not be.
+//! Every decision has an audit leaf, so the partition leaders search their logs for a leaf within
+//! the hold's scope. One match is enough. The hold is refused only if every leader has searched its
+//! entire log without finding a match. If a partition does not respond, or its log is too long to
+//! search in time, the hold is placed with a warning. A hold that matches nothing is harmless,
+//! whereas wrongly refusing a hold may not be.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,24 +35,26 @@ use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_age
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
 
-/// Maximum wait for partitions that do not answer.
+/// Maximum time to wait for a partition's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for a leader's search.
+/// Maximum time that a leader spends searching its log.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Kind byte of a decision leaf.
+/// The kind byte that identifies a decision leaf.
 const DECISION: u8 = 1;
-/// Maximum number of decisions read to find similar names.
+/// Maximum number of recent decisions that are read to find similar names.
 const READ_MAX: usize = 1_000;
-/// Maximum number of suggested names.
+/// Maximum number of names to suggest.
 const NEAREST_MAX: usize = 3;
-/// Minimum similarity of a suggested name, from 0 to 1.
+/// Minimum Jaro-Winkler similarity of a suggested name, from 0 to 1.
 const ALIKE: f64 = 0.8;
 
-/// Refuses an order that matches nobody, unless it is meant for the future. Returns a notice if the
-/// search was incomplete.
+/// Checks that a hold's scope matches a past decision, unless `allow_unmatched` is set. Returns a
+/// warning if the hold may be placed although no match was found, for example because the search
+/// was incomplete.
 ///
 /// # Errors
-/// `hold-target-not-found`, with the most similar names.
+/// Returns `hold-target-not-found`, with the most similar known names, if the scope matches
+/// nothing.
 pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>, Problem> {
     let HoldSpec { scope, allow_unmatched, .. } = spec;
     if *allow_unmatched || *scope == HoldScope::All {
@@ -60,10 +62,11 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     }
     let tenant = match scope.tenant() {
         Some(name) => Some(tenant_of(holds, name).await?),
-        // The search covers the tenants that this node knows. After a start, it may know none.
+        // The search covers only the tenants that this node knows, and a node that has just started
+        // may not know any.
         None if !sync::catch_up(&holds.control).await => {
-            let why = "this node could not ask the control group for all tenants";
-            return Ok(Some(format!("{}, as far as is known: {why}", never(scope))));
+            let why = "this node could not fetch the list of tenants from the control group";
+            return Ok(Some(format!("{}, but the search was incomplete: {why}", never(scope))));
         }
         None => None,
     };
@@ -72,14 +75,16 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     {
         let known = names(holds, tenant.as_deref(), |action| &action.name).await;
         let is_used = known.iter().any(|name| analysis::names::matches(tool, name));
-        return Ok((!is_used).then(|| format!("{}, as far as the newest decisions tell", never(scope))));
+        return Ok((!is_used).then(|| format!("{}, judging by recent decisions only", never(scope))));
     }
     let partitions = holds.topology.partitions().count();
     let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);
     let groups = match scope {
-        // Agents without a region belong to the region of their leader, which may be on any node.
+        // An action that specifies no region belongs to the region of its partition's leader. Any
+        // node can become the leader, so a region that contains a node is always accepted.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
-        // In a home that has grown, the agent may have acted in another partition before it moved.
+        // If partitions have been added to the home, the agent may have acted in another partition
+        // before it was moved. Search all of the home's partitions in that case.
         HoldScope::Agent { tenant, agent } => {
             let group = group_of_agent(&holds.replicas, tenant, agent)?;
             let topology = holds.topology.now();
@@ -96,23 +101,24 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         MatchResult::Never
             if !sync::catch_up(&holds.control).await || holds.topology.partitions().count() > partitions =>
         {
-            Ok(Some(format!("{}, as far as is known: this node may not have known all partitions", never(scope))))
+            Ok(Some(format!("{}, but the search may have missed some partitions", never(scope))))
         }
         MatchResult::Never => refuse_unmatched(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
             sometimes!(true, "a hold was placed although nobody could say whom it stops");
-            Ok(Some(format!("{}, as far as is known: partitions {groups:?} could not say", never(scope))))
+            Ok(Some(format!("{}, but partitions {groups:?} could not be searched completely", never(scope))))
         }
     }
 }
 
-/// Tenant of an order. If this node does not know it, the node first fetches the newest rules.
+/// Looks up the tenant of a hold. If this node does not know the tenant, it first fetches the
+/// latest control state.
 async fn tenant_of(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Problem> {
     if let Some(tenant) = holds.rules.view().tenant(name) {
         return Ok(tenant.clone());
     }
     if !sync::catch_up(&holds.control).await {
-        let detail = format!("this node knows no tenant `{}`, and cannot ask the control group", name.escape_debug());
+        let detail = format!("tenant `{}` is unknown, and the control group is unreachable", name.escape_debug());
         return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(500));
     }
     let view = holds.rules.view();
@@ -121,7 +127,7 @@ async fn tenant_of(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Proble
     view.tenant(name).cloned().ok_or_else(|| Problem::new(Code::HoldTargetNotFound, none()))
 }
 
-/// Filters for decisions within the scope.
+/// Returns the search filters that select the decisions within `scope`.
 fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Filter> {
     let decision = Filter { kind: Some(DECISION), ..Filter::default() };
     let Some(tenant) = tenant else {
@@ -142,16 +148,16 @@ fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Fil
     }]
 }
 
-/// Combined answer of all partitions.
+/// The combined search result of all partitions.
 #[derive(Debug, PartialEq, Eq)]
 enum MatchResult {
     Seen,
     Never,
-    /// No match was found, but these groups could not search completely.
+    /// No match was found, but the listed partitions could not complete their search.
     Unsure(Vec<u32>),
 }
 
-/// Waits for the first match, or for all answers.
+/// Waits until a partition reports a match or all partitions have responded.
 async fn first_match(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) -> MatchResult {
     let mut unsure = Vec::new();
     while let Some((group, answer)) = asked.next().await {
@@ -171,7 +177,8 @@ async fn query_group(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u
 }
 
 impl HasActedRequestV1 {
-    /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
+    /// Searches the partition's audit log for a matching decision, newest first. The node must
+    /// first confirm with a quorum that it is the leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
         let clock = &*holds.env.clock;
         let until = clock.now() + SCAN_TIMEOUT;
@@ -193,8 +200,9 @@ impl HasActedRequestV1 {
     }
 }
 
-/// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no
-/// known name is similar: it is usually given before the first call. The answer says so.
+/// Handles a hold that matches no past decision, by refusing it and suggesting similar names. As an
+/// exception, a hold on a tool is placed with a warning if no known name is similar, because tools
+/// are usually blocked before their first call.
 async fn refuse_unmatched(
     holds: &Arc<Holds>,
     scope: &HoldScope,
@@ -230,7 +238,8 @@ fn never(scope: &HoldScope) -> String {
     }
 }
 
-/// Names in the newest decisions, as far as their bodies can be decrypted in time.
+/// Collects the names that `part` extracts from the most recent decisions. Bodies that cannot be
+/// decrypted are skipped, and the result is empty on a timeout.
 async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) -> &str) -> BTreeSet<String> {
     let filter = Filter { tenant: tenant.map(|tenant| tenant.id), kind: Some(DECISION), ..Filter::default() };
     let read = async {
@@ -246,7 +255,8 @@ async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) ->
     named.filter(|name| !name.is_empty()).collect()
 }
 
-/// Text with the known names most similar to `name`. Empty if there is none.
+/// Returns a suffix for an error message that lists the known names most similar to `name`, or an
+/// empty string if none is similar.
 pub fn nearest(name: &str, known: impl Iterator<Item = String>) -> String {
     let wanted = name.to_lowercase();
     let alike = known.map(|known| (strsim::jaro_winkler(&wanted, &known.to_lowercase()), known));
@@ -266,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_order_fails_only_where_every_partition_has_looked_and_found_nobody() {
+    async fn a_hold_is_refused_only_if_every_partition_searched_and_found_no_match() {
         let seen = Some(true);
         let never = Some(false);
         let unsure = None;
@@ -276,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_name_finds_the_one_that_was_meant() {
+    fn the_intended_name_is_suggested_for_a_misspelt_name() {
         let known = ["booking-bot", "refund-bot", "eu-west-1", "search_flights", "s-17"];
         for (name, meant) in [
             ("bookingbot", "`booking-bot`"),

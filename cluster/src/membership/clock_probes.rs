@@ -1,5 +1,6 @@
-//! Probes every peer once a second: for its wall clock, its free space, and the round trip to it.
-//! Also passes on an operator's word that the clocks are right.
+//! Probes every peer once per second to read its wall clock, check whether its disk is nearly full
+//! and measure the round-trip time. Also broadcasts an operator's confirmation that the clock is
+//! correct.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +19,12 @@ use crate::membership::messages::{ConfirmClockRequestV1, ConfirmClockResponseV1,
 
 /// Interval between two probes of a peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for a probe. Half of it bounds the error of a peer's clock as known here.
+/// Timeout for a probe. The error in this node's estimate of a peer's clock is at most half of this
+/// value.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Probes all peers at once, and again soon if one did not answer. Runs until the node stops.
+/// Periodically probes all peers concurrently. The interval is shortened while any peer does not
+/// respond. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     loop {
         membership.clock_monitor.record_own_clock(&*membership.env.clock);
@@ -30,13 +33,13 @@ pub async fn run(membership: Arc<Membership>) {
     }
 }
 
-/// Probes all peers once. Returns false if one did not answer.
+/// Probes all peers once. Returns `false` if any peer did not respond.
 pub(super) async fn probe_all(membership: &Membership) -> bool {
     let peers = membership.topology.peers();
     join_all(peers.iter().map(|peer| probe_clock(membership, *peer))).await.into_iter().all(|answered| answered)
 }
 
-/// Probes one peer. Returns false if it did not answer.
+/// Probes one peer. Returns `false` if it did not respond.
 async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let clock = &membership.env.clock;
     let sent = membership.env.clock.now();
@@ -50,7 +53,7 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     true
 }
 
-/// Tells all nodes that an operator has confirmed this node's clock.
+/// Notifies all nodes that an operator has confirmed this node's clock.
 pub(super) async fn confirm(membership: &Membership) -> Confirmed {
     let request = ConfirmClockRequestV1 { wall_ns: membership.env.clock.wall_ns() };
     let (answers, _) = membership.rpc.gather(&request, PROBE_EVERY).await;

@@ -1,5 +1,6 @@
-//! Judges the state of a cluster: one sentence that says if agents are being governed, the reasons,
-//! and the next command. Pure.
+//! Diagnoses the state of a cluster. The result consists of a one-sentence summary of whether
+//! agents are being governed, the supporting details, and the command that the operator should run
+//! next. This module performs no I/O.
 
 use itertools::Itertools;
 
@@ -8,7 +9,7 @@ use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, Level, Node
 use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::MemberState;
 
-/// Judges the status that a node has collected.
+/// Diagnoses the cluster from the status that a node has collected.
 pub fn of(status: &ClusterStatus) -> Diagnosis {
     let seen = Triage::new(status);
     let summary = match (seen.loss(), seen.governed()) {
@@ -24,16 +25,17 @@ pub fn of(status: &ClusterStatus) -> Diagnosis {
     }
 }
 
-/// A status, sorted by what matters.
+/// A cluster status with its unhealthy nodes and groups sorted into categories.
 struct Triage<'a> {
     status: &'a ClusterStatus,
     gone: Vec<&'a NodeStatus>,
     unready: Vec<&'a NodeStatus>,
     /// The partitions that host agents.
     partitions: Vec<&'a PartitionStatus>,
-    /// Those of them that decide nothing.
+    /// The partitions that cannot make decisions.
     standing: Vec<&'a PartitionStatus>,
-    /// The control or the meta group, if it has no leader, or one that waits for the backup.
+    /// The system groups (control and meta) that have no leader, or whose leader is waiting for the
+    /// startup check against the backup.
     headless: Vec<&'a PartitionStatus>,
 }
 
@@ -55,7 +57,8 @@ impl<'a> Triage<'a> {
         self.headless.iter().any(|group| GroupId(group.id) == GroupId::CONTROL)
     }
 
-    /// The beginning of the sentence, if nodes or the control group's leader are missing.
+    /// Returns the first part of the summary, which reports unreachable nodes or a control group
+    /// without a leader. Returns `None` if neither applies.
     fn loss(&self) -> Option<String> {
         match (self.gone.len(), self.status.nodes.len()) {
             (0, _) => self
@@ -63,26 +66,26 @@ impl<'a> Triage<'a> {
                 .iter()
                 .any(|group| GroupId(group.id) == GroupId::CONTROL && group.leader.is_none())
                 .then(|| "The control group has no leader".to_owned()),
-            (1, all) => Some(format!("1 of {all} nodes is gone")),
-            (gone, all) => Some(format!("{gone} of {all} nodes are gone")),
+            (1, all) => Some(format!("1 of {all} nodes is unreachable")),
+            (gone, all) => Some(format!("{gone} of {all} nodes are unreachable")),
         }
     }
 
-    /// The rest of the sentence.
+    /// Returns the main part of the summary, which states whether decisions are being made.
     fn governed(&self) -> String {
         match (self.standing.len(), self.partitions.len()) {
-            (standing, all) if standing == all => "nothing is decided, all agents wait".to_owned(),
-            (1, all) => format!("1 of {all} partitions decides nothing, and its agents wait"),
-            (standing @ 1.., all) => format!("{standing} of {all} partitions decide nothing, and their agents wait"),
+            (standing, all) if standing == all => "no decisions can be made, so all agents must wait".to_owned(),
+            (1, all) => format!("1 of {all} partitions is unavailable; its agents must wait"),
+            (standing @ 1.., all) => format!("{standing} of {all} partitions are unavailable; their agents must wait"),
             (0, _) if self.lacks_control_quorum() => {
-                "within 10 seconds nothing is decided, and all agents wait".to_owned()
+                "within 10 seconds no decisions can be made, and all agents must wait".to_owned()
             }
             (0, _) => format!("all agents are being governed{}", self.margin()),
         }
     }
 
-    /// The end of the sentence about a cluster that decides: the first thing that an operator
-    /// should fix.
+    /// Returns the caveat that ends the summary of a working cluster. It names the first problem
+    /// that an operator should fix, and is empty if there is none.
     fn margin(&self) -> String {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
@@ -93,11 +96,11 @@ impl<'a> Triage<'a> {
             (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),
             _ if single.len() == self.partitions.len() => {
-                ", but there is only 1 copy: if its node fails, agents wait".to_owned()
+                ", but data is not replicated: if a node fails, agents must wait".to_owned()
             }
-            _ if homes.len() == 1 => format!(", but home {} has only 1 copy", homes[0]),
-            _ if homes.len() > 1 => format!(", but {} homes have only 1 copy", homes.len()),
-            _ if spare == Some(0) => ", but if one more node fails, agents wait".to_owned(),
+            _ if homes.len() == 1 => format!(", but home {} is not replicated", homes[0]),
+            _ if homes.len() > 1 => format!(", but {} homes are not replicated", homes.len()),
+            _ if spare == Some(0) => ", but if one more node fails, agents must wait".to_owned(),
             _ => String::new(),
         }
     }
@@ -125,27 +128,27 @@ impl<'a> Triage<'a> {
         let gone = self.gone.iter().map(|node| {
             let NodeStatus { id, region, http, state, unreachable_since_ms, .. } = node;
             let since = unreachable_since_ms.map(|since_ms| rfc3339((since_ms / 1_000).saturating_mul(1_000_000_000)));
-            let since = since.map(|since| format!(": nobody has heard from it since {since}")).unwrap_or_default();
+            let since = since.map(|since| format!(": no node has reached it since {since}")).unwrap_or_default();
             format!(
-                "node {id} ({region}, {http}, {}) does not answer node {}{since}",
+                "node {id} ({region}, {http}, {}) is unreachable from node {}{since}",
                 state.as_str(),
                 self.status.reported_by
             )
         });
         let silent = self.gone.iter().filter(|node| node.presumed_dead).map(|NodeStatus { id, .. }| {
             format!(
-                "node {id} is silent, so other nodes take its replicas where they can; if it never returns, destroy \
-                 its disk and run `nethical node forget {id}`"
+                "node {id} is presumed dead, so its replicas are being moved to other nodes where possible; if it \
+                 will not return, destroy its disk and run `nethical node forget {id}`"
             )
         });
-        let unready = self.unready.iter().map(|node| format!("node {} answers, but is not ready", node.id));
+        let unready = self.unready.iter().map(|node| format!("node {} is reachable but not ready", node.id));
         let state = |node: &&NodeStatus| node.answers() && node.state != MemberState::Up;
         let states = self.status.nodes.iter().filter(state);
         let states = states.map(|node| format!("node {} is {}", node.id, node.state.as_str()));
         let moves = match self.status.moves {
             0 => None,
-            1 => Some("1 partition is on its way to other nodes".to_owned()),
-            moves => Some(format!("{moves} partitions are on their way to other nodes")),
+            1 => Some("1 partition is moving to other nodes".to_owned()),
+            moves => Some(format!("{moves} partitions are moving to other nodes")),
         };
         gone.chain(silent)
             .chain(unready)
@@ -158,7 +161,7 @@ impl<'a> Triage<'a> {
             .collect()
     }
 
-    /// Partitions that do not work, together with others that have the same reason.
+    /// Returns one line for each reason why groups are unavailable, listing the affected groups.
     fn unavailable_partitions(&self) -> Vec<String> {
         let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
         for group in self.headless.iter().chain(&self.standing) {
@@ -175,7 +178,8 @@ impl<'a> Triage<'a> {
         messages.collect()
     }
 
-    /// Says how many partitions have fewer copies than they should, and how to get more.
+    /// Reports how many partitions are under-replicated, and how many nodes must be added if the
+    /// cluster is too small.
     fn under_replicated(&self) -> Option<String> {
         let thin = || {
             self.status.groups.iter().filter(|group| group.reachable_replicas.len() < group.replication_factor as usize)
@@ -188,10 +192,10 @@ impl<'a> Triage<'a> {
         };
         let thin = thin().count();
         let all = self.status.groups.len();
-        Some(format!("{thin} of {all} partitions lack copies: the worst has {fewest} of {copies}{more}"))
+        Some(format!("{thin} of {all} partitions are under-replicated (worst: {fewest} of {copies} replicas){more}"))
     }
 
-    /// The next command, by the most urgent of the details.
+    /// Suggests the command that addresses the most urgent problem.
     fn next(&self) -> Option<String> {
         let status = self.status;
         let unwell = self.unready.first().copied().or_else(|| self.leader_of_standing());
@@ -200,10 +204,11 @@ impl<'a> Triage<'a> {
         let hosts = missing.map(host).dedup().join(", ");
         match unwell {
             _ if !hosts.is_empty() => Some(format!("on {hosts}: nethical node --config CONFIG")),
-            // A dead node that leaves need not come back. Its moves say what they wait for.
+            // An unreachable node that is leaving does not need to be restarted. The node list
+            // shows what its moves are waiting for.
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
-            // An election takes a few seconds.
+            // An election takes a few seconds, so suggest checking the status again.
             None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
             None if status.nodes.len() < status.replication_factor as usize => {
                 Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join".to_owned())
@@ -223,11 +228,12 @@ fn bare(address: &str) -> &str {
     address.trim_start_matches("http://")
 }
 
-/// Returns the machine of a node.
+/// Returns the host name of a node, or a description if its HTTP address is not of the form
+/// `host:port`.
 fn host(node: &NodeStatus) -> String {
     match bare(&node.http).rsplit_once(':') {
         Some((host, _)) => host.to_owned(),
-        None => format!("the machine of node {}", node.id),
+        None => format!("the host of node {}", node.id),
     }
 }
 

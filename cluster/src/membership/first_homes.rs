@@ -1,7 +1,8 @@
-//! Plans the first topology of a cluster, on the leader of the meta group.
+//! Plans the initial topology of a cluster. This runs on the leader of the meta group.
 //!
-//! Each initial member knows the settings of its own region's home only, and its own distances. The
-//! leader asks all of them before any partition exists, so no record is ever outside its residency.
+//! Each initial member knows only the home settings of its own region and its own round-trip times.
+//! The leader collects them from all members before any partition is created, so that no record is
+//! ever stored outside its residency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::membership::round_trips::SAMPLES_MIN;
 use crate::runtime::bootstrap::Refusal;
 use crate::runtime::topology;
 
-/// Time limit for a member's answer, which includes its probes.
+/// Timeout for a member's response, including the time that it takes to probe its peers.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl SettingsRequestV1 {
@@ -33,10 +34,11 @@ impl SettingsRequestV1 {
     }
 }
 
-/// Plans the topology of the bootstrap record. `None` while an initial member does not answer.
+/// Plans the topology for the bootstrap record. Returns `None` if any initial member does not
+/// respond.
 ///
 /// # Errors
-/// The members' settings contradict each other, or cannot be met.
+/// Fails if the members' home settings contradict each other or cannot be satisfied.
 pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Refusal> {
     let initial = topology::of_options(&membership.options);
     let asked = initial.members.iter().map(|member| async {

@@ -1,8 +1,9 @@
-//! Gauges of quorum, copies, lag and moves. They are set at fixed times, so that alerts fire even
-//! if no agent asks for anything.
+//! Gauges for quorum, replication, replica lag and partition moves. They are updated periodically,
+//! so that alerts fire even when there is no traffic.
 //!
-//! Each node counts what it sees. Copies and lag of a group are counted by its leader only, so that
-//! sums over all nodes are right. Every replica counts a missing leader.
+//! Each node reports its own view. Under-replication and lag are reported only by a group's leader,
+//! so that the values can be summed across nodes. A missing leader is reported by every replica of
+//! the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,33 +17,34 @@ use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
 
-/// Groups with a replica on this node that have no leader.
+/// Number of groups that have a replica on this node and no leader.
 pub const WITHOUT_LEADER: &str = "nethical_partitions_without_leader";
-/// Groups led by this node with too few copies on nodes that can be reached.
+/// Number of groups led by this node that have too few voters on reachable nodes.
 pub const UNDER_REPLICATED: &str = "nethical_partitions_under_replicated";
-/// Entries that the slowest replica lacks, of the groups led by this node.
+/// Lag of the slowest replica, in log entries, across the groups led by this node.
 pub const REPLICA_LAG_ENTRIES: &str = "nethical_replica_lag_entries";
-/// Members by state.
+/// Number of cluster members in each state.
 pub const MEMBERS: &str = "nethical_members";
-/// Groups that are on their way to other nodes.
+/// Number of groups that are being moved to other nodes.
 pub const MOVES_IN_PROGRESS: &str = "nethical_partition_moves_in_progress";
-/// Time since this node reached the control group.
+/// Seconds since this node last reached the control group.
 pub const CONTROL_LAST_CONTACT_SECONDS: &str = "nethical_control_last_contact_seconds";
-/// The degradation level as this node sees it, from 0 to 4.
+/// Degradation level of the cluster as seen by this node, from 0 to 4.
 pub const DEGRADATION_LEVEL: &str = "nethical_degradation_level";
 
-/// Memory between two looks.
+/// State that is carried from one gauge update to the next.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Time of the first look.
+    /// Monotonic time of the first update. It stands in for the last contact until the control
+    /// group has been reached.
     since: Option<Duration>,
-    /// Term and last index of each group that this node led at the last look.
+    /// Term and last log index of each group that this node led at the previous update.
     led: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl Health {
-    /// Sets all gauges. Call this every few seconds: a replica is behind if it still lacks what its
-    /// leader had at the call before.
+    /// Updates all gauges. Call this every few seconds, because a replica's lag is measured against
+    /// the log that its leader had at the previous call.
     pub fn publish(&mut self, membership: &Membership) {
         let topology = membership.topology.now();
         let now = membership.env.clock.now();
@@ -92,22 +94,22 @@ impl Health {
     }
 }
 
-/// True if this node's replica of a group knows no leader, or leads and may not decide. Replicas
-/// that the group has left behind do not count.
+/// Returns `true` if the local replica knows of no reachable leader, or is itself the leader but
+/// cannot make decisions. Returns `false` if the group is no longer placed on this node.
 fn is_leaderless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId>) -> bool {
     let is_wanted = membership.topology.placed(group.id()).contains(&membership.options.node);
     let leadership = *group.leadership().borrow();
     let has_no_term =
         || membership.replicas.partition(group.id()).is_some_and(|replica| replica.leader_state().is_none());
-    // Without a majority there is no election, and a replica goes on following a dead leader.
+    // Without a majority, no election succeeds, so a replica keeps following a dead leader.
     let is_gone = |leader: NodeId| leader != membership.options.node && !present.contains(&leader);
     is_wanted
         && (leadership.leader.is_none_or(is_gone)
             || (leadership.here && (!membership.replicas.has_quorum(group) || has_no_term())))
 }
 
-/// Entries up to `last` that the slowest voter on another node lacks. Nodes that cannot be reached
-/// do not count, since their copies are missing altogether.
+/// Returns the number of entries up to index `last` that the slowest remote voter is missing.
+/// Voters on unreachable nodes are ignored, because they count as missing replicas instead.
 fn lag(progress: &Progress, last: u64, own: NodeId, present: &BTreeSet<NodeId>) -> u64 {
     let others = progress.voting.iter().filter(|(_, node)| **node != own && present.contains(node));
     let matched = others.map(|(replica, _)| progress.matched.get(replica).copied().unwrap_or(0));
@@ -119,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_voter_that_can_be_reached_says_how_far_behind_a_group_is() {
+    fn the_lag_of_a_group_is_the_lag_of_its_slowest_reachable_voter() {
         let voting = BTreeMap::from([(11, NodeId(1)), (12, NodeId(2)), (13, NodeId(3))]);
         let matched = BTreeMap::from([(11, 100), (12, 90), (13, 20)]);
         let progress = Progress { voting, matched, ..Progress::default() };
@@ -128,7 +130,7 @@ mod tests {
         };
         assert_eq!(behind(100, &[1, 2, 3]), 80);
         assert_eq!(behind(100, &[1, 2]), 10, "node 3 is away");
-        assert_eq!(behind(85, &[1, 2]), 0, "it has everything of the last look");
+        assert_eq!(behind(85, &[1, 2]), 0, "it has all entries of the previous update");
         assert_eq!(behind(100, &[1]), 0);
     }
 }

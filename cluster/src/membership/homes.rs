@@ -1,7 +1,9 @@
-//! Lists, creates and changes homes, and compares a node's own settings with those of its home.
+//! Lists, creates and updates homes, and compares a node's configuration with the settings of its
+//! region's home.
 //!
-//! A node's settings count once, when its region gets its home. From then on the home is replicated
-//! state, and only an administrator's recorded order changes it.
+//! The home settings in a node's configuration are used only once, when the home for its region is
+//! created. After that, the home is replicated state that only an audited administrative operation
+//! can change.
 
 use std::sync::Arc;
 
@@ -20,21 +22,23 @@ use crate::membership::Membership;
 use crate::membership::placements::{current, present};
 use crate::rules::invalid;
 
-/// All homes, as this node knows them.
+/// Lists all homes in this node's view of the topology.
 pub fn list(membership: &Membership) -> HomeList {
     let present = present(membership);
     HomeList { homes: HomeStatus::all(&as_reached(&membership.topology.now(), |node| present.contains(&node))) }
 }
 
-/// Returns a topology in which exactly the members that do not answer are silent. What it survives
-/// is then true now, and not only once the cluster has given those members up.
+/// Returns a copy of the topology in which exactly the unreachable members are presumed dead.
+///
+/// The survival status computed from the copy reflects an outage immediately, without waiting for
+/// the cluster to declare those members dead.
 pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) -> Topology {
     let mut reached = topology.clone();
     reached.members.iter_mut().for_each(|member| member.presumed_dead = !answers(member.node));
     reached
 }
 
-/// Creates a home. It gets its first partition in the background.
+/// Creates a home. Its first partition is created in the background.
 pub async fn create(membership: Arc<Membership>, by: Arc<Caller>, request: CreateHome) -> Result<HomeStatus, Problem> {
     order(&membership, &by, request.body, Change::HomeCreated).await
 }
@@ -46,7 +50,8 @@ pub async fn change(membership: Arc<Membership>, by: Arc<Caller>, request: Chang
     order(&membership, &by, request.body.applied_to(old), |spec| Change::HomeChanged { before, spec }).await
 }
 
-/// Has the control group check and record a home's settings. Returns the home as it is afterwards.
+/// Submits a home's settings to the control group, which validates and records them. Returns the
+/// status of the home after the change.
 async fn order(
     membership: &Arc<Membership>,
     by: &Caller,
@@ -63,15 +68,17 @@ async fn order(
     Ok(HomeStatus::of(&topology, topology.expect_home(&name).map_err(invalid)?))
 }
 
-/// Settings of the first home in a region, against which the region's nodes compare their own.
+/// Returns the settings of the first home in `region`. The region's nodes compare their
+/// configuration with these settings.
 fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
     topology.homes.iter().map(|home| &home.spec).find(|spec| spec.region == region)
 }
 
-/// Returns the settings that a node which is invited to a region should have for its home.
+/// Returns the home settings that a node invited to `region` should be configured with.
 ///
-/// A region without a home takes after the first home whose residency names it, or else the first
-/// one without a residency. It takes no survival goal, which its first node could not meet.
+/// If the region has no home yet, the settings are copied from the first home whose residency
+/// includes the region, or else from the first home without a residency. The survival goal is not
+/// copied, because the region's first node could not meet it alone.
 pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
     if let Some(recorded) = of_region(topology, region) {
         return recorded.clone();
@@ -82,7 +89,9 @@ pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
 }
 
 impl Membership {
-    /// Says why this node's settings for its region's home are not in force. `None` if they are.
+    /// Returns a warning if the home settings in this node's configuration are not in effect,
+    /// either because they differ from the settings of its region's home or because the region has
+    /// no home.
     pub(super) fn home_warning(&self) -> Option<String> {
         let topology = self.topology.now();
         let is_known = self.topology.is_current() && !topology.homes.is_empty();
@@ -98,18 +107,18 @@ fn warning(topology: &Topology, node: NodeId, configured: &HomeSpec) -> Option<S
     };
     let pairs = settings(configured).into_iter().zip(settings(recorded)).filter(|(own, theirs)| own != theirs);
     let differences: Vec<String> =
-        pairs.map(|((path, own), (_, theirs))| format!("{path} is {own} there, and {theirs} in force")).collect();
+        pairs.map(|((path, own), (_, theirs))| format!("{path} is {own}, but the home uses {theirs}")).collect();
     let name = &recorded.name;
     (!differences.is_empty()).then(|| {
         format!(
-            "the configuration of node {node} differs from home {name}, and has no effect on it: {}. \
+            "the configuration of node {node} differs from home {name} and is ignored: {}. \
              Correct the configuration, or change the home with `nethical cluster home set {name}`",
             differences.join("; ")
         )
     })
 }
 
-/// The settings of a home as text, each with its path in a node's configuration.
+/// Formats the settings of a home as pairs of configuration key and value.
 fn settings(spec: &HomeSpec) -> [(&'static str, String); 4] {
     [
         ("home.survive", spec.survive.map_or("not set", SurvivalGoal::as_str).to_owned()),
@@ -130,7 +139,8 @@ mod tests {
         HomeSpec { residency: vec!["a".to_owned()], ..HomeSpec::of_region("a") }
     }
 
-    /// Returns five nodes in regions of their own. Only `a` and `b` have homes.
+    /// Returns a topology of five nodes, each in a different region. Only the regions `a` and `b`
+    /// have homes.
     fn topology() -> Topology {
         let regions = (1..).zip(["a", "b", "c", "d", "e"]);
         let nodes: Vec<RingNode> = regions.map(|(node, region)| RingNode::in_region(NodeId(node), region)).collect();
@@ -139,22 +149,22 @@ mod tests {
     }
 
     #[test]
-    fn an_edited_setting_is_told_with_the_command_that_would_apply_it() {
+    fn the_warning_for_an_edited_setting_names_the_command_that_applies_it() {
         assert_eq!(warning(&topology(), NodeId(1), &resident()), None);
         let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
-        assert!(told.contains(": home.residency is ANYWHERE there, and a in force. "), "{told}");
+        assert!(told.contains(": home.residency is ANYWHERE, but the home uses a. "), "{told}");
         assert!(told.ends_with("`nethical cluster home set a`"), "{told}");
     }
 
     #[test]
-    fn a_region_without_a_home_is_told_with_the_reason() {
+    fn the_warning_for_a_region_without_a_home_gives_the_reason() {
         let configured = HomeSpec { survive: Some(SurvivalGoal::Zone), ..HomeSpec::of_region("c") };
         let told = warning(&topology(), NodeId(3), &configured).expect("it has no zones");
         assert!(told.starts_with("region c has no home: home c cannot survive the loss of a zone"), "{told}");
     }
 
     #[test]
-    fn a_new_region_takes_after_a_home_whose_residency_names_it() {
+    fn a_new_region_copies_the_settings_of_a_home_whose_residency_includes_it() {
         let mut topology = topology();
         assert_eq!(for_new_node(&topology, "a"), resident());
         topology.homes.reverse();
@@ -165,14 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_does_not_answer_counts_as_lost_at_once() {
+    fn an_unreachable_member_immediately_affects_the_survival_status() {
         let survival = |gone| as_reached(&topology(), |node| node.0 != gone).survival(Some("b")).to_string();
         assert_eq!(survival(0), "survives any one region");
         assert!(survival(2).starts_with("does not survive node"), "{}", survival(2));
     }
 
     #[test]
-    fn groups_want_as_many_copies_as_their_kind_and_their_residency_allow() {
+    fn the_replication_target_depends_on_the_kind_of_group_and_its_residency() {
         assert_eq!([1, 2, 3].map(|group| topology().replication_target(GroupId(group))), [5, 1, 3]);
         let alone = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 3);
         let alone = alone.with_homes(&[resident()], None, Default::default()).expect("a valid home");

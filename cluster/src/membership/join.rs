@@ -1,6 +1,8 @@
-//! Helps replicas to find and join their groups: answers peers that ask about their replica, and
-//! lets a leader add new replicas. They first receive the log without a vote, and report when they
-//! are ready for one.
+//! Handles the RPCs with which a replica finds and joins its Raft group.
+//!
+//! A starting node first asks its peers what they know about its replica. A new replica then asks
+//! the leader to add it. It receives the log as a learner, and reports when it is ready to become a
+//! voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,23 +19,27 @@ use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
 use crate::replicas::leaders::local_control_replica;
 
-/// Time limit for adding a replica. After it, the replica asks again.
+/// Timeout for adding a learner. If it expires, the replica repeats its request.
 const ADD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Replicas that are ready for a vote, as reported to this node as their leader, with the term and
-/// index of the last entry that each had applied then.
+/// Learners that have reported to this node, their leader, that they are ready to become voters.
+/// Each report stores the term and index of the last entry that the learner had applied.
 #[derive(Default)]
 pub struct Ready(Mutex<BTreeMap<GroupId, BTreeMap<u64, TermAndIndex>>>);
 
 type TermAndIndex = (u64, u64);
 
 impl Ready {
-    /// Replicas of a group whose reports still hold, given this leader's status and the last index
-    /// that it has purged.
+    /// Returns the replicas of `group` whose readiness reports are still valid. `leader` is this
+    /// leader's progress, and `purged` is the last index that it has purged.
     ///
-    /// A snapshot voids a report, because the replica must then fetch the audit trail before it.
-    /// Earlier leaders have no newer snapshot for a replica that has applied an entry of this term.
-    /// This leader sends none to a replica that it knows to have all purged entries.
+    /// Installing a snapshot invalidates a report, because the replica must then fetch the audit
+    /// trail up to that snapshot. A report is therefore accepted only if no snapshot can have
+    /// followed it:
+    /// - The replica has applied an entry of the current term, so no earlier leader has a newer
+    ///   snapshot to send.
+    /// - The replica is known to have all purged entries, so this leader does not send a snapshot
+    ///   either.
     pub fn of(&self, group: GroupId, leader: &Progress, purged: u64) -> BTreeSet<u64> {
         let is_matched = |replica: &u64| leader.matched.get(replica).is_some_and(|index| *index >= purged);
         let all = self.0.lock();
@@ -52,31 +58,34 @@ impl Ready {
         }
     }
 
-    /// Forgets the replicas of a group, because all wanted ones vote.
+    /// Discards the readiness reports of a group. Called once all desired replicas are voters.
     pub fn clear(&self, group: GroupId) {
         self.0.lock().remove(&group);
     }
 }
 
 impl HelloRequestV1 {
-    /// Answers a peer with this node's knowledge of the peer's replica.
+    /// Returns what this node knows about the group and about the sender's replica in it.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
         let group = self.group;
         let bootstrap_ready = membership.replicas.is_bootstrap_ready(group);
-        // A replica that is still starting knows no members yet, but its log has them.
+        // A replica that is still starting has not loaded its membership yet, so check the WAL
+        // instead.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
-        // The log of a replica that waits for its repair is in a salvage.
+        // The log of a replica that is waiting for repair is in a salvage file instead of the WAL.
         let has_log = has_log || Salvage::groups(&*membership.env.disk).await.is_ok_and(|all| all.contains(&group));
-        // An added partition that has settled was bootstrapped, even if this node has lost it.
+        // A partition that was added later has been bootstrapped if its placement is settled, even
+        // if this node has lost its replica.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
-        // The cluster log remembers a partition whose only copy is lost.
+        // A checkpoint in the cluster log proves that the partition existed, even if its only
+        // replica is lost.
         let newest = local_control_replica(&membership.replicas)
             .and_then(|control| control.machine.lock().log.newest(membership.topology.now().log(group)));
         let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
         let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
-            // A group that has moved away was bootstrapped. Without this word, a node that lost its
-            // disk would begin its first incarnation again.
+            // A group that has moved to other nodes must have been bootstrapped. If this were not
+            // reported, a node that lost its disk would reuse its first incarnation.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 {
                 bootstrap_ready,
@@ -97,8 +106,8 @@ impl HelloRequestV1 {
 }
 
 impl JoinRequestV2 {
-    /// Adds the asking node's replica, if this node leads the group and the topology wants it
-    /// there.
+    /// Adds the sender's replica as a learner and records whether it is ready to vote. This node
+    /// must lead the group, and the topology must place the group on the sender.
     pub(crate) async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
         let id = self.group;
         let Some(group) = membership.replicas.replica(id) else { return JoinResponseV2::NotLeader(None) };
@@ -107,15 +116,15 @@ impl JoinRequestV2 {
             return JoinResponseV2::NotLeader(leadership.leader.map(|node| node.0));
         }
         if !membership.topology.placed(id).contains(&from) {
-            return JoinResponseV2::Failed(format!("partition {id} is not wanted on node {from}"));
+            return JoinResponseV2::Failed(format!("partition {id} is not assigned to node {from}"));
         }
         if !group.progress().replicas.contains_key(&self.replica) {
-            tracing::info!(partition = %id, node = %from, replica = self.replica, "a new replica gets the log");
+            tracing::info!(partition = %id, node = %from, replica = self.replica, "adding a new replica as a learner");
             let added = timeout(&*membership.env.clock, ADD_TIMEOUT, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => return JoinResponseV2::Failed(fault.0),
-                None => return JoinResponseV2::Failed("no quorum answers".to_owned()),
+                None => return JoinResponseV2::Failed("timed out waiting for a quorum".to_owned()),
             }
         }
         membership.ready.note(&self);
@@ -124,16 +133,16 @@ impl JoinRequestV2 {
 }
 
 impl Membership {
-    /// Describes what this node's replica of a group must still fetch before it can vote: the audit
-    /// trail or the key-encryption key. `None` if it has both.
+    /// Describes what the local replica of `group` must still fetch before it can become a voter:
+    /// the audit trail or the key-encryption key. Returns `None` if it has both.
     pub fn lacks(&self, group: GroupId) -> Option<String> {
         if let Some((stored, wanted)) = self.replicas.audit(group).and_then(|store| store.durable_gap()) {
-            return Some(format!("has {stored} of {wanted} entries of the audit trail"));
+            return Some(format!("has fetched {stored} of {wanted} audit records"));
         }
         let ring =
             self.replicas.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
         let has_key = self.keys.ring_keys.get(group, ring).is_some();
-        (!has_key).then(|| "lacks the partition's key-encryption key".to_owned())
+        (!has_key).then(|| "is missing the partition's key-encryption key".to_owned())
     }
 }
 
@@ -148,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_counts_only_while_no_snapshot_can_have_overtaken_it() {
+    fn a_readiness_report_is_valid_only_if_no_snapshot_can_have_followed_it() {
         let ready = Ready::default();
         let report = JoinRequestV2 { group: GROUP, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
         ready.note(&report);

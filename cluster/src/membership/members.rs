@@ -1,7 +1,8 @@
-//! Lists and changes the members of the cluster.
+//! Lists, invites, drains, removes and replaces cluster members.
 //!
-//! An order that would leave a group without enough replicas is refused before anything moves. The
-//! control group checks it again, so that two orders at once are judged together.
+//! An operation that would leave a group with too few replicas is refused before any replica is
+//! moved. The control group repeats the check, which catches concurrent operations that are safe
+//! individually but not together.
 
 use std::sync::Arc;
 
@@ -18,9 +19,11 @@ use crate::membership::placements::{self, current, present};
 use crate::membership::{Membership, homes};
 use crate::rules::invalid;
 
-/// All members with their shares, and all moves up to the balance.
+/// Lists all members with their replica counts, and all moves that are in progress or still needed
+/// to balance the cluster.
 pub async fn list(membership: Arc<Membership>) -> MemberList {
-    // A move that begins between these two looks is listed twice rather than not at all.
+    // Read the queued moves first, so that a move that starts between the two reads is listed twice
+    // instead of being missed.
     let queued = placements::queued(&membership);
     listed(&membership, [placements::moves(&membership).await, queued].concat())
 }
@@ -50,7 +53,7 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
     }
 }
 
-/// Reserves an id for a new node and lets it join.
+/// Reserves an id for a new node and allows that node to join the cluster.
 pub async fn invite(
     membership: Arc<Membership>,
     by: Arc<Caller>,
@@ -71,8 +74,8 @@ fn is_invited(topology: &Topology, node: NodeId) -> bool {
     topology.member(node).is_some_and(|member| member.state == MemberState::Invited)
 }
 
-/// Carries out an order to a member, or only checks it. A dry run returns the moves that would
-/// follow.
+/// Validates an operation on a member and executes it. A dry run changes nothing and returns the
+/// moves that the operation would cause.
 pub async fn order(
     membership: Arc<Membership>,
     by: Arc<Caller>,
@@ -86,7 +89,7 @@ pub async fn order(
     let ordered = match order {
         MemberOperation::Drain => became(MemberState::Draining),
         MemberOperation::Undrain => became(MemberState::Up),
-        // A node that never joined holds nothing: its invitation ends at once.
+        // A node that never joined has no data, so its invitation can be cancelled immediately.
         MemberOperation::Leave if is_invited(&topology, node) => became(MemberState::Left),
         MemberOperation::Leave => became(MemberState::Leaving),
         MemberOperation::Forget => became(MemberState::Lost),
@@ -102,7 +105,7 @@ pub async fn order(
             placements::check_quorum_without(&membership, node).await?;
         }
         MemberOperation::Forget if is_new && present.contains(&node) => {
-            return Err(invalid(format!("node {node} can be reached, so it is not lost: let it leave")));
+            return Err(invalid(format!("node {node} is still reachable; use `nethical node leave` instead")));
         }
         MemberOperation::Forget if is_new => placements::check_quorum_without(&membership, node).await?,
         MemberOperation::Replace { with } if is_new && !present.contains(&with) => {

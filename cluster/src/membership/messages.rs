@@ -1,4 +1,4 @@
-//! Messages about replicas and members.
+//! RPC messages about replicas and cluster members.
 
 use std::collections::BTreeMap;
 
@@ -7,115 +7,123 @@ use nethical_protocol::topology::home::HomeSpec;
 
 use crate::runtime::message::message;
 
-/// Node → node: read the wall clock. Empty body. The answer has eight bytes, and a ninth one that
-/// is 1 if the node's disk is nearly full.
+/// Message kind of the probe that reads a peer's wall clock. The request body is empty. The
+/// response contains the time in eight bytes, followed by one byte that is 1 if the peer's disk is
+/// nearly full.
 pub const KIND_PROBE: u16 = 52;
 
 message! {
-    /// Says that an operator has confirmed the sender's wall clock.
+    /// Announces that an operator has confirmed that the sender's wall clock is correct.
     struct ConfirmClockRequestV1 {
-        /// That clock, in nanoseconds since 1970.
+        /// The sender's wall clock, in nanoseconds since the Unix epoch.
         pub wall_ns: u64,
     }
 
-    /// Answer to a confirmed clock.
+    /// Response to a clock confirmation.
     struct ConfirmClockResponseV1 {
-        /// The receiver's partitions, if it was waiting for that.
+        /// The partitions with a replica on the receiver. Empty if the receiver was not waiting for
+        /// a confirmation.
         pub partitions: Vec<GroupId>,
     }
 
-    /// Asks a peer for its knowledge of the sender's replica.
+    /// Asks a peer what it knows about the sender's replica of a group.
     struct HelloRequestV1 {
-        /// The group.
+        /// The group that the replica belongs to.
         pub group: GroupId,
-        /// The asking node.
+        /// The node that sends the request.
         pub node: NodeId,
     }
 
-    /// Knowledge of a peer about a replica.
+    /// What a peer knows about a group and about the requesting node's replica.
     #[derive(Default)]
     struct HelloResponseV1 {
-        /// True if the peer has a replica or is ready to bootstrap the group.
+        /// Whether the peer has a replica of the group or is ready to bootstrap it.
         pub bootstrap_ready: bool,
-        /// True if the peer's replica has a membership.
+        /// Whether the peer knows that the group has already been bootstrapped.
         pub bootstrapped: bool,
-        /// Latest replica of the asking node in that membership, including learners.
+        /// The requesting node's newest replica in the peer's view of the Raft membership,
+        /// including learners.
         pub replica: Option<u64>,
-        /// Highest index that the asking node's replica acknowledged to this peer as leader.
+        /// Highest log index that the requesting node's replica acknowledged while this peer was
+        /// the leader.
         pub acknowledged: Option<u64>,
-        /// Replica of the asking node among the voters.
+        /// The requesting node's replica that is a voter, if there is one.
         pub voter: Option<u64>,
-        /// True if the peer leads the group, and a quorum has just confirmed it.
+        /// Whether the peer leads the group and a quorum has just confirmed its leadership.
         pub confirmed: bool,
     }
 
-    /// Asks to add a replica: a new one, or one in place of a lost one of the same node.
+    /// Asks the leader to add the sender's replica, which is either new or replaces a replica that
+    /// the same node has lost.
     struct JoinRequestV2 {
-        /// The group.
+        /// The group to join.
         pub group: GroupId,
         /// Id of the replica.
         pub replica: u64,
-        /// True if the replica has everything that a voter needs besides the group's log.
+        /// Whether the replica has everything that a voter needs apart from the Raft log: the audit
+        /// trail and the key-encryption key.
         pub is_ready: bool,
         /// Last index that the replica has applied.
         pub applied: u64,
-        /// Term of the entry at that index.
+        /// Term of the last applied entry.
         pub applied_term: u64,
     }
 
-    /// Result of asking to add a replica.
+    /// Result of a request to add a replica.
     enum JoinResponseV2 {
-        /// The leader knows the replica. It gets the log, and soon a vote.
+        /// The leader has added the replica. The replica receives the log as a learner and is later
+        /// promoted to a voter.
         Noted,
-        /// Not the leader. Names the node to ask, if known.
+        /// The receiver is not the leader. Contains the leader's node id, if known.
         NotLeader(Option<u64>),
-        /// The attempt failed.
+        /// The replica could not be added, for the given reason.
         Failed(String),
     }
 
-    /// Asks for the state of all replicas of a node.
+    /// Requests the state of all replicas on a node.
     struct ReplicasRequestV1 {}
 
-    /// State of all replicas of a node.
+    /// The state of all replicas on a node.
     struct ReplicasResponseV1 {
-        /// The replicas, also those that are just starting.
+        /// The node's replicas, including replicas that are still starting.
         pub replicas: Vec<ReplicaV1>,
     }
 
     /// State of a replica.
     #[derive(Default)]
     struct ReplicaV1 {
-        /// The group.
+        /// The group that the replica belongs to.
         pub group: GroupId,
-        /// True if this replica is the leader, and a quorum has answered it lately.
+        /// Whether this replica is the leader and has recently had responses from a quorum.
         pub leads: bool,
         /// Current term.
         pub term: u64,
-        /// Nodes of the voters.
+        /// The nodes that host the group's voters.
         pub voters: Vec<NodeId>,
-        /// True while two sets of voters must agree.
+        /// Whether the group is in joint consensus, in which both the old and the new voters must
+        /// agree.
         pub is_joint: bool,
-        /// Nodes whose newest replica lacks many entries of the leader's log, with their number.
-        /// Only the leader knows them.
+        /// Nodes whose newest replica lags far behind the leader, each with the number of missing
+        /// entries. Only the leader fills this in.
         pub behind: Vec<(NodeId, u64)>,
-        /// Reason why the replica has no vote yet. Empty if it has one.
+        /// Why the replica cannot act as a voter yet, for example "is starting". Empty if it can.
         pub waits: String,
     }
 
-    /// Asks for the bootstrap record.
+    /// Requests the bootstrap record.
     struct BootstrapRequestV1 {}
 
-    /// Asks an initial member for what the bootstrap record needs of it.
+    /// Requests the settings that an initial member contributes to the bootstrap record.
     struct SettingsRequestV1 {}
 
-    /// What an initial member contributes to the bootstrap record.
+    /// The settings that an initial member contributes to the bootstrap record.
     struct SettingsResponseV1 {
-        /// Settings of its region's home.
+        /// The settings for the home of the member's region.
         pub home: HomeSpec,
-        /// Milliseconds to the other regions.
+        /// Round-trip time from the member to each other region, in milliseconds.
         pub round_trips_ms: BTreeMap<String, u32>,
     }
 
-    /// Asks if the sender is still a member.
+    /// Requests the receiver's topology, so that the sender can check whether it is still a member.
     struct TopologyRequestV1 {}
 }

@@ -1,7 +1,7 @@
-//! Lists groups with their replicas and moves, and carries out orders to move one by hand.
+//! Lists groups with their replicas and moves, and executes manual partition moves.
 //!
-//! Every node reports its own replicas. A move waits for the first of its steps that a report shows
-//! as incomplete.
+//! Every node reports the state of its own replicas. The progress of a move is derived from these
+//! reports: the move is shown as waiting at the first step that is incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,11 +28,11 @@ use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponse
 use crate::replicas::leaders::group_of_agent;
 use crate::rules::invalid;
 
-/// Time limit for a node's report.
+/// Timeout for a node's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of entries that a healthy replica may lack, because they are on their way.
+/// Number of entries by which a healthy replica may lag, to allow for entries that are in flight.
 const LAG_ENTRIES_MAX: u64 = 64;
-/// Report of a replica that takes no entries.
+/// The state reported by a replica that rejects new entries because its disk is nearly full.
 const FULL: &str = "has a nearly full disk";
 
 impl ReplicasRequestV1 {
@@ -52,7 +52,8 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     let leads = membership.replicas.has_quorum(group);
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
-    // Ids rise with each incarnation, so the newest replica of a node comes last.
+    // Replica ids increase with each incarnation, so the newest replica of each node comes last and
+    // overwrites the others.
     let newest: BTreeMap<NodeId, u64> = replicas.iter().map(|(replica, node)| (*node, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
@@ -65,7 +66,7 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     ReplicaV1 { group: id, leads, term, voters, is_joint, behind: behind.collect(), waits }
 }
 
-/// Reports of all nodes that answered.
+/// The replica reports of all nodes that responded.
 struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
@@ -83,13 +84,17 @@ impl Reports {
         })
     }
 
-    /// The leader's report. Of two, the later term counts.
+    /// Returns the leader's node and report. If several replicas claim to lead, the highest term
+    /// wins.
     fn leader(&self, group: GroupId) -> Option<(NodeId, &ReplicaV1)> {
         self.of(group).filter(|(_, replica)| replica.leads).max_by_key(|(_, replica)| replica.term)
     }
 
-    /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
-    /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
+    /// Checks that a majority of the group's voters would still be working without `node`.
+    ///
+    /// The check uses the actual voters, because a node in the desired placement may not be a voter
+    /// yet or may have lost its disk. Nodes in `drained` do not count as working, because they may
+    /// be stopped at any time.
     fn check_quorum_without(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
         let PartitionView { group, voters, desired_nodes, behind, .. } = self.view(placement, &BTreeSet::new());
         let voters = if voters.is_empty() { desired_nodes } else { voters };
@@ -100,14 +105,14 @@ impl Reports {
                 Some(format!("node {voter} is {} entries behind", lag.entries))
             }
             Some((_, replica)) => Some(format!("node {voter} {}", replica.waits)),
-            None => Some(format!("node {voter} is away")),
+            None => Some(format!("node {voter} is unreachable")),
         };
         let faults: Vec<String> = voters.iter().filter(|voter| **voter != node).filter_map(fault).collect();
         if !voters.contains(&node) || (faults.len() + 1) * 2 < voters.len() {
             return Ok(());
         }
-        let why = if faults.is_empty() { "too few others vote".to_owned() } else { faults.join(", and ") };
-        Err(format!("without node {node}, partition {group} could not decide: {why}"))
+        let why = if faults.is_empty() { "it has too few other voters".to_owned() } else { faults.join(", and ") };
+        Err(format!("without node {node}, partition {group} would lose its quorum: {why}"))
     }
 
     fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> PartitionView {
@@ -131,7 +136,7 @@ impl Reports {
         let (step, waiting_for) = match placement.is_settled {
             true if placement.is_open => (MoveStep::Delete, deletion(placement, present)),
             false if placement.is_open => self.reached(placement, present),
-            true => (MoveStep::Open, "the new partition loads the cluster's rules".to_owned()),
+            true => (MoveStep::Open, "the new partition is loading the control state".to_owned()),
             false => (MoveStep::Open, self.reached(placement, present).1),
         };
         let from = placement.former.clone();
@@ -139,14 +144,15 @@ impl Reports {
         MoveView { group: placement.group, from, to, step, waiting_for }
     }
 
-    /// Step that an unsettled group has reached, and the reason why it is not complete.
+    /// Returns the current step of a move whose placement is not settled yet, and what that step is
+    /// waiting for.
     fn reached(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> (MoveStep, String) {
         let copies = |why: String| (MoveStep::Copy, why);
         if let Some(away) = placement.wanted.iter().find(|node| !present.contains(node)) {
             return copies(format!("node {away} cannot be reached"));
         }
         let Some((_, leader)) = self.leader(placement.group) else {
-            return copies("the partition has no leader that a quorum answers".to_owned());
+            return copies("the partition has no leader with a quorum".to_owned());
         };
         let is_new = |node: &&NodeId| !leader.voters.contains(node);
         for node in placement.wanted.iter().filter(is_new) {
@@ -154,7 +160,7 @@ impl Reports {
                 return copies(format!("node {node} has not started its replica"));
             };
             if replica.waits != FULL && leader.behind.iter().any(|(of, _)| of == node) {
-                return copies(format!("node {node} fetches the log"));
+                return copies(format!("node {node} is fetching the log"));
             }
             if !replica.waits.is_empty() {
                 return copies(format!("node {node} {}", replica.waits));
@@ -162,8 +168,8 @@ impl Reports {
         }
         let is_changing = leader.is_joint || leader.voters.len() != placement.wanted.len();
         match is_changing || placement.wanted.iter().any(|node| is_new(&node)) {
-            true => (MoveStep::Vote, "the leader changes the voters".to_owned()),
-            false => (MoveStep::Confirm, "a quorum confirms the new voters".to_owned()),
+            true => (MoveStep::Vote, "the leader is changing the voters".to_owned()),
+            false => (MoveStep::Confirm, "a quorum must confirm the new voters".to_owned()),
         }
     }
 }
@@ -171,27 +177,28 @@ impl Reports {
 fn deletion(placement: &Placement, present: &BTreeSet<NodeId>) -> String {
     match placement.former.iter().find(|node| !present.contains(node)) {
         Some(away) => {
-            format!("node {away} cannot be reached, and must delete its data; or: nethical node forget {away}")
+            format!("node {away} must delete its data but is unreachable; start it or run: nethical node forget {away}")
         }
-        None => "former nodes delete their data".to_owned(),
+        None => "the previous nodes are deleting their data".to_owned(),
     }
 }
 
-/// Nodes that can be reached, this one included.
+/// Returns the reachable nodes, including this node.
 pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
     membership.env.directory.present().into_iter().chain([membership.options.node]).collect()
 }
 
-/// Newest topology, as confirmed by the control group.
+/// Catches up with the control group and returns the latest topology.
 pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
-    // Orders often follow the death of a node. Two attempts outlast an election.
+    // Operators often change the topology right after a node has died. Two attempts take long
+    // enough for an election to finish.
     match sync::catch_up(&membership.control).await || sync::catch_up(&membership.control).await {
         true => Ok(membership.topology.now()),
-        false => Err(Problem::new(Code::NoQuorum, "the control group cannot be asked").retry_after_ms(500)),
+        false => Err(Problem::new(Code::NoQuorum, "the control group is unreachable").retry_after_ms(500)),
     }
 }
 
-/// Refuses to do without a node that a group needs for its quorum.
+/// Fails if any group needs `node` for its quorum.
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
     let reports = Reports::collect(membership).await;
     let topology = membership.topology.now();
@@ -204,11 +211,11 @@ pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: Nod
         .map_err(invalid)
 }
 
-/// Moves that a change would cause, for a dry run.
+/// Returns the moves that `change` would cause. Used for dry runs.
 pub(super) fn planned(membership: &Membership, topology: &Topology, change: &Change) -> Vec<MoveView> {
     let moves = topology.predict_moves(change, &present(membership), &membership.machine.short()).into_iter();
     moves
-        .filter_map(|(group, to)| Some(plan(topology.placement(group)?, to, "nothing has changed".to_owned())))
+        .filter_map(|(group, to)| Some(plan(topology.placement(group)?, to, "not started (dry run)".to_owned())))
         .collect()
 }
 
@@ -217,7 +224,8 @@ fn plan(before: &Placement, to: Vec<NodeId>, waiting_for: String) -> MoveView {
     MoveView { group: before.group, from, to, step: MoveStep::Planned, waiting_for }
 }
 
-/// Moves and changes of leaders that the balance needs, and that have not begun.
+/// Returns the moves, leader changes and splits that are needed to balance the cluster but have not
+/// started yet.
 pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     let topology = membership.topology.now();
     let present = present(membership);
@@ -229,8 +237,8 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
             (Some(new), _) if !present.contains(new) => format!("node {new} cannot be reached"),
             (Some(new), _) if full.contains(new) => format!("the disk of node {new} is nearly full"),
             (_, Some(away)) if after.wanted.contains(away) => format!("node {away} cannot be reached"),
-            (Some(_), _) => "its turn".to_owned(),
-            (None, _) => "its turn to get another leader".to_owned(),
+            (Some(_), _) => "queued".to_owned(),
+            (None, _) => "queued for a leadership transfer".to_owned(),
         };
         plan(before, after.wanted, waits)
     };
@@ -241,18 +249,19 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     moved.map(queued).chain(splits).collect()
 }
 
-/// Partitions that are still to be added, or to get slots.
+/// Returns the partitions that have yet to be added or to receive slots. `at_rest` is the topology
+/// after rebalancing has converged.
 fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     let slots = |topology: &Topology, group| topology.home_of(group).map_or(0, |home| home.slots_of(group).count());
     let waits = |after: &Placement| match now.placement(after.group) {
-        None => Some(format!("its turn to be added to home {}", after.home)),
+        None => Some(format!("queued to be added to home {}", after.home)),
         Some(before) if !before.is_open || now.handoffs().any(|handoff| handoff.to == before.group) => None,
-        Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| "its turn to get slots".to_owned()),
+        Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| "queued to get slots".to_owned()),
     };
     at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
 }
 
-/// All unfinished moves.
+/// Returns all moves and handoffs that are in progress.
 pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
     let topology = membership.topology.now();
     let moving: Vec<&Placement> = topology.groups.iter().filter(|one| one.is_moving()).collect();
@@ -267,20 +276,20 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
     let waiting_for = format!(
-        "partition {from} hands over up to {} slots; those with open reservations or approvals stay",
+        "partition {from} is handing off up to {} slots; slots with open reservations or approvals are not moved",
         slots.len()
     );
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
 }
 
-/// All groups, or the one of an agent.
+/// Lists all groups, or only the partition of the agent named in `query`.
 pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<PartitionList, Problem> {
     let only = match query {
         PartitionQuery { tenant: None, agent: None } => None,
         PartitionQuery { tenant: Some(tenant), agent: Some(agent) } => {
             Some(group_of_agent(&membership.replicas, &tenant, &agent)?)
         }
-        _ => return Err(Problem::new(Code::MalformedRequest, "an agent is named by `tenant` and `agent` together")),
+        _ => return Err(Problem::new(Code::MalformedRequest, "`tenant` and `agent` must be given together")),
     };
     let reports = Reports::collect(&membership).await;
     let topology = membership.topology.now();
@@ -290,7 +299,8 @@ pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<
     Ok(PartitionList { epoch: topology.epoch, groups })
 }
 
-/// Carries out an order to a group, or only checks it. Returns the group as it is afterwards.
+/// Validates an operation on a group and, unless `dry_run` is set, executes it. Returns the
+/// resulting state of the group.
 pub async fn order(
     membership: Arc<Membership>,
     by: Arc<Caller>,
@@ -326,16 +336,17 @@ pub async fn order(
     Ok(reports.view(topology.placement(group).unwrap_or(placement), &present))
 }
 
-/// Nodes to which a group returns if its move ends: those whose replicas vote now.
+/// Returns the nodes that a group is placed on if its move is cancelled, which are the nodes of its
+/// current voters.
 fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<Vec<NodeId>, String> {
     let group = placement.group;
     if placement.is_settled {
         return Err(format!("partition {group} is not moving"));
     }
-    let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader that a quorum answers"))?;
+    let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader with a quorum"))?;
     let voters = &leader.voters;
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
-        return Err(format!("partition {group} has just changed its voters: wait, and move it back if you must"));
+        return Err(format!("partition {group} has already changed its voters; wait for the move, then move it back"));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
     wanted.extend(voters.iter().filter(|node| !placement.wanted.contains(node)));
@@ -379,15 +390,15 @@ mod tests {
         };
         let behind = ReplicaV1 { behind: vec![(NodeId(4), 900)], ..old.clone() };
         let joint = ReplicaV1 { is_joint: true, ..replica(true, &[1, 2, 3, 4], "") };
-        let fetches = replica(false, &[], "has 3 of 9 entries of the audit trail");
+        let fetches = replica(false, &[], "has fetched 3 of 9 audit records");
         for (reports_given, step, words) in [
-            (with(replica(false, &[1, 2, 3], ""), None), MoveStep::Copy, "no leader that a quorum answers"),
+            (with(replica(false, &[1, 2, 3], ""), None), MoveStep::Copy, "no leader with a quorum"),
             (with(old.clone(), None), MoveStep::Copy, "node 4 has not started its replica"),
-            (with(behind, Some(fetches.clone())), MoveStep::Copy, "node 4 fetches the log"),
-            (with(old.clone(), Some(fetches)), MoveStep::Copy, "node 4 has 3 of 9 entries of the audit trail"),
-            (with(old, Some(replica(false, &[], ""))), MoveStep::Vote, "changes the voters"),
-            (with(joint, Some(replica(false, &[], ""))), MoveStep::Vote, "changes the voters"),
-            (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirms the new voters"),
+            (with(behind, Some(fetches.clone())), MoveStep::Copy, "node 4 is fetching the log"),
+            (with(old.clone(), Some(fetches)), MoveStep::Copy, "node 4 has fetched 3 of 9 audit records"),
+            (with(old, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the voters"),
+            (with(joint, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the voters"),
+            (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirm the new voters"),
         ] {
             let view = reports_given.open_move(&moving, &all);
             assert!(view.step == step && view.waiting_for.contains(words), "{view:?} instead of {words}");
@@ -398,9 +409,10 @@ mod tests {
         assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
     }
 
-    /// A copy on a dead node may never be deleted, so nobody waits for that move.
+    /// A replica on a dead node may never be deleted, so a split must not depend on that move
+    /// finishing.
     #[test]
-    fn a_partition_is_queued_until_it_has_its_slots_whatever_else_it_waits_for() {
+    fn a_partition_stays_queued_until_it_has_its_slots_even_while_it_is_moving() {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "a"));
         let first = Topology::initial(&nodes, 3).with_homes(&[HomeSpec::of_region("a")], Some(2), BTreeMap::new());
         let mut now = first.expect("a valid home");
@@ -410,20 +422,20 @@ mod tests {
         let at_rest = now.clone().at_rest(&all, &BTreeSet::new());
         let waits =
             |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waiting_for).collect::<Vec<_>>();
-        assert_eq!(waits(&now), ["its turn to be added to home a"]);
+        assert_eq!(waits(&now), ["queued to be added to home a"]);
         now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });
-        assert_eq!(waits(&now), ["its turn to get slots"]);
+        assert_eq!(waits(&now), ["queued to get slots"]);
         assert!(waits(&at_rest).is_empty());
     }
 
     #[test]
-    fn a_node_is_spared_only_if_the_other_voters_work() {
+    fn a_node_can_be_taken_out_only_if_the_other_voters_are_working() {
         let voter = |node, waits| (node, replica(node == 1, &[1, 2, 3], waits));
         let moving = placement(&[1, 2, 4], &[3], false);
         let spared = |reports_given, node| reports(reports_given).check_quorum_without(&moving, NodeId(node), &[]);
         assert_eq!(spared(vec![voter(1, ""), voter(3, "")], 2), Ok(()));
         assert_eq!(spared(vec![voter(1, "")], 4), Ok(()), "it has no vote yet");
-        assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is away"));
+        assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is unreachable"));
         assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
         assert!(spared(vec![], 2).is_err());
         let second = reports(vec![voter(1, ""), voter(3, "")]).check_quorum_without(&moving, NodeId(2), &[NodeId(3)]);
@@ -433,12 +445,12 @@ mod tests {
     }
 
     #[test]
-    fn a_group_returns_to_those_that_vote_while_they_do() {
+    fn a_move_can_be_cancelled_until_the_voters_change() {
         let moving = placement(&[4, 2, 1], &[3], false);
         let voting = |voters: &[u64]| (NodeId(1), replica(true, voters, ""));
         let back = |(node, leader): &(NodeId, ReplicaV1)| back(&moving, Some((*node, leader)));
         assert_eq!(back(&voting(&[1, 2, 3])), Ok([2, 1, 3].map(NodeId).to_vec()), "the preferred leader stays first");
-        assert!(back(&voting(&[1, 2, 4])).expect_err("too late").contains("just changed its voters"));
+        assert!(back(&voting(&[1, 2, 4])).expect_err("too late").contains("already changed its voters"));
         assert!(super::back(&placement(&[1, 2, 4], &[3], true), None).expect_err("at rest").contains("not moving"));
     }
 }

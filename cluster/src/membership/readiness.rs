@@ -1,5 +1,5 @@
-//! Readiness checks of a node. They measure progress, not role: a node that applies nothing is not
-//! ready (ARCHITECTURE 19).
+//! Readiness checks of a node. They test whether the node makes progress, regardless of whether it
+//! is a leader or a follower. A node that does not apply log entries is not ready.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::membership::Membership;
 use crate::runtime::bootstrap::Refusal;
 
 impl Membership {
-    /// Named readiness checks. They measure progress, not role: a node that applies nothing is not
-    /// ready.
+    /// Runs all readiness checks and returns their results by name. The checks test progress, not
+    /// Raft role, so a node that does not apply log entries is not ready.
     pub fn ready(&self) -> Vec<ReadyCheck> {
         let check = |name: &str, result: Result<String, String>| ReadyCheck {
             name: name.to_owned(),
@@ -21,7 +21,7 @@ impl Membership {
             detail: result.unwrap_or_else(|why| why),
         };
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
-        let fits = || Ok(self.home_warning().unwrap_or_else(|| "fits the cluster".to_owned()));
+        let fits = || Ok(self.home_warning().unwrap_or_else(|| "matches the cluster".to_owned()));
         let admits = self.rules.view_for_admission();
         let mut checks = vec![
             check("configuration", refusal.map_or_else(fits, Err)),
@@ -36,18 +36,19 @@ impl Membership {
             check("segment-writer", self.check_segment_writer()),
         ];
         if self.replicas.backup.is_configured() || self.replicas.backup.witness_refusal.get().is_some() {
-            let cleared = || Ok("stops no replica here".to_owned());
+            let cleared = || Ok("is not blocking any replica on this node".to_owned());
             let counts = |group: GroupId| group == GroupId::META || self.topology.is_stable_on_node(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
         }
-        // Connections outlive a certificate. A node that still decides stays ready.
+        // Established connections keep working after the certificate expires, so the certificate
+        // check fails only if another check fails too.
         let certificate = self.machine.check_certificate(self.env.clock.wall_ns());
         let decides = checks.iter().all(|check| check.ok);
         checks.insert(0, check("certificate", if decides { certificate.or_else(Ok) } else { certificate }));
         checks
     }
 
-    /// Fails until this node knows its cluster, and the cluster counts it as a member.
+    /// Fails until this node has the bootstrap record and has joined the cluster as a member.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
         let peers = self.topology.peers();
@@ -56,31 +57,34 @@ impl Membership {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
-                Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] accepts this one. If \
-                    they say that it is not a member, its invitation has ended or is another cluster's, for example a \
-                    rehearsal's. If they have left, list the present members there, and set cluster.joined"
+                Err("this node has no bootstrap record yet, and no node in [[peers]] accepts its connections. If the \
+                     peers report that it is not a member, its invitation has expired or belongs to another cluster, \
+                     such as a test cluster. If the peers have left the cluster, list the current members in \
+                     [[peers]] and set cluster.joined"
                     .to_owned())
             }
             None => Err(match peers.iter().find(|peer| !present.contains(peer)) {
                 Some(absent) => format!(
-                    "the cluster's bootstrap record is not known yet, and node {absent} does not answer: the first \
-                     start of a cluster waits for all of its nodes"
+                    "this node has no bootstrap record yet, and node {absent} is unreachable: all initial nodes must \
+                     be running when a cluster first starts"
                 ),
-                None => "the cluster's bootstrap record is not known yet".to_owned(),
+                None => "this node has no bootstrap record yet".to_owned(),
             }),
         }
     }
 
-    /// Says why this node cannot begin to lead, if it knows too few clocks.
+    /// Explains why this node cannot start leading if it has too few clock readings from its peers.
+    /// Returns `None` if it has enough.
     pub(super) fn missing_clocks(&self) -> Option<String> {
         self.clock_monitor.missing_quorum(&*self.env.clock, self.topology.size())
     }
 
-    /// Passes with too few known clocks, because leaders that have begun go on deciding.
+    /// Checks this node's clock against its peers. Having too few clock readings does not fail the
+    /// check, because established leaders keep making decisions without them.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
         self.clock_monitor.check_gap(&*self.env.clock, self.topology.size()).map_err(|problem| problem.detail)?;
-        Ok(self.missing_clocks().unwrap_or_else(|| "agrees with the others".to_owned()))
+        Ok(self.missing_clocks().unwrap_or_else(|| "agrees with the other nodes".to_owned()))
     }
 
     fn settled_partitions(&self) -> Vec<Arc<PartitionReplica>> {
@@ -114,34 +118,35 @@ impl Membership {
         let stopped = self.settled_partitions().into_iter().find(|replica| !replica.group.is_running());
         match stopped {
             Some(replica) => Err(format!("partition {} has stopped", replica.group.id())),
-            None => Ok(format!("{} partition replicas run", self.replicas.partitions.read().len())),
+            None => Ok(format!("{} partition replicas are running", self.replicas.partitions.read().len())),
         }
     }
 
     fn check_leaders(&self) -> Result<String, String> {
         match self.settled_partitions().iter().find(|replica| !replica.has_leader()) {
-            Some(replica) => Err(format!("partition {} has no leader that may decide", replica.group.id())),
-            None => Ok("every partition here has one".to_owned()),
+            Some(replica) => Err(format!("partition {} has no leader that can make decisions", replica.group.id())),
+            None => Ok("every partition on this node has a leader".to_owned()),
         }
     }
 
     fn check_policy(&self) -> Result<String, String> {
         let lacks = |replica: &Arc<PartitionReplica>| replica.machine.lock().ledger.policy().is_none();
         match self.settled_partitions().iter().find(|replica| lacks(replica)) {
-            Some(replica) => Err(format!("no policy is in force in partition {} yet", replica.group.id())),
+            Some(replica) => Err(format!("partition {} has no active policy yet", replica.group.id())),
             None => match self.rules.view().policy() {
-                Some((revision, _)) => Ok(format!("revision {revision} is in force")),
+                Some((revision, _)) => Ok(format!("revision {revision} is active")),
                 None => Err("this node has no policy bundle yet".to_owned()),
             },
         }
     }
 
-    /// Waits for the cluster's first key only, so that a new cluster gives receipts once it is
-    /// ready. A node has tried to fetch the seed by then. Later keys never make it unready.
+    /// Fails until this node knows the cluster's first signing key, so that a new cluster can issue
+    /// receipts as soon as it is ready. By then, the node has also tried to fetch the key's seed.
+    /// Later key rotations do not affect readiness.
     fn check_signing_key(&self) -> Result<String, String> {
         match self.signer.seeds.has_published() {
             true => Ok("is known".to_owned()),
-            false => Err("this node has not heard of the cluster's first signing key yet".to_owned()),
+            false => Err("this node has not received the cluster's first signing key yet".to_owned()),
         }
     }
 
@@ -149,17 +154,17 @@ impl Membership {
         let lags = |replica: &Arc<PartitionReplica>| replica.machine.lock().trail().is_lagging();
         match self.replicas.partitions().iter().find(|replica| lags(replica)) {
             Some(replica) => Err(format!("the segment writer of partition {} is behind", replica.group.id())),
-            None => Ok("keeps up".to_owned()),
+            None => Ok("is keeping up".to_owned()),
         }
     }
 
-    /// Describes the services outside the cluster that fail for this node.
+    /// Describes the external services that are currently failing for this node.
     pub fn outages(&self) -> Vec<String> {
-        let backup = self.replicas.backup.problem().map(|why| format!("the backup is not kept up to date: {why}"));
+        let backup = self.replicas.backup.problem().map(|why| format!("the backup is not being updated: {why}"));
         backup.into_iter().chain(self.machine.outages(self.env.clock.now())).collect()
     }
 
-    /// True if all checks pass.
+    /// Returns `true` if all readiness checks pass.
     pub fn is_ready(&self) -> bool {
         self.ready().iter().all(|check| check.ok)
     }

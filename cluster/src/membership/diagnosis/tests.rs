@@ -1,11 +1,12 @@
-//! Tests the sentence, the next command and the condition for clusters in many states.
+//! Tests the summary, the suggested command and the condition for clusters in various states.
 
 use Condition::*;
 
 use super::*;
 
-/// Returns a cluster whose partitions have three voters each, or one if there are fewer nodes.
-/// Nodes in `gone` do not answer; a partition decides if a majority of its voters does.
+/// Returns the status of a cluster whose groups have three voters each, or one voter if there are
+/// fewer than three nodes. The nodes in `gone` are unreachable. A group has a leader if a majority
+/// of its voters is reachable.
 fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     let voters = if nodes < 3 { 1 } else { 3 };
     let group = |id: u32| {
@@ -40,7 +41,7 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     ClusterStatus { reported_by: 1, replication_factor: 3, nodes, groups, ..ClusterStatus::default() }
 }
 
-/// Checks sentence, next command and condition.
+/// Asserts the summary, the suggested command and the condition, and returns the details.
 #[track_caller]
 fn expect(status: &ClusterStatus, summary: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
     let diagnosis = of(status);
@@ -52,40 +53,41 @@ fn expect(status: &ClusterStatus, summary: &str, next: Option<&str>, condition: 
 }
 
 #[test]
-fn a_cluster_that_is_well_needs_no_command() {
+fn a_healthy_cluster_has_no_suggested_command() {
     let details = expect(&cluster(3, 12, &[]), "All agents are being governed", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
 
 #[test]
-fn one_of_three_may_be_gone() {
-    let expected = "1 of 3 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
+fn a_cluster_of_three_tolerates_one_unreachable_node() {
+    let expected =
+        "1 of 3 nodes is unreachable: all agents are being governed, but if one more node fails, agents must wait";
     let details =
         expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
-    let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
+    let node = "node 3 (eu-west-1, n3.example.org:8000, up) is unreachable from node 1: no node has reached it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(details, [node, "14 of 14 partitions lack copies: the worst has 2 of 3"]);
+    assert_eq!(details, [node, "14 of 14 partitions are under-replicated (worst: 2 of 3 replicas)"]);
 }
 
 #[test]
-fn without_two_of_three_all_agents_wait() {
-    let expected = "2 of 3 nodes are gone: nothing is decided, all agents wait";
+fn losing_two_of_three_nodes_makes_all_partitions_unavailable() {
+    let expected = "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait";
     let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
     let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), Unavailable);
     assert_eq!(details[2], "partitions 0 1 2 3: no leader");
 }
 
 #[test]
-fn without_two_of_five_some_agents_wait() {
+fn losing_two_of_five_nodes_makes_some_partitions_unavailable() {
     // Partitions 0 and 5 are on nodes 1, 2 and 3, partitions 1 and 6 on nodes 2, 3 and 4, and so
     // on.
-    let expected = "2 of 5 nodes are gone: 2 of 5 partitions decide nothing, and their agents wait";
+    let expected = "2 of 5 nodes are unreachable: 2 of 5 partitions are unavailable; their agents must wait";
     let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
     expect(&cluster(5, 5, &[4, 5]), expected, Some(next), PartlyUnavailable);
 }
 
 #[test]
-fn without_the_control_groups_majority_everything_stops_soon() {
+fn losing_the_control_quorum_soon_stops_all_decisions() {
     // The control group is on nodes 2, 3 and 4.
     let mut status = cluster(5, 1, &[3, 4]);
     let voters = vec![5, 1, 2];
@@ -99,99 +101,106 @@ fn without_the_control_groups_majority_everything_stops_soon() {
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
     expect(
         &status,
-        "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait",
+        "2 of 5 nodes are unreachable: within 10 seconds no decisions can be made, and all agents must wait",
         next,
         Unavailable,
     );
     status.groups[2].unavailable_reason = Some("the control group has not been reached for too long".into());
-    let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, Unavailable);
+    let details = expect(
+        &status,
+        "2 of 5 nodes are unreachable: no decisions can be made, so all agents must wait",
+        next,
+        Unavailable,
+    );
     assert!(details.contains(&"partition 2: the control group has not been reached for too long".to_owned()));
 }
 
 #[test]
-fn a_group_without_a_leader_is_told_though_all_nodes_answer() {
+fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
     let mut status = cluster(3, 12, &[]);
     status.groups[4].leader = None;
     let details = expect(
         &status,
-        "1 of 12 partitions decides nothing, and its agents wait",
+        "1 of 12 partitions is unavailable; its agents must wait",
         Some("nethical status"),
         PartlyUnavailable,
     );
     assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;
-    let expected = "The control group has no leader: within 10 seconds nothing is decided, and all agents wait";
+    let expected =
+        "The control group has no leader: within 10 seconds no decisions can be made, and all agents must wait";
     expect(&status, expected, Some("nethical status"), Unavailable);
 }
 
 #[test]
-fn one_node_has_one_copy_and_is_told_how_to_get_three() {
-    let expected = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
+fn an_unreplicated_cluster_reports_how_many_nodes_to_add() {
+    let expected = "All agents are being governed, but data is not replicated: if a node fails, agents must wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
     let details = expect(&cluster(1, 12, &[]), expected, next, Healthy);
-    assert_eq!(details, ["14 of 14 partitions lack copies: the worst has 1 of 3; add 2 nodes"]);
+    assert_eq!(details, ["14 of 14 partitions are under-replicated (worst: 1 of 3 replicas); add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), expected, next, Healthy);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
 
 #[test]
-fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
+fn a_home_confined_to_one_node_by_residency_is_reported_but_not_under_replicated() {
     let mut status = cluster(3, 3, &[]);
     let confined = &mut status.groups[3];
     confined.home = "ca".into();
     confined.replication_factor = 1;
     confined.replicas = vec![1];
     confined.reachable_replicas = vec![1];
-    let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, Healthy);
+    let details = expect(&status, "All agents are being governed, but home ca is not replicated", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
 
 #[test]
-fn a_control_group_of_five_lacks_copies_with_four() {
+fn a_control_group_with_four_of_five_replicas_is_under_replicated() {
     let mut status = cluster(5, 1, &[5]);
     let control = &mut status.groups[1];
     control.replication_factor = 5;
     control.replicas = vec![1, 2, 3, 4, 5];
     control.reachable_replicas = vec![1, 2, 3, 4];
     status.groups.truncate(2);
-    assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: the worst has 4 of 5");
+    assert_eq!(of(&status).details[1], "1 of 2 partitions are under-replicated (worst: 4 of 5 replicas)");
 }
 
 #[test]
-fn a_silent_node_and_the_warnings_of_nodes_are_told() {
+fn the_details_include_nodes_presumed_dead_and_node_warnings() {
     let mut status = cluster(4, 1, &[4]);
     status.nodes[3].presumed_dead = true;
     status.warnings.push("region b has no home yet".into());
     let details = of(&status).details;
-    assert!(details[1].starts_with("node 4 is silent") && details[1].contains("node forget 4"), "{details:?}");
+    assert!(details[1].starts_with("node 4 is presumed dead") && details[1].contains("node forget 4"), "{details:?}");
     assert_eq!(details.last(), status.warnings.last());
 }
 
 #[test]
-fn a_node_that_drains_and_moves_under_way_are_no_fault() {
+fn a_cluster_stays_healthy_during_drains_and_moves() {
     let mut status = cluster(3, 12, &[]);
     status.nodes[1].state = MemberState::Draining;
     let details = expect(&status, "All agents are being governed", Some("nethical node undrain 2"), Healthy);
     assert_eq!(details, ["node 2 is draining"]);
     status.moves = 3;
     let details = expect(&status, "All agents are being governed", Some("nethical node list"), Healthy);
-    assert_eq!(details, ["node 2 is draining", "3 partitions are on their way to other nodes"]);
+    assert_eq!(details, ["node 2 is draining", "3 partitions are moving to other nodes"]);
 }
 
 #[test]
-fn a_dead_node_that_leaves_is_not_to_be_started() {
+fn restarting_is_not_suggested_for_a_dead_node_that_is_leaving() {
     let mut status = cluster(4, 4, &[4]);
     status.nodes[3].state = MemberState::Leaving;
-    let expected = "1 of 4 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
+    let expected =
+        "1 of 4 nodes is unreachable: all agents are being governed, but if one more node fails, agents must wait";
     expect(&status, expected, Some("nethical node list"), Degraded);
 }
 
 #[test]
-fn a_node_that_is_not_ready_is_asked_why() {
+fn the_readiness_endpoint_is_suggested_for_a_node_that_is_not_ready() {
     let mut status = cluster(3, 12, &[]);
     status.nodes[2].ready = false;
     let next = Some("curl 'http://n3.example.org:8000/readyz?verbose'");
     let details = expect(&status, "All agents are being governed, but node 3 is not ready", next, Degraded);
-    assert_eq!(details, ["node 3 answers, but is not ready"]);
+    assert_eq!(details, ["node 3 is reachable but not ready"]);
 }
