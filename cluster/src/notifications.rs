@@ -1,11 +1,13 @@
-//! Tells people and programs of events, through channels.
+//! Delivers notifications about events to channels (webhooks, Slack and email).
 //!
-//! The audit trail is the queue. The leader of each partition finds the events in its log ([`feed`]),
-//! writes them out ([`event`]), hands them to the channel's receiver ([`dispatch`]), and then moves
-//! the channel's replicated cursor. A new leader goes on from there, so an event arrives at least
-//! once, and always under the same id. Events that no leaf records yet become leaves first
-//! ([`notices`]). Only the state of the cluster is sent without the log ([`health`]). No decision waits
-//! for any of this.
+//! The audit trail serves as the delivery queue. The leader of each partition finds the events in
+//! its audit log ([`feed`]), formats them ([`event`]), sends them to each channel ([`dispatch`]),
+//! and then advances the channel's replicated cursor. A new leader resumes from that cursor, so
+//! every event is delivered at least once, and always with the same id.
+//!
+//! Events that have no audit record of their own, such as budget warnings, are first written to the
+//! audit log ([`notices`]). Only cluster health events bypass the log ([`health`]). Decisions never
+//! wait for notifications.
 
 use std::sync::Arc;
 
@@ -52,11 +54,12 @@ pub struct Notifications {
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
     pub quota: Arc<Quota>,
-    /// Limits the rate of calls to each webhook. All partitions that this node leads share it.
+    /// Rate limiter for the requests to each webhook, keyed by channel id. It is shared by all
+    /// partitions that this node leads.
     pub webhook_limiter: RateLimiter<ControlRevision>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for channels.
 pub fn register(notifications: &Arc<Notifications>, handlers: &mut Handlers) {
     handlers
         .of(notifications)
@@ -72,13 +75,14 @@ pub fn register(notifications: &Arc<Notifications>, handlers: &mut Handlers) {
 }
 
 impl Notifications {
-    /// Waits until there is a channel, so that a cluster without any does no work for them.
+    /// Waits until at least one channel exists, so that a cluster without channels does no
+    /// notification work.
     async fn await_channels(&self) {
         let mut revisions = self.rules.revision();
         while self.rules.view().channels().is_empty() && revisions.changed().await.is_ok() {}
     }
 
-    /// The URL of a page of the console.
+    /// Returns the absolute URL of the console page at `path`.
     fn link(&self, path: &str) -> String {
         if !self.options.public_url.is_empty() {
             return format!("{}{path}", self.options.public_url.trim_end_matches('/'));

@@ -1,4 +1,4 @@
-//! Handles the operations on policy bundles.
+//! API handlers for policy bundles.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +32,11 @@ mod draft;
 pub mod replay;
 mod tenants;
 
-/// Time in which a change that another node has made usually reaches this node's view.
+/// Time within which a change made through another node usually reaches this node's view of the
+/// control state.
 const VIEW_LAG: Duration = Duration::from_millis(250);
 
-/// Longest wait for other drafts and replays.
+/// Maximum time that a request waits for other draft checks and replays to finish.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Manages and replays policy bundles.
@@ -46,20 +47,21 @@ pub struct Policies {
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
-    /// Locked while a draft is checked, or the candidate of a replay is compiled.
+    /// Held while a draft is checked or a replay's candidate bundle is compiled, so that only one
+    /// runs at a time.
     pub draft_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Policies {
-    /// Waits for the turn of a read-only request with a bundle. These run one at a time, so that
-    /// they leave capacity in the sandbox for changes.
+    /// Acquires the lock for a read-only request that validates a bundle. Such requests run one at
+    /// a time, so that they leave capacity in the validation sandbox for policy changes.
     async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
         let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
-        turn.ok_or_else(|| Problem::new(Code::Overloaded, "this node checks other drafts").retry_after_ms(1_000))
+        turn.ok_or_else(|| Problem::new(Code::Overloaded, "this node is busy with other drafts").retry_after_ms(1_000))
     }
 }
 
-/// Registers the handlers.
+/// Registers the API handlers for policy bundles.
 pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
     handlers
         .of(policy)
@@ -136,7 +138,7 @@ async fn activate(
     query: ActivateQuery,
 ) -> Result<Activation, Problem> {
     if query.tenant.is_some() && query.canary_percent.is_some() {
-        return Err(Problem::new(Code::InvalidChange, "only a bundle of the cluster can be a canary"));
+        return Err(Problem::new(Code::InvalidChange, "only a cluster bundle can be activated as a canary"));
     }
     let tenant = query.tenant.as_deref();
     let percent = query.canary_percent.unwrap_or(100);
@@ -152,7 +154,8 @@ async fn activate(
     Ok(Activation { ack: ack?, replay })
 }
 
-/// Checks a stored bundle before it decides for `percent` of the agents.
+/// Checks a stored bundle against recent decisions before it is activated for `percent` percent of
+/// the agents.
 pub(crate) async fn replay_stored(
     policy: &Policies,
     tenant: Option<&str>,
@@ -162,7 +165,8 @@ pub(crate) async fn replay_stored(
     replay_first(policy, tenant, &stored_text(policy, tenant, digest).await?, percent).await
 }
 
-/// The text of a stored bundle. Waits a moment for one that another node has just stored.
+/// Returns the text of a stored bundle. If the bundle is not found, it waits briefly and looks
+/// again, because another node may have just stored it.
 async fn stored_text(policy: &Policies, tenant: Option<&str>, digest: &str) -> Result<String, Problem> {
     if kept(policy, tenant, digest).is_err_and(|problem| problem.code == Code::NotFound) {
         policy.reader.env.clock.sleep(VIEW_LAG).await;
@@ -171,7 +175,7 @@ async fn stored_text(policy: &Policies, tenant: Option<&str>, digest: &str) -> R
 }
 
 fn forced() -> ReplaySummary {
-    ReplaySummary { message: "forced, so nothing was replayed".to_owned(), ..ReplaySummary::default() }
+    ReplaySummary { message: "replay skipped because of `force`".to_owned(), ..ReplaySummary::default() }
 }
 
 /// Validates a bundle, and checks it against recent decisions.
@@ -185,7 +189,7 @@ async fn replay_first(
     activation::check(policy, tenant, candidate, percent).await
 }
 
-/// Changes the bundles of a tenant, or those of the cluster.
+/// Applies a change to the bundles of `tenant`, or to the cluster's bundles if `tenant` is `None`.
 async fn change(
     policy: Arc<Policies>,
     by: Arc<Caller>,
@@ -193,7 +197,8 @@ async fn change(
     change: BundleChangeV1,
 ) -> Result<ControlAck, Problem> {
     if let BundleChangeV1::Put(text) | BundleChangeV1::Store(text) = &change {
-        // In an open cluster, a bundle may come before its tenant's first action.
+        // If tenants are created automatically, a bundle may be uploaded before the tenant's first
+        // action has created the tenant.
         let new_tenant = tenant.as_deref().filter(|name| policy.rules.view().tenant(name).is_none());
         if let Some(name) = new_tenant {
             policy.rules.may_create(name)?;
@@ -210,16 +215,16 @@ async fn change(
         (None, BundleChangeV1::Activate(digest)) => ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }),
         (None, BundleChangeV1::Rollback) => ChangeRulesV1::Command(ControlCommandV1::RollbackPolicy),
         (None, BundleChangeV1::Remove(digest)) => ChangeRulesV1::Command(ControlCommandV1::RemoveBundle { digest }),
-        (None, BundleChangeV1::Deactivate) => return Err(invalid("the cluster always has a bundle in force")),
+        (None, BundleChangeV1::Deactivate) => return Err(invalid("the cluster's bundle cannot be deactivated")),
     };
     commit(policy.control.clone(), by, request).await
 }
 
 fn bundle(text: String) -> Result<String, Problem> {
-    if text.trim().is_empty() { Err(Problem::new(Code::InvalidPolicy, "the body holds no policy")) } else { Ok(text) }
+    if text.trim().is_empty() { Err(Problem::new(Code::InvalidPolicy, "the request body is empty")) } else { Ok(text) }
 }
 
 fn parse(digest: &str) -> Result<[u8; 32], Problem> {
     <[u8; 32]>::from_hex(digest)
-        .map_err(|_| Problem::new(Code::MalformedRequest, "digest is a SHA-256 of 64 hex digits"))
+        .map_err(|_| Problem::new(Code::MalformedRequest, "digest must be a SHA-256 hash of 64 hex digits"))
 }

@@ -1,6 +1,7 @@
-//! Repairs damaged logs and snapshots of this node's replicas, and helps other nodes with theirs.
+//! Repairs corrupt Raft logs and snapshots of this node's replicas, and serves the data that other
+//! nodes need for their repairs.
 //!
-//! [`nethical_raft::repair`] has the algorithm. This feature asks the peers and answers them.
+//! The algorithm is in [`nethical_raft::repair`]. This module implements both sides of the RPCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,46 +28,47 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
-/// Entries that are read from the log for one request.
+/// Maximum number of entries read from the write-ahead log for one request.
 const ENTRIES_MAX: u64 = 64;
 
-/// The repair of logs and snapshots.
+/// Repairs corrupt Raft logs and snapshots with data from other replicas.
 pub struct LogRepair {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
-    /// The replicas that wait for their repair.
+    /// The corrupt replicas that are waiting for repair, with the data salvaged from each.
     pub damaged: Mutex<BTreeMap<GroupId, (ReplicaId, Arc<Salvage>)>>,
 }
 
 message! {
-    /// Asks what a replica has whole.
+    /// Asks a replica which of its log entries and snapshots are intact.
     struct InventoryRequestV1 {
-        /// The group.
+        /// The Raft group being repaired.
         pub group: GroupId,
     }
 
-    /// Asks for the first entries of a run.
+    /// Requests the first entries of a run, which is a range of consecutive log entries from one
+    /// term.
     struct EntriesRequestV1 {
-        /// The group.
+        /// The Raft group being repaired.
         pub group: GroupId,
-        /// The entries.
+        /// The range of entries to read.
         pub run: Run,
     }
 
-    /// Asks for a part of a snapshot's file.
+    /// Requests one part of a snapshot file.
     struct SnapshotPartRequestV1 {
-        /// The group.
+        /// The Raft group being repaired.
         pub group: GroupId,
-        /// Offset of the part in bytes.
+        /// Offset of the part within the file, in bytes.
         pub offset: u64,
     }
 
-    /// Payloads of entries, or one part of a file.
+    /// A response that contains either the payloads of log entries or one part of a snapshot file.
     struct PartsV1 {
-        /// The bytes, in order.
+        /// The payloads in log order, or the single file part.
         pub parts: Vec<Bytes>,
     }
 }
@@ -90,7 +92,8 @@ impl InventoryRequestV1 {
                 repair.replicas.replica(group).map(|one| Inventory::of_log(one.replica(), wal, group, one.log()))?
             }
         };
-        // The snapshot is read last, so that it covers whatever the log had purged.
+        // Read the snapshot after the log, so that the snapshot covers every entry that had been
+        // purged from the log.
         let snapshot = repair.snapshots(group).load().await.ok().flatten();
         Some(Inventory { snapshot: snapshot.as_ref().and_then(position), ..inventory })
     }
@@ -115,13 +118,13 @@ impl SnapshotPartRequestV1 {
     }
 }
 
-/// The last position that a snapshot covers.
+/// Returns the id of the last log entry that a snapshot covers.
 fn position(snapshot: &Snapshot) -> Option<LogIdV1> {
     snapshot.meta.last_log_id.map(LogIdV1::from)
 }
 
 fn silent(node: NodeId) -> io::Error {
-    io::Error::other(format!("node {node} does not answer for its replica"))
+    io::Error::other(format!("the replica on node {node} is not responding"))
 }
 
 impl LogRepair {
@@ -135,10 +138,12 @@ impl LogRepair {
         SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, no_barrier)
     }
 
-    /// Tries once to repair a replica in [`LogRepair::damaged`]. Returns the state of its new log.
+    /// Makes one attempt to repair a replica listed in [`LogRepair::damaged`]. Returns the state of
+    /// the repaired log.
     ///
     /// # Errors
-    /// Says what is missing: the answer of a voter, or an entry that nobody has.
+    /// Fails if a voter does not respond, or if no replica has an intact copy of a required entry.
+    /// The error describes what is missing.
     pub async fn attempt(&self, group: GroupId) -> io::Result<RecoveredGroup> {
         let (nodes, inventories) = self.inventories(group).await?;
         let plan = plan(&inventories).map_err(io::Error::other)?;
@@ -149,10 +154,11 @@ impl LogRepair {
         for (holder, run) in &plan.runs {
             repaired.entries.extend(self.fetch_entries(nodes[*holder], group, *run).await?);
         }
-        // A replica that has replaced a lost one has another id, and does not know what that knew.
+        // Compare voters by replica id, not by node. A replica that replaced a lost one has a new
+        // id and does not have the lost replica's state.
         let answered: BTreeSet<u64> = inventories.iter().map(|one| one.replica).collect();
         if let Some(voter) = repaired.voters()?.difference(&answered).next() {
-            return Err(io::Error::other(format!("the voter {} does not answer", ReplicaId(*voter))));
+            return Err(io::Error::other(format!("voter {} is not responding", ReplicaId(*voter))));
         }
         if probe::planted("repair-forgets-the-end") {
             repaired.entries.truncate(repaired.entries.len() / 2);
@@ -163,18 +169,24 @@ impl LogRepair {
         let snapshot = plan.snapshot.is_some_and(|(holder, _)| holder > 0);
         sometimes!(entries > 0, "a damaged log got entries from another replica");
         sometimes!(snapshot, "a damaged replica got the snapshot of another");
-        tracing::warn!(partition = %group, fetched_entries = entries, fetched_snapshot = snapshot, "the replica is repaired");
+        tracing::warn!(
+            partition = %group,
+            fetched_entries = entries,
+            fetched_snapshot = snapshot,
+            "replica repair completed"
+        );
         Ok(recovered)
     }
 
-    /// The nodes that have answered with their inventories. This node comes first.
+    /// Collects inventories from the group's replicas. Returns the nodes that responded and their
+    /// inventories in matching order, with this node first.
     async fn inventories(&self, group: GroupId) -> io::Result<(Vec<NodeId>, Vec<Inventory>)> {
         let own = self.options.node;
         let request = InventoryRequestV1 { group };
         let mut nodes = self.topology.holders(group);
         nodes.retain(|node| *node != own);
         if nodes.is_empty() {
-            return Err(io::Error::other("no other replica can tell what the damage hides"));
+            return Err(io::Error::other("there is no other replica to recover the corrupt data from"));
         }
         nodes.insert(0, own);
         let answers = join_all(nodes.iter().map(|node| self.rpc.call_any(*node, &request, REQUEST_TIMEOUT))).await;
@@ -214,6 +226,6 @@ impl LogRepair {
             }
         }
         let snapshot = snapshot::decode(&file).ok().filter(|snapshot| position(snapshot) == Some(at));
-        snapshot.ok_or_else(|| io::Error::other(format!("the snapshot of node {node} has changed meanwhile")))
+        snapshot.ok_or_else(|| io::Error::other(format!("the snapshot on node {node} changed during the transfer")))
     }
 }

@@ -1,4 +1,4 @@
-//! The Raft replicas on this node, and the search for the leaders of groups.
+//! The Raft replicas on this node, and helpers that find and call the leader of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,23 +45,23 @@ pub struct LocalReplicas {
     /// Replica of the control group, if this node has one.
     pub control: RwLock<Option<SystemReplica<ControlMachine>>>,
     pub(crate) partitions: RwLock<BTreeMap<GroupId, Arc<PartitionReplica>>>,
-    /// Audit logs with a copy on this node.
+    /// The audit logs that this node stores, by group.
     pub(crate) audits: RwLock<BTreeMap<GroupId, Arc<AuditStore>>>,
     /// Last known leader of the control group.
     pub control_hint: Mutex<Option<NodeId>>,
     pub(crate) bootstrap_ready: Mutex<BTreeSet<GroupId>>,
     pub(crate) acknowledged: Mutex<BTreeMap<(GroupId, u64), u64>>,
-    /// Replicas that are being started or replaced.
+    /// Replicas that are being started or replaced, each with a description of its current state.
     pub starting: Mutex<BTreeMap<GroupId, String>>,
-    /// Groups whose data is being deleted here, because they have moved.
+    /// Groups whose local data is being deleted because they have moved to other nodes.
     pub ending: Mutex<BTreeSet<GroupId>>,
 }
 
-/// Replica of a group that is not a partition.
+/// A replica of a system group, which is the meta group or the control group.
 pub struct SystemReplica<M> {
-    /// Raft group of the replica.
+    /// Handle to the replica's Raft group.
     pub group: Group,
-    /// State of the group.
+    /// The replica's state machine.
     pub machine: Arc<Mutex<M>>,
 }
 
@@ -72,26 +72,27 @@ impl<M> Clone for SystemReplica<M> {
 }
 
 impl LocalReplicas {
-    /// The residencies of all homes, as this node knows them now.
+    /// Returns the data residency rules of all homes, based on this node's current topology.
     pub fn residency(&self) -> Residency {
         Residency::new(&self.topology, &self.options)
     }
 
-    /// The partitions that a question about a tenant or all, in a home or all, is about.
+    /// Returns the partitions that a query covers. `tenant` and `home` narrow the query, and `None`
+    /// selects all tenants or all homes.
     ///
     /// # Errors
-    /// `unknown-tenant`, or those of [`Residency::reach_or_redirect`].
+    /// Returns `unknown-tenant`, or any error of [`Residency::reach_or_redirect`].
     pub fn reach(&self, tenant: Option<&str>, home: Option<&str>) -> Result<VisiblePartitions, Problem> {
         let tenant = tenant.map(|name| self.rules.tenant(name)).transpose()?;
         self.residency().reach_or_redirect(tenant.as_ref().map(|tenant| &tenant.spec), home)
     }
 
-    /// This node's replica of a partition.
+    /// Returns this node's replica of a partition, if it has one.
     pub fn partition(&self, group: GroupId) -> Option<Arc<PartitionReplica>> {
         self.partitions.read().get(&group).cloned()
     }
 
-    /// All partition replicas of this node, in order.
+    /// Returns all partition replicas on this node, ordered by group id.
     pub fn partitions(&self) -> Vec<Arc<PartitionReplica>> {
         self.partitions.read().values().cloned().collect()
     }
@@ -101,22 +102,23 @@ impl LocalReplicas {
         self.partitions.write().insert(replica.group.id(), replica);
     }
 
-    /// This node's copy of a group's audit log. The control group's is the cluster log.
+    /// Returns this node's copy of a group's audit log. The audit log of the control group is the
+    /// cluster log.
     pub fn audit(&self, group: GroupId) -> Option<Arc<AuditStore>> {
         self.audits.read().get(&group).cloned()
     }
 
-    /// All audit logs with a copy on this node, ordered by group.
+    /// Returns all audit logs that this node stores, ordered by group id.
     pub fn audits(&self) -> Vec<Arc<AuditStore>> {
         self.audits.read().values().cloned().collect()
     }
 
-    /// Adds or replaces the copy of an audit log.
+    /// Adds or replaces this node's copy of an audit log.
     pub fn put_audit(&self, store: Arc<AuditStore>) {
         self.audits.write().insert(store.log().group, store);
     }
 
-    /// This node's replica of any group.
+    /// Returns the Raft handle of this node's replica of a partition or system group.
     pub fn replica(&self, group: GroupId) -> Option<Group> {
         match group {
             GroupId::META => self.meta.read().as_ref().map(|system| system.group.clone()),
@@ -125,7 +127,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Stops this node's replica of a group, with its tasks. It may be started again.
+    /// Stops this node's replica of a group and its background tasks. The replica can be started
+    /// again later.
     pub async fn end_replica(&self, group: GroupId) {
         if let Some(replica) = self.replica(group) {
             replica.stop().await;
@@ -135,7 +138,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Removes the replica of a group that has moved to other nodes. Stop it first.
+    /// Unregisters the replica of a group that has moved to other nodes. Call [`Self::end_replica`]
+    /// first.
     pub fn drop_replica(&self, group: GroupId) {
         match group {
             GroupId::META => *self.meta.write() = None,
@@ -148,13 +152,13 @@ impl LocalReplicas {
         self.bootstrap_ready.lock().remove(&group);
     }
 
-    /// All replicas of this node, ordered by group.
+    /// Returns the Raft handles of all replicas on this node, ordered by group id.
     pub fn replicas(&self) -> Vec<Group> {
         let system = [GroupId::META, GroupId::CONTROL].into_iter().filter_map(|group| self.replica(group));
         system.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
     }
 
-    /// True if an agent's slot belongs to the group led in this term.
+    /// Returns `true` if the agent's slot belongs to the partition that `leader_state` leads.
     pub fn owns_agent(&self, leader_state: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         self.topology.now().partition_of_agent(tenant, agent) == Some(leader_state.group())
     }
@@ -164,13 +168,13 @@ impl LocalReplicas {
         self.bootstrap_ready.lock().insert(group);
     }
 
-    /// True if this node's replica is ready to bootstrap the group.
+    /// Returns `true` if this node's replica is ready to bootstrap the group.
     pub fn is_bootstrap_ready(&self, group: GroupId) -> bool {
         self.bootstrap_ready.lock().contains(&group)
     }
 
-    /// Records the indexes that replicas have acknowledged to this leader, as far as they are
-    /// committed. A later leader may truncate the others, which is no loss.
+    /// Records the highest committed index that each replica has acknowledged to this leader.
+    /// Uncommitted entries are excluded, because a later leader may legitimately truncate them.
     pub fn record_acknowledged(&self, group: GroupId, progress: &Progress) {
         let mut held = self.acknowledged.lock();
         for (replica, index) in &progress.matched {
@@ -179,26 +183,27 @@ impl LocalReplicas {
         }
     }
 
-    /// Highest index that a replica must still have, because it has acknowledged it to a leader on
-    /// this node since this node's start.
+    /// Returns the highest index that `replica` has acknowledged to a leader on this node since
+    /// this node started. The replica has lost data if its log ends before this index.
     pub fn acknowledged(&self, group: GroupId, replica: u64, progress: &Progress) -> Option<u64> {
         self.record_acknowledged(group, progress);
         self.acknowledged.lock().get(&(group, replica)).max(progress.matched.get(&replica)).copied()
     }
 
-    /// Rule for dropping bodies from a log's segments, based on the state applied here. Only
-    /// partitions have one.
+    /// Returns the rule that decides which record bodies may be dropped from the segments of
+    /// `store`. The rule is derived from the state that this node has applied. Groups other than
+    /// partitions get the default rule.
     pub fn drop_rule(&self, store: &AuditStore) -> Rule {
         let stored = store.stored().0;
         let Some(replica) = self.partition(store.log().group) else { return Rule::default() };
         let machine = replica.machine.lock();
-        // After a start, the applied state may be older than the segments from which bodies were
-        // dropped.
+        // After a restart, the applied state may be older than the stored segments, from which
+        // bodies may already have been dropped.
         Rule::new(&machine.ledger, machine.tree().0 >= stored)
     }
 
-    /// True if this node should take no further entries of a group, because its disk is nearly
-    /// full.
+    /// Returns `true` if this node should reject new log entries for the group because its disk is
+    /// nearly full.
     pub fn refuses_appends(&self, group: GroupId) -> bool {
         self.machine.refuses_appends(self.options.node, || (self.topology.placed(group), self.env.directory.present()))
     }

@@ -1,5 +1,8 @@
-//! Makes signed reports for auditors, from the hourly sums and from entries that the index finds by
-//! their kind. No decisions are scanned. A report that would lack a partition is refused.
+//! Generates signed compliance reports for auditors.
+//!
+//! A report is built from the hourly aggregates and from audit records that are looked up by kind
+//! in the index, so no decisions are scanned. If any partition's data is unavailable, the request
+//! fails instead of producing an incomplete report.
 
 use std::sync::Arc;
 
@@ -26,18 +29,19 @@ mod document;
 mod html;
 mod lists;
 
-/// Longest period. The sums have a row for each of its days, and for a part of one more.
+/// Maximum length of the reporting period, in hours. The statistics query returns one row per day,
+/// and needs one more row for a partial day.
 const HOURS_MAX: u64 = 999 * 24;
-/// Most rows of a ranking.
+/// Maximum number of rows in a ranking.
 const RANKED_MAX: usize = 100;
 
-/// Makes reports.
+/// Generates compliance reports.
 pub struct Reports {
     pub stats: Arc<Stats>,
     pub proofs: Arc<Proofs>,
 }
 
-/// Registers the handler.
+/// Registers the API handler for reports.
 pub fn register(reports: &Arc<Reports>, handlers: &mut Handlers) {
     handlers.of(reports).on(|reports, _, CreateReport { body }| create(reports, body));
 }
@@ -48,7 +52,7 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     let made_ns = stats.env.clock.wall_ns();
     let (from_ns, to_ns) = period_of(&asked, made_ns)?;
     let partitions = partitions_of(stats, &asked)?;
-    // Fail before the work if this node cannot sign.
+    // Fail early if this node cannot sign the report.
     signing::signers_named(signer, KEY_NAME)?;
     let ReportRequest { tenant, home, .. } = asked;
     let named = Some(tenant.clone());
@@ -58,7 +62,7 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     let counts = Box::pin(counts_of(stats, all)).await?;
     let own = EntryQuery { tenant: named, home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
     let lists = Box::pin(lists::read(&stats.reader, own, partitions[0])).await?;
-    // Checkpoints come last, so that they cover what was read.
+    // Fetch the checkpoints last, so that they cover all records that were read.
     let notes =
         try_join_all(partitions.into_iter().map(|group| publish::newest(reports.proofs.clone(), group))).await?;
     let logs = notes.iter().map(|note| Checkpoint::parse_unverified(note).map_err(internal));
@@ -77,7 +81,8 @@ fn malformed(detail: impl Into<String>) -> Problem {
     Problem::new(Code::MalformedRequest, detail)
 }
 
-/// The period, widened to whole hours.
+/// Returns the start and end of the requested period in nanoseconds, rounded outwards to whole
+/// hours.
 fn period_of(asked: &ReportRequest, now_ns: u64) -> Result<(u64, u64), Problem> {
     let time = |text: &str| absolute(text).ok_or_else(|| malformed(format!("a time must be {ABSOLUTE}")));
     let from_ns = time(&asked.from)?;
@@ -90,13 +95,13 @@ fn period_of(asked: &ReportRequest, now_ns: u64) -> Result<(u64, u64), Problem> 
     Ok((from * HOUR_NS, to.saturating_mul(HOUR_NS)))
 }
 
-/// The partitions that the report is about, the oldest first. There is at least one.
+/// Returns the partitions that the report covers, oldest first. The result is never empty.
 fn partitions_of(stats: &Stats, asked: &ReportRequest) -> Result<Vec<GroupId>, Problem> {
     check_name("tenant", &asked.tenant)?;
     let reach = stats.replicas.reach(Some(asked.tenant.as_str()), asked.home.as_deref())?;
     if let Some(remote) = reach.elsewhere.first() {
         return Err(malformed(format!(
-            "this node may not read the tenant's home {}; ask for one report a home, with `home`",
+            "this node is outside the residency of the tenant's home {}; use `home` to request one report per home",
             remote.home
         )));
     }

@@ -1,7 +1,9 @@
-//! Moves replicas while this node leads the control group, and reports this node to the others.
+//! Rebalances replicas while this node leads the control group. On every node, it also reports the
+//! node's addresses and round-trip times to the control group.
 //!
 //! [`Topology::next`](nethical_protocol::topology::Topology::next) chooses one change at a time.
-//! Each is a control event, so the next leader continues where this one stopped.
+//! Each change is committed in the control group, so a new leader continues where the previous
+//! leader stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +22,18 @@ use crate::replicas::leaders::{confirmed_leader, local_control_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::topology::TopologyChangeV1;
 
-/// Interval between two rounds.
+/// Interval between rebalancing rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time after which an invitation that nobody has used ends.
+/// Time after which an unused invitation expires.
 const INVITED_FOR: Duration = Duration::from_secs(24 * 3_600);
 
-/// Open invitations, each with the time at which this process first saw it.
+/// Unused invitations, each with the monotonic time at which this process first saw it.
 #[derive(Default)]
 struct Invitations(BTreeMap<NodeId, Duration>);
 
 impl Invitations {
-    /// Notes new and used invitations. Returns a node whose invitation is too old.
+    /// Updates the set of unused invitations from the topology, and returns a node whose invitation
+    /// has expired.
     fn stale(&mut self, topology: &Topology, now: Duration) -> Option<NodeId> {
         let open = topology.members.iter().filter(|member| member.state == MemberState::Invited);
         self.0 = open.map(|member| (member.node, self.0.get(&member.node).copied().unwrap_or(now))).collect();
@@ -38,13 +41,17 @@ impl Invitations {
     }
 }
 
-/// Members that cannot be reached, each with the time at which this process first missed it.
+/// Unreachable members, each with the monotonic time at which this process first noticed the
+/// outage.
 #[derive(Default)]
 struct Absences(BTreeMap<NodeId, Duration>);
 
 impl Absences {
-    /// Notes who is absent. Returns the change for a member that has been so for `limit`, or that
-    /// counts as silent and is back. A limit of zero is never reached.
+    /// Updates the set of unreachable members, and returns the next change of a member's
+    /// `presumed_dead` flag.
+    ///
+    /// The flag is set once a member has been unreachable for `limit`, and cleared when the member
+    /// is reachable again. If `limit` is zero, the flag is never set.
     fn change(
         &mut self,
         topology: &Topology,
@@ -64,13 +71,14 @@ impl Absences {
     }
 }
 
-/// Runs until the node stops.
+/// Runs the reporting and rebalancing loop until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     let mut invitations = Invitations::default();
     let mut absences = Absences::default();
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
     let mut warned = None;
-    // A new node is not ready before its report.
+    // Report before the first tick, because a new node is not ready until it has announced its
+    // addresses.
     timeout(&*membership.env.clock, ROUND, membership.topology.current()).await;
     report(&membership).await;
     loop {
@@ -84,7 +92,8 @@ pub async fn run(membership: Arc<Membership>) {
         let now = membership.env.clock.now();
         let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
         if local_control_leader(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
-            // Absences count only while this node leads: otherwise it may be cut off itself.
+            // Track outages only while this node leads the control group. Otherwise, this node may
+            // itself be the one that is isolated.
             absences = Absences::default();
             continue;
         }
@@ -93,8 +102,8 @@ pub async fn run(membership: Arc<Membership>) {
     }
 }
 
-/// Reports the round trips from this node's region, and then gives the region a home if it has
-/// none. Of the region's nodes, the first that can be reached does this.
+/// Reports the round-trip times from this node's region to the control group, and then creates a
+/// home for the region if it has none. Only the first reachable node of each region does this.
 async fn report_region(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
     let present = present(membership);
@@ -115,15 +124,17 @@ async fn report_region(membership: &Arc<Membership>) {
         true if has_home => return,
         true => Change::HomeCreated(options.home.clone()),
     };
-    // `nethical status` names a region without a home.
+    // An invalid home is skipped silently, because `nethical status` reports regions without a
+    // home.
     if topology.check(&report) == Ok(true)
         && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(report)).await
     {
-        tracing::debug!(%problem, "this node's region is reported later");
+        tracing::debug!(%problem, "failed to report this node's region; retrying");
     }
 }
 
-/// Reports this node's addresses if the others have other ones. An invited node joins with this.
+/// Announces this node's addresses to the control group if they differ from the addresses in the
+/// topology. For an invited node, the announcement completes the join.
 async fn report(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
     let options = &membership.options;
@@ -135,21 +146,22 @@ async fn report(membership: &Arc<Membership>) {
     }
     let announced = Change::Announced { node: *node, addresses: addresses.clone() };
     if let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(announced)).await {
-        tracing::debug!(%problem, "this node's addresses are reported later");
+        tracing::debug!(%problem, "failed to announce this node's addresses; retrying");
     }
 }
 
-/// Proposes the next change of the topology, if there is one. One that is `due` comes first.
+/// Proposes the next topology change, if there is one. The change in `due` takes precedence over
+/// rebalancing.
 async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     let Ok(control) = confirmed_leader(&membership.replicas).await else { return };
     let topology = topology_of(&membership.control, &control);
     let present = present(membership);
     let Some(next) = due.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
-    tracing::info!(change = ?next, "the topology changes");
+    tracing::info!(change = ?next, "proposing a topology change");
     let request = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
     match propose_as_leader(&membership.control, &control, "", request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
-        Err(problem) => tracing::debug!(%problem, "the topology changes later"),
+        Err(problem) => tracing::debug!(%problem, "topology change failed; retrying"),
     }
 }
 
@@ -161,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_silent_after_an_unbroken_absence_and_until_it_answers() {
+    fn a_member_is_presumed_dead_after_a_continuous_outage_until_it_responds() {
         let mut topology = Topology::initial(&[1, 2].map(|node| RingNode::in_region(NodeId(node), "a")), 3);
         let mut absences = Absences::default();
         let steps = [(0, false), (200, true), (300, false), (599, false), (600, false), (601, false), (602, true)];
@@ -175,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invitation_is_stale_after_a_day_unless_it_was_used() {
+    fn an_unused_invitation_expires_after_a_day() {
         let with = |state| {
             let member = Member::new(&RingNode::in_region(NodeId(4), "a"), state);
             Topology { members: vec![member], ..Topology::default() }

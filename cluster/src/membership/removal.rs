@@ -1,7 +1,8 @@
-//! Lets a node hear that it has left, however long it was away.
+//! Ensures that a node learns that it was removed from the cluster, however long it was offline.
 //!
-//! A node that has left, or was forgotten, may start again at any time. The members never call it
-//! and answer nothing but this question.
+//! A node that has left the cluster, or that was removed with `nethical node forget`, may be
+//! restarted at any time. The remaining members never contact it, so it has to ask them. The only
+//! request that they accept from such a node is `TopologyRequestV1`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +17,22 @@ use crate::membership::Membership;
 use crate::membership::messages::TopologyRequestV1;
 use crate::replicas::leaders::known_peers;
 
-/// Interval between two looks, and time limit of a question.
+/// Interval between membership checks. It is also the timeout of each topology request.
 const ROUND: Duration = Duration::from_secs(1);
-/// Silence of the control group after which a node asks if it is still a member.
+/// Time without contact to the control group after which a node asks its peers whether it is still
+/// a member.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 impl TopologyRequestV1 {
-    /// Answers with the topology that this node knows. It may say that the asking node has left,
-    /// or where the control group is now.
+    /// Returns this node's view of the topology. The sender can learn from it that it is no longer
+    /// a member, or which nodes now host the control group.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
         Some((*membership.topology.now()).clone())
     }
 }
 
-/// Asks the others if this node is still a member, while it leaves and whenever the control group
-/// is silent. Runs until the node stops.
+/// Polls the peers for their topology to find out whether this node is still a member. It polls
+/// only while this node is leaving or cannot reach the control group. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     let clock = membership.env.clock.clone();
     let own = membership.options.node;

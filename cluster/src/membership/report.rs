@@ -1,4 +1,4 @@
-//! Status of this node and its groups.
+//! Builds the status report of this node and its replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,9 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
     GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
 }
 
-/// Returns the reason why this leader would refuse a decision now. Only partitions decide, but the
-/// control group may wait for the backup too.
+/// Returns the reason why this leader would currently refuse decisions, if there is one. Although
+/// only partitions make decisions, the control group can also be blocked, by the startup check
+/// against the backup.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
     if let Some(problem) =
         membership.replicas.backup.require_backup_checked(group.id()).err().filter(|_| group.id() != GroupId::META)
@@ -62,6 +63,6 @@ fn refusal(membership: &Membership, group: &Group) -> Option<String> {
         None => membership
             .missing_clocks()
             .or_else(obstacle)
-            .or_else(|| Some("its leader has not begun to decide".to_owned())),
+            .or_else(|| Some("the leader has not started making decisions yet".to_owned())),
     }
 }

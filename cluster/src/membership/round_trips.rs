@@ -1,8 +1,9 @@
-//! Measures the round trips from this node's region to the others. Homes place their voters by them.
+//! Measures round-trip times from this node's region to the other regions. They determine where a
+//! home's voters are placed.
 //!
-//! The estimate for a peer is the minimum of its recent clock probes, because queues only ever add
-//! to a round trip. For the same reason a shorter round trip is recorded at once, and a longer one
-//! only after it has lasted.
+//! The estimate for a peer is the minimum over its recent clock probes, because queueing delays can
+//! only lengthen a round trip. For the same reason, a decrease is recorded in the topology
+//! immediately, whereas an increase is recorded only after it has persisted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,20 +13,22 @@ use parking_lot::Mutex;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Topology;
 
-/// Number of recent probes that are kept for each peer: about a minute.
+/// Number of recent samples that are kept per peer. They cover about one minute.
 const SAMPLES_MAX: usize = 60;
-/// Number of probes that an estimate needs. The first one may have waited for a handshake.
+/// Minimum number of samples for an estimate. One is not enough, because the first probe may have
+/// waited for a handshake.
 pub(super) const SAMPLES_MIN: usize = 2;
-/// Least difference in milliseconds for which a recorded round trip is corrected. A longer one must
-/// also differ by half, so that noise moves no replica.
+/// A round-trip time in the topology is updated only if the measurement differs by more than this
+/// many milliseconds. An increase must also exceed 50%, so that noise does not cause replicas to
+/// move.
 const CORRECTED_MS_MIN: u32 = 20;
 
-/// Recent round trips to each peer.
+/// Recent round-trip times to each peer.
 #[derive(Default)]
 pub struct RoundTripMonitor(Mutex<BTreeMap<NodeId, VecDeque<Duration>>>);
 
 impl RoundTripMonitor {
-    /// Records the round trip of a probe.
+    /// Records the round-trip time of a probe.
     pub(super) fn record(&self, peer: NodeId, round_trip: Duration) {
         let mut all = self.0.lock();
         let samples = all.entry(peer).or_default();
@@ -35,7 +38,8 @@ impl RoundTripMonitor {
         samples.push_back(round_trip);
     }
 
-    /// Milliseconds to the nearest member of each other region that was measured.
+    /// Returns the round-trip time in milliseconds to the nearest member of each other region.
+    /// Regions without enough samples are omitted.
     pub(super) fn by_region(&self, topology: &Topology, own: NodeId) -> BTreeMap<String, u32> {
         let all = self.0.lock();
         let mut found = BTreeMap::new();
@@ -48,7 +52,8 @@ impl RoundTripMonitor {
         found
     }
 
-    /// Those of [`Self::by_region`] that the topology lacks or has wrong.
+    /// Returns the measurements from [`Self::by_region`] that are missing from the topology or
+    /// differ significantly from it.
     pub(super) fn corrections(&self, topology: &Topology, own: NodeId) -> BTreeMap<String, u32> {
         let mut measured = self.by_region(topology, own);
         let all = self.0.lock();

@@ -1,5 +1,5 @@
-//! Status of the cluster, combined from the reports of all nodes. A node that does not answer is
-//! shown as missing.
+//! Builds the cluster status from the reports of all nodes. A node that does not respond is shown
+//! as unreachable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::membership::homes::as_reached;
 use crate::membership::{Membership, diagnosis};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
-/// The status as a caller may see it. One who may not read the whole cluster learns only if agents
-/// are being governed.
+/// Returns the cluster status, restricted to what `caller` may see. A caller without cluster-wide
+/// read permission gets only the summary of whether agents are being governed.
 ///
 /// # Errors
-/// `unauthenticated` without a credential.
+/// Returns `unauthenticated` if the caller presented no credential.
 pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Result<ClusterStatus, Problem> {
     caller.check_known()?;
     let status = cluster_status(&membership).await;
@@ -31,7 +31,7 @@ pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Res
     Ok(ClusterStatus { diagnosis, reported_by: status.reported_by, ..ClusterStatus::default() })
 }
 
-/// Status of nodes and groups, according to all nodes that answer.
+/// Returns the status of all nodes and groups, based on the reports of the nodes that respond.
 pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reports = reports(&membership.rpc).await;
     let topology = membership.topology.now();
@@ -43,10 +43,10 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
     let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
-    // All nodes of a region without a home say the same.
+    // Use a set to remove duplicates: all nodes in a region without a home report the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
-    // Nodes word the same outage differently, so each service is named once.
+    // Nodes may describe the same outage differently, so keep only one outage per service.
     let outages = reports.iter().flat_map(|report| &report.outages);
     let status = ClusterStatus {
         diagnosis: Diagnosis::default(),
@@ -63,7 +63,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     ClusterStatus { diagnosis: diagnosis::of(&status), ..status }
 }
 
-/// Status of a member. `now_ms` is the present time in milliseconds since 1970.
+/// Returns the status of a member. `now_ms` is the current time in milliseconds since the Unix
+/// epoch.
 fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeReportV1], now_ms: u64) -> NodeStatus {
     let id = member.node.0;
     let report = reports.iter().find(|report| report.node == member.node.0);
@@ -85,18 +86,19 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
     }
 }
 
-/// Milliseconds since any of these nodes has heard from another one. If none has since its own
-/// start, those of the longest-running one.
+/// Returns the milliseconds since any reporting node last had contact with `node`. If none of them
+/// has had contact since it started, returns the longest uptime among them.
 fn silence(node: u64, reports: &[NodeReportV1]) -> Option<u64> {
     let heard = reports.iter().flat_map(|report| &report.heard).filter(|(other, _)| *other == node);
     let shortest = heard.map(|(_, silent_ms)| *silent_ms).min();
     shortest.or_else(|| reports.iter().map(|report| report.up_ms).max())
 }
 
-/// Status of a group as reported by its leader. Without a leader, by the wanted replica with the
-/// highest term.
+/// Returns the status of a group as reported by its leader. If there is no leader, the report with
+/// the highest term among the `wanted` nodes is used.
 ///
-/// Only a leader's own word counts. Other replicas go on naming a leader that is dead.
+/// A node is shown as the leader only if it reports this itself, because followers keep naming a
+/// leader after it has died.
 fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> PartitionStatus {
     let of_group = |report: &'_ NodeReportV1| report.groups.iter().find(|found| found.group == group.0).cloned();
     let seen: Vec<(u64, GroupReportV1)> =
@@ -106,7 +108,7 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
     let Some((node, best)) = seen.iter().max_by_key(rank) else {
         return PartitionStatus { id: group.0, replicas: wanted_ids(), ..PartitionStatus::default() };
     };
-    // A replica that is new has not heard yet who votes.
+    // A new replica does not know the voters yet.
     let replicas = if best.voters.is_empty() { wanted_ids() } else { best.voters.clone() };
     PartitionStatus {
         id: group.0,
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_that_answers_is_shown() {
+    fn only_a_leader_that_responds_is_shown() {
         let found = status(&[report(1, false, 3), report(2, true, 3)]);
         assert_eq!((found.leader, found.reachable_replicas), (Some(2), vec![1, 2]));
         let dead = status(&[report(1, false, 3)]);
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_gone_since_the_last_word_that_anybody_heard() {
+    fn a_node_is_unreachable_since_its_last_contact_with_any_node() {
         let reports = [report(2, true, 3), report(3, false, 3)];
         assert_eq!(silence(8, &reports), Some(200));
         assert_eq!(silence(9, &reports), Some(3_000), "nobody has heard from it since its own start");
@@ -176,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_which_nobody_answers_is_shown() {
+    fn a_group_is_shown_even_if_no_replica_responds() {
         let found = status(&[]);
         assert_eq!((found.leader, found.replicas, found.reachable_replicas), (None, vec![1, 2, 3], vec![]));
     }
 
     #[test]
-    fn a_replica_that_was_removed_does_not_speak_for_the_group() {
+    fn the_report_of_a_removed_replica_does_not_override_current_replicas() {
         let mut removed = report(9, false, 50);
         removed.groups[0].voters = vec![1, 2, 9];
         assert_eq!(status(&[removed, report(1, false, 3)]).replicas, [1, 2, 3]);

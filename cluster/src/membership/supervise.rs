@@ -1,5 +1,5 @@
-//! Background tasks of a node: fetches the bootstrap record, starts snapshots,
-//! restarts stopped replicas and moves leadership to the preferred node.
+//! Background maintenance of a node's Raft groups: fetches the bootstrap record, takes snapshots,
+//! compacts logs and transfers leadership to the preferred node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +22,33 @@ use crate::runtime::message::Message;
 
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
-/// Number of entries kept in the log before a snapshot's end.
+/// Number of entries that stay in the log even though the latest snapshot covers them.
 const KEPT_ENTRIES: u64 = 256;
-/// Entries after which the control group makes a snapshot, however small they are. Each is checked
-/// against all rules, so replaying many would delay a restart.
+/// Number of applied entries after which the control group takes a snapshot, regardless of their
+/// size. Each entry is validated against the entire control state, so replaying many entries would
+/// slow down a restart.
 const CONTROL_REPLAY_ENTRIES: u64 = 256;
-/// Log segments that a group may pin for a new replica: 1 GiB.
+/// Maximum number of WAL segments (1 GiB in total) that a group retains so that a learner can catch
+/// up.
 const HELD_SEGMENTS_MAX: u64 = 64;
-/// Log segments that a group may pin for the backup: 128 MiB.
+/// Maximum number of WAL segments (128 MiB in total) that a group retains so that the backup can
+/// catch up.
 const BACKUP_SEGMENTS_MAX: u64 = 8;
-/// Minimum time for which a leader keeps a group before moving it to the preferred node.
+/// Minimum time that a node leads a group before it transfers leadership to the preferred node.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
-/// Number of entries of the previous round that a successor may still lack.
+/// Maximum number of entries by which the target of a leadership transfer may lag. The lag is
+/// measured against the leader's log as of the previous maintenance round.
 const SUCCESSOR_BEHIND_MAX: u64 = 64;
-/// Time limit for a quorum to confirm the leader of the meta group.
+/// Timeout for a quorum to confirm the leader of the meta group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for a peer to send the bootstrap record.
+/// Timeout for fetching the bootstrap record from a peer.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fetches the bootstrap record from the meta group on this node or from a peer. The leader of the
-/// meta group writes it. Ends when the record is known or contradicts the configuration.
+/// Obtains the bootstrap record from the local replica of the meta group or from a peer. If this
+/// node leads the meta group and no record exists yet, it writes the record first.
+///
+/// Returns once the record has been applied, or has been found to contradict this node's
+/// configuration.
 pub async fn learn_bootstrap(membership: Arc<Membership>) {
     let clock = membership.env.clock.clone();
     let mut told_at = clock.now();
@@ -59,7 +66,7 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
             match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
-                    tracing::error!(why, "the bootstrap record cannot be kept");
+                    tracing::error!(why, "failed to save the bootstrap record; retrying");
                     clock.sleep(Duration::from_secs(2)).await;
                 }
                 Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
@@ -69,14 +76,19 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
     }
 }
 
-/// Notes the cluster's id in the keyring's file. Should this node lose its data, it will not
-/// bootstrap a second cluster, nor start on another one's disk. Tries again until it succeeds.
+/// Stores the cluster id in the keyring file, retrying until it succeeds.
+///
+/// If this node later loses its data, the stored id prevents it from bootstrapping a second cluster
+/// or from starting on another cluster's data directory.
 pub async fn remember_bootstrap(membership: Arc<Membership>) {
     membership.topology.bootstrapped().await;
-    // A new keyring must not take the id of a wrong disk, which never reaches its control group.
+    // Wait for a topology from the control group, so that a new keyring never takes the id from
+    // another cluster's data directory. A node with such a directory never reaches that cluster's
+    // control group.
     membership.topology.current().await;
     let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
-    // A node with the mark creates no group, so its own groups must be durable first.
+    // A node whose keyring contains the cluster id no longer bootstraps the initial groups, so its
+    // replicas must be durable before the id is stored.
     let has_started = || {
         let is_missing =
             |group| membership.topology.is_stable_on_node(group) && membership.replicas.replica(group).is_none();
@@ -86,7 +98,7 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
         membership.env.clock.sleep(Duration::from_millis(20)).await;
     }
     while let Err(error) = membership.env.keyring.set_cluster_id(cluster_id).await {
-        tracing::warn!(%error, "the keyring does not remember the bootstrap yet");
+        tracing::warn!(%error, "failed to store the cluster id in the keyring; retrying");
         membership.env.clock.sleep(Duration::from_secs(5)).await;
     }
 }
@@ -97,11 +109,12 @@ async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     if known.is_some() || system.group.leadership().borrow().here {
         return known;
     }
-    // The group may have left this replica behind, and nothing else reaches an unbound node.
+    // The meta group may have dropped this replica. A node without the bootstrap record has no
+    // other way to receive it, so ask the peers.
     ask_bootstrap(membership).await
 }
 
-/// Proposes the bootstrap record, if this node leads the meta group and there is none yet.
+/// Proposes the bootstrap record if this node leads the meta group and no record exists yet.
 async fn write_bootstrap(membership: &Membership) -> Result<(), Refusal> {
     let system = membership.replicas.meta.read().clone();
     let Some(system) = system.filter(|system| system.group.leadership().borrow().here) else { return Ok(()) };
@@ -126,7 +139,7 @@ async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     join_all(asked).await.into_iter().flatten().flatten().next()
 }
 
-/// Notes on a group between rounds.
+/// State of one group that is carried from one maintenance round to the next.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct RoundState {
     snapshot_at: Option<Duration>,
@@ -136,10 +149,12 @@ pub(crate) struct RoundState {
 }
 
 impl RoundState {
-    /// Notes the log's last index. Returns the index that a successor must be known to have.
+    /// Records the last index of the log, and returns the minimum index that a replica must have
+    /// matched to take over leadership.
     ///
-    /// It refers to the previous round: a replica in a far region always lacks the entries of one
-    /// round trip, which are hundreds in a busy group.
+    /// The result is based on the last index of the previous round, not the current one. A replica
+    /// in a distant region always lags by one round trip, which amounts to hundreds of entries in a
+    /// busy group.
     fn successor_index_min(&mut self, last_index: u64) -> u64 {
         std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_BEHIND_MAX)
     }
@@ -162,15 +177,17 @@ pub(crate) async fn round(
     let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
-    // Until a new replica has nearly everything, a snapshot would not make the log shorter.
+    // The log is retained for learners, so a snapshot would not shorten it until they have nearly
+    // caught up.
     let feeds = learners_matched(membership, group)
         .is_some_and(|learners_matched| learners_matched + KEPT_ENTRIES < group.log().last_index());
     if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
     }
-    // Otherwise a group with few entries would keep its first ones forever, and with them every log
-    // segment of the node.
+    // If the group pins too many WAL segments, keep no extra entries. Otherwise, a group with
+    // little traffic would keep its oldest entries forever, which would prevent the node from
+    // deleting any WAL segment.
     let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
     group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
     if !group.leadership().borrow().here {
@@ -190,63 +207,77 @@ pub(crate) async fn round(
     }
     if let Some(successor) = successor(membership, group, &progress, index_min) {
         sometimes!(true, "leadership was handed over");
-        tracing::info!(partition = %group.id(), successor, "leadership goes to the preferred node");
+        tracing::info!(partition = %group.id(), successor, "transferring leadership to the preferred node");
         group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
         *handed_over = true;
         memory.leads_since = Some(now);
     }
 }
 
-/// True if a new snapshot would shorten the log. `new_bytes` are those of the entries after the
-/// last snapshot. Entries that are kept before its end do not count: a new snapshot keeps as many.
+/// Returns `true` if the group should take a snapshot to shorten its log.
+///
+/// `new_bytes` is the size of the entries after the last snapshot. It excludes the retained entries
+/// that the snapshot already covers, because a new snapshot would retain just as many.
 ///
 /// The log must have grown by the size of the last snapshot, so that snapshots never write more
-/// than the log does (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2). `pins` bounds
-/// that wait.
+/// bytes than the log does (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2). This
+/// condition is waived if `pins` is set, which means that the group pins too many WAL segments.
 fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
     let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
     let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
     progress.applied > progress.snapshot && (is_large || is_long || pins)
 }
 
-/// Last entry that all new replicas have which this leader reaches. Without the entries after it, a
-/// slow replica would need one snapshot after the other. `None` if the leader waits for none.
+/// Returns the highest log index that all reachable learners have matched, or `None` if the leader
+/// does not retain entries for any learner.
+///
+/// The leader keeps the entries after this index. Otherwise, a slow learner would need one snapshot
+/// after another and never catch up.
 fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
     let may_wait = group.log().pinned_segments() < HELD_SEGMENTS_MAX && !probe::planted("purge-during-transfer");
     group.learners_matched(&membership.env.directory.present()).filter(|_| may_wait)
 }
 
-/// Last entry that the backup has, if this leader keeps the later ones for it. If the store is away
-/// for long, it does not, and the backup goes on with a snapshot.
+/// Returns the index of the last entry in the backup, if this leader retains the later entries for
+/// the backup.
+///
+/// If the object store is unavailable for a long time, the leader stops retaining entries, and the
+/// backup later resumes from a snapshot.
 fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
     let index = membership.replicas.backup.progress(group.id())?.index;
     (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
 }
 
-/// Gives up the leadership of a leader that hears no quorum. It can commit nothing, but its
-/// heartbeats may still reach the others and prevent an election. The transfer ends the heartbeats:
-/// either the successor is told, or an election begins.
+/// Transfers leadership away from a leader that receives no responses from a quorum.
+///
+/// Such a leader cannot commit anything, but its heartbeats may still reach the followers and
+/// prevent an election. The transfer stops the heartbeats, so either the successor receives the
+/// transfer request or an election starts.
 async fn step_down_without_quorum(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
     let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
     sometimes!(true, "a leader that no quorum answered gave its partition up");
-    tracing::warn!(partition = %group.id(), successor, ?silent_for, "no quorum answers this leader: it gives its partition up");
+    tracing::warn!(partition = %group.id(), successor, ?silent_for, "lost quorum; transferring leadership");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 
-/// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
+/// Transfers leadership to a reachable voter with free disk space. A leader whose disk is nearly
+/// full must step down, because it cannot lead without appending to its log.
 async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress: &Progress) {
     let present = membership.env.directory.present();
     let machine = &membership.machine;
     let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_capacity);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    tracing::warn!(partition = %group.id(), successor, "this leader's disk is nearly full: it gives its partition up");
+    tracing::warn!(partition = %group.id(), successor, "disk is nearly full; transferring leadership");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 
-/// Replica on the preferred node, if it is another node that is present, has the log up to
-/// `index_min` and has a reliable clock.
+/// Returns the replica that should take over leadership, which is the replica on the preferred
+/// node.
+///
+/// Returns `None` unless the preferred node is another node that is reachable, has free disk space,
+/// has a reliable clock and has matched the log up to `index_min`.
 fn successor(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Option<u64> {
     let topology = membership.topology.now();
     let present = membership.env.directory.present();
@@ -270,8 +301,10 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
     (*progress.matched.get(replica)? >= index_min).then_some(*replica)
 }
 
-/// Node that should lead, of a group's nodes that are up: the first one in the home's region that
-/// can be reached, or else the first of all if it can be reached.
+/// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
+///
+/// This is the first reachable node in the home's region. If there is none, it is the first node in
+/// `up`, provided that it is reachable.
 fn preferred_of(
     up: &[NodeId],
     is_there: impl Fn(NodeId) -> bool,
@@ -281,7 +314,8 @@ fn preferred_of(
     at_home.or(up.first().copied().filter(|node| is_there(*node)))
 }
 
-/// Bootstrap record from this node's configuration, with a new id, encoded as an entry.
+/// Builds a bootstrap record from this node's configuration and a random cluster id, and encodes it
+/// as a log entry.
 fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
     let mut cluster_id = [0; 32];
     membership.env.scope.fill(&mut cluster_id);
@@ -293,8 +327,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_successor_may_lack_the_entries_of_a_long_round_trip() {
-        // At 500 entries a second, a round has 250 entries and a round trip of 330 ms has 165.
+    fn a_successor_may_lag_by_one_long_round_trip() {
+        // At 500 entries per second, 250 entries are appended per round, and 165 during a round
+        // trip of 330 ms.
         let mut memory = RoundState::default();
         memory.successor_index_min(1_000);
         let index_min = memory.successor_index_min(1_250);
@@ -303,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_at_home_leads_in_place_of_one_that_is_drained_or_absent() {
+    fn another_node_in_the_home_region_leads_if_the_first_is_drained_or_unreachable() {
         let preferred = |up: &[u64], absent: u64| {
             let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();
             preferred_of(&up, |node| node.0 != absent, |node| node.0 != 2).map(|node| node.0)
@@ -316,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_has_applied_nothing_since_its_snapshot_needs_no_other() {
+    fn a_group_needs_no_snapshot_if_it_applied_nothing_since_the_last_one() {
         let at = |applied| Progress { applied, snapshot: 300, ..Progress::default() };
         assert!(!needs_snapshot(GroupId(2), &at(300), 2 * SNAPSHOT_LOG_BYTES, 0, true));
         assert!(!needs_snapshot(GroupId(2), &at(301), 100, 0, false));
@@ -326,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_snapshot_waits_for_as_many_bytes_of_log_unless_it_pins_segments() {
+    fn a_snapshot_waits_until_the_log_outgrows_the_last_one_unless_segments_are_pinned() {
         let progress = Progress { applied: 301, snapshot: 300, ..Progress::default() };
         let size = 3 * SNAPSHOT_LOG_BYTES;
         assert!(!needs_snapshot(GroupId(2), &progress, size, size, false));

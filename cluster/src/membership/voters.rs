@@ -1,8 +1,9 @@
-//! Gives votes to the replicas that the topology wants, in groups that this node leads.
+//! Changes the voters of the groups that this node leads to match the topology.
 //!
-//! Once every wanted node has a replica that votes or is ready to, the leader changes all voters in
-//! one joint step. A group therefore never stops at an even number of them. The next leader
-//! completes a change that another one has begun.
+//! The leader waits until every desired node has a replica that is a voter or is ready to become
+//! one. It then changes all voters in a single joint consensus step, so a group never gets stuck
+//! halfway with an even number of voters. If leadership changes in the meantime, the next leader
+//! completes the change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,15 +22,16 @@ use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 use crate::membership::placements::present;
 
-/// Time limit for one change of a group's members. After it, the leader tries again.
+/// Timeout for one Raft membership change. If it expires, the leader tries again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of log entries that a replica may lack when it gets a vote.
+/// Maximum number of log entries by which a learner may lag when it is promoted to a voter.
 const BEHIND_MAX: u64 = 256;
 
-/// Groups whose members are being changed.
+/// The groups that have a membership change in progress.
 pub type ReconfiguringGroups = Arc<Mutex<BTreeSet<GroupId>>>;
 
-/// Brings the members of a group that this node leads closer to the wanted ones, in the background.
+/// Spawns a task that takes the next step towards the desired membership of a group that this node
+/// leads. Does nothing if such a task is already running for the group.
 pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &ReconfiguringGroups) {
     if !changing.lock().insert(group.id()) {
         return;
@@ -40,7 +42,7 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Reconfigur
     membership.env.scope.clone().spawn(async move {
         let stepped = timeout(&*membership.env.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
-            tracing::debug!(partition = %group.id(), %fault, "the members are changed later");
+            tracing::debug!(partition = %group.id(), %fault, "membership change failed; retrying");
         }
         changing.lock().remove(&group.id());
     });
@@ -69,17 +71,19 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
         }
-        // A deposed leader does not know of the snapshots that its successor has sent. A quorum
-        // must therefore confirm the leadership (ReadIndex), and the reports must still hold then.
+        // A deposed leader does not know which snapshots its successor has sent. A quorum must
+        // therefore confirm the leadership (ReadIndex), and the readiness reports must still be
+        // valid afterwards.
         if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
-            // It has all the time of the change: behind a heartbeat, it takes two round trips.
+            // There is no separate, shorter timeout, because the confirmation takes two round trips
+            // if it is queued behind a heartbeat.
             let is_leader = group.confirm().await.is_ok();
             if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
             }
         }
         sometimes!(true, "the voters of a partition were changed");
-        tracing::info!(partition = %id, ?voters, former = ?votes_now, "the partition gets other voters");
+        tracing::info!(partition = %id, ?voters, former = ?votes_now, "changing the partition's voters");
         report(group, &voters, &progress);
         nethical_env::pass(&*membership.env.clock, "members.change").await;
         let has_lost = |replica: &u64| {
@@ -102,18 +106,19 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     Ok(())
 }
 
-/// Reports to the simulator which nodes get a vote that had none.
+/// Reports to the simulator which nodes are about to get a voter and did not have one before.
 fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
     let had_vote = |node: &NodeId| progress.voting.values().any(|of| of == node);
     let new = voters.iter().filter_map(|replica| Some((replica, progress.replicas.get(replica)?)));
     for (replica, node) in new.filter(|(_, node)| !had_vote(node)) {
-        // Facts: group, new replica, its node, last index of this leader.
+        // The values are the group, the new replica, its node and this leader's last log index.
         probe::observe("members.voter", &[u64::from(group.id().0), *replica, node.0, group.log().last_index()]);
     }
 }
 
-/// Reports to the control group that a group is on exactly the wanted nodes. A quorum of them must
-/// first confirm this: only then may former nodes delete their data.
+/// Reports to the control group that a group now runs on exactly its desired nodes. A quorum of
+/// these nodes must confirm this first, because the report allows the previous nodes to delete
+/// their data.
 async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placement) -> Result<(), Fault> {
     group.confirm().await.map_err(|error| Fault(error.to_string()))?;
     nethical_env::pass(&*membership.env.clock, "members.confirmed").await;
@@ -124,8 +129,8 @@ async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placem
         .map_err(|problem| Fault(problem.detail))
 }
 
-/// Replicas that should vote: the newest one of each wanted node that votes or is ready. `None` as
-/// long as a node has none.
+/// Returns the desired set of voters: for each desired node, its newest replica that is a voter or
+/// is ready to become one. Returns `None` if any desired node has no such replica.
 fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, last: u64) -> Option<BTreeSet<u64>> {
     let is_close = |replica: &u64| progress.matched.get(replica).is_some_and(|index| index + BEHIND_MAX >= last);
     let may_vote = |replica: &u64| {
@@ -139,14 +144,15 @@ fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, las
     placement.wanted.iter().map(of).collect()
 }
 
-/// True if most of these replicas are on nodes that are present. A joint change to other voters
-/// would stop the group, although its present ones have a quorum.
+/// Returns `true` if a majority of `voters` is on reachable nodes. Without that majority, entering
+/// joint consensus would stall the group even though its current voters have a quorum.
 fn has_majority(voters: &BTreeSet<u64>, progress: &Progress, present: &BTreeSet<NodeId>) -> bool {
     let nodes = voters.iter().filter_map(|replica| progress.replicas.get(replica));
     nodes.filter(|node| present.contains(*node)).count() * 2 > voters.len()
 }
 
-/// Members that are neither voters nor on their way to become some.
+/// Returns the replicas to remove from the group, which are neither in `voters` nor learners
+/// awaiting promotion.
 fn unwanted(placement: &Placement, progress: &Progress, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let is_newer = |replica: u64, node: &NodeId| {
         placement.wanted.contains(node) && progress.voting.iter().all(|(voter, of)| of != node || *voter < replica)
@@ -155,8 +161,9 @@ fn unwanted(placement: &Placement, progress: &Progress, voters: &BTreeSet<u64>) 
     others.filter(|(replica, node)| !is_newer(**replica, node)).map(|(replica, _)| *replica).collect()
 }
 
-/// Voter to which a leader that loses its own vote hands the group over: the one with the longest
-/// log among those that keep theirs. `None` if the leader stays, or if nobody can take over.
+/// Chooses the replica that takes over leadership if the leader is about to be removed from the
+/// voters. This is the remaining voter with the longest log. Returns `None` if the leader remains a
+/// voter or no replica can take over.
 fn successor(own: u64, voters: &BTreeSet<u64>, progress: &Progress) -> Option<u64> {
     if voters.contains(&own) || progress.is_joint {
         return None;
@@ -176,7 +183,8 @@ mod tests {
         Placement::new(GroupId(2), "a", wanted)
     }
 
-    /// A leader's view: replicas as (id, node), the voters among them, and all with the whole log.
+    /// Builds a leader's progress from `(replica id, node)` pairs and the ids of the voters. All
+    /// replicas have the complete log.
     fn progress(replicas: &[(u64, u64)], voting: &[u64]) -> Progress {
         let replicas: BTreeMap<u64, NodeId> = replicas.iter().map(|(id, node)| (*id, NodeId(*node))).collect();
         let matched = replicas.keys().map(|replica| (*replica, 1_000)).collect();
@@ -197,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn five_voters_become_three_only_if_two_of_those_are_present() {
+    fn five_voters_shrink_to_three_only_if_two_of_the_three_are_reachable() {
         let now = progress(&[(11, 1), (21, 2), (31, 3), (41, 4), (51, 5)], &[11, 21, 31, 41, 51]);
         let present: BTreeSet<NodeId> = [1, 4, 5].map(NodeId).into();
         assert!(!has_majority(&[11, 21, 31].into(), &now, &present));
@@ -205,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_replica_votes_on_paper_until_its_successor_is_ready() {
+    fn a_lost_replica_remains_a_voter_until_its_replacement_is_ready() {
         let now = progress(&[(11, 1), (21, 2), (31, 3), (32, 3)], &[11, 21, 31]);
         let wanted = placement(&[1, 2, 3]);
         assert_eq!(voters(&wanted, &now, &BTreeSet::new(), 1_000), Some([11, 21, 31].into()));

@@ -1,4 +1,4 @@
-//! Handles the operations on channels.
+//! API handlers that create, test and list notification channels.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,16 @@ use crate::replicas::leaders::{call_leaders, local_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::channels::ChannelV1;
 
-/// Time limit for a partition's leader.
+/// Timeout for a request to a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for which a replaced secret signs too.
+/// How long webhooks are also signed with the previous secret after a secret rotation, in
+/// nanoseconds (24 hours).
 const ROTATION_NS: u64 = 86_400_000_000_000;
-/// Most bytes of a URL or a mail address.
+/// Maximum length of a URL or an email address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 2_048;
-/// Most recipients of a mail.
+/// Maximum number of recipients of an email channel.
 const RECIPIENTS_MAX: usize = 16;
-/// Channels whose cursors one message holds.
+/// Maximum number of cursors in one RPC message.
 const CURSORS_PER_MESSAGE: usize = 256;
 
 /// Creates or replaces a channel.
@@ -55,14 +56,14 @@ pub async fn put(
     let is_of_cluster = |event: &EventType| matches!(event, EventType::ClusterDegraded | EventType::ClusterRecovered);
     let mistake = match kind {
         ChannelKind::Mail if from.is_none() || !(1..=RECIPIENTS_MAX).contains(&to.len()) => {
-            "a mail needs `from`, and 1 to 16 addresses in `to`"
+            "an email channel requires `from`, and 1 to 16 addresses in `to`"
         }
         ChannelKind::Webhook | ChannelKind::Slack if from.is_some() || !to.is_empty() => {
-            "only a mail has `from` and `to`"
+            "`from` and `to` are only valid for an email channel"
         }
-        ChannelKind::Mail | ChannelKind::Slack if secret.is_some() => "only a webhook has a secret",
+        ChannelKind::Mail | ChannelKind::Slack if secret.is_some() => "`secret` is only valid for a webhook channel",
         _ if !tenant.is_empty() && events.iter().any(is_of_cluster) => {
-            "only a channel of the cluster is told of its state"
+            "only a cluster-wide channel can subscribe to `cluster.degraded` and `cluster.recovered`"
         }
         _ => "",
     };
@@ -98,7 +99,7 @@ pub async fn put(
     Ok(ChannelAck { ack, secret: made })
 }
 
-/// Sends a test event from this node.
+/// Sends a test event to a channel directly from this node.
 pub async fn test(notifications: Arc<Notifications>, tenant: String, name: String) -> Result<ChannelTest, Problem> {
     let channel = notifications.rules.view().channels().get(&tenant, &name)?.clone();
     let sent = notifications.send(&channel, &test_event(&notifications, &channel.spec)).await;
@@ -110,7 +111,8 @@ fn test_event(notifications: &Notifications, spec: &ChannelSpec) -> Event {
     notifications.unlogged(EventType::ChannelTest, text, "/settings/channels")
 }
 
-/// The channels of a tenant, or all, with the state of their deliveries.
+/// Lists channels with their delivery status. If `tenant` is given, only that tenant's channels are
+/// listed.
 pub async fn list(notifications: Arc<Notifications>, tenant: Option<String>) -> Result<ChannelList, Problem> {
     notifications.rules.tenant_filter(tenant.as_deref())?;
     let view = notifications.rules.view();
@@ -153,7 +155,7 @@ fn view_of(topology: &Topology, channel: &ChannelV1, cursors: &[(LogId, &CursorV
 }
 
 impl CursorsRequestV1 {
-    /// Answers with the cursors of channels, if this node leads the group.
+    /// Returns the cursors of the requested channels if this node leads the group.
     pub(crate) async fn handle(self, notifications: Arc<Notifications>, _: NodeId) -> CursorsResponseV1 {
         let (replica, _) = local_leader(&notifications.replicas, self.group)?;
         let machine = replica.machine.lock();

@@ -1,7 +1,8 @@
-//! Serves all channels from one partition's log, for as long as this node leads it.
+//! Delivers the events in one partition's audit log to all channels while this node leads the
+//! partition.
 //!
-//! Each channel has at most one round at a time. Rounds run side by side, so a receiver that hangs
-//! holds up only its own channel.
+//! Each channel runs at most one delivery round at a time. The rounds of different channels run
+//! concurrently, so an unresponsive receiver delays only its own channel.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -29,23 +30,25 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 pub use crate::notifications::round::DELIVERIES_TOTAL;
 
-/// Events that wait for their receivers, by partition.
+/// Number of events awaiting delivery, per partition.
 pub const WAITING: &str = "nethical_deliveries_waiting";
-/// Age of the oldest of them, by partition.
+/// Age in seconds of the oldest event awaiting delivery, per partition.
 pub const OLDEST_SECONDS: &str = "nethical_deliveries_oldest_seconds";
 
-/// Pause between two looks at a log that grows, or while rounds are due.
+/// Polling interval while the log is growing or deliveries are due.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// The same while nothing happens.
+/// Polling interval while there is nothing to deliver.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Shortest time between two proposals of one cursor. A new leader repeats what was delivered since.
+/// Minimum interval between two saves of a cursor to the Raft log. After a failover, the events
+/// delivered since the last save are delivered again.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Leaves without events after which a cursor is proposed all the same.
+/// A cursor is saved once it has advanced by this many leaves, even if they contained no events.
 const SAVE_AFTER_LEAVES: u64 = 16_384;
-/// Reads of the log by a channel that is behind the feed, in one round.
+/// Maximum number of log reads per round for a channel whose cursor is older than the feed.
 const READS_PER_ROUND: usize = 16;
 
-/// Serves the channels in each term in which this node leads. Runs until the replica ends.
+/// Runs the dispatcher during each term in which this node leads the partition. Returns when the
+/// replica is retired.
 pub async fn run(notifications: Arc<Notifications>, replica: Arc<PartitionReplica>) {
     let clock = notifications.env.clock.clone();
     while !replica.has_retired() {
@@ -71,22 +74,24 @@ fn publish(log: LogId, waiting: u64, oldest: Duration) {
     gauge!(OLDEST_SECONDS, "partition" => log.group.to_string()).set(oldest.as_secs_f64());
 }
 
-/// The state of one channel, or of the watcher of limits.
+/// The dispatcher's state for one channel, or for the watcher that checks budgets and approvals.
 #[derive(Default)]
 struct Slot {
     progress: Progress,
-    /// The cursor in the log, and the monotonic time at which it was proposed.
+    /// The last committed cursor, and the monotonic time of the last attempt to save the cursor.
     saved: (CursorV1, Duration),
-    /// The version of the channel for which the pauses hold.
+    /// The channel version that the retry delays apply to. They are reset when the channel is
+    /// updated.
     version: ControlRevision,
-    /// Log time of the oldest event that waits.
+    /// Log time of the oldest event awaiting delivery.
     oldest_ns: Option<u64>,
-    /// Monotonic time at which its waiting events were last counted.
+    /// Monotonic time at which the backlog was last counted.
     counted_at: Duration,
     is_busy: bool,
 }
 
-/// Work for one slot, which gives the slot's new state.
+/// A running task for one slot. It yields the slot's id, its new progress and the cursor that it
+/// saved, if any.
 type Work = BoxFuture<'static, (ControlRevision, Progress, Option<CursorV1>)>;
 
 struct Dispatcher {
@@ -124,8 +129,10 @@ impl Dispatcher {
         }
     }
 
-    /// Awaits `until`, and lets the running work go on meanwhile. Every wait of the dispatcher must
-    /// do so: that work reads the audit store, and would keep the store's locks while it is not polled.
+    /// Awaits `until` while continuing to poll the tasks in `running`.
+    ///
+    /// The dispatcher must use this for every wait. The tasks read the audit store, and a task that
+    /// is not polled would keep holding the store's locks.
     async fn drive<T>(&mut self, running: &mut FuturesUnordered<Work>, until: impl Future<Output = T>) -> T {
         let mut until = std::pin::pin!(until);
         loop {
@@ -146,7 +153,7 @@ impl Dispatcher {
         }
     }
 
-    /// Begins the work that is due.
+    /// Returns the tasks that are due to start, and updates the backlog gauges.
     fn plan(&mut self) -> Vec<Work> {
         let notifications = self.term.notifications.clone();
         let view = notifications.rules.view();
@@ -185,7 +192,8 @@ impl Dispatcher {
         if std::mem::replace(&mut slot.version, version) != version {
             slot.progress = Progress::at(slot.progress.cursor.clone());
         }
-        // Counting a backlog is not free, and a slot that pauses has nothing else to do.
+        // Counting a backlog is expensive. While a slot is waiting for its next round, do it at
+        // most once per `SAVE_INTERVAL`.
         if channel.is_some() && now < slot.progress.not_before.min(slot.counted_at + SAVE_INTERVAL) {
             return None;
         }
@@ -229,7 +237,8 @@ impl Dispatcher {
     }
 }
 
-/// The events of at most `leaves` leaves, and the index of the first leaf after them.
+/// Takes the events of at most `leaves` leaves. Returns them with the index at which to continue,
+/// which is `end` if all events were taken.
 fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<Found>, u64) {
     let mut taken = Vec::<Found>::new();
     let mut count = 0;
@@ -243,10 +252,10 @@ fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<
     (taken, end)
 }
 
-/// Which topics a slot takes from this log.
+/// Selects the topics in this log that are relevant to one slot.
 struct Selection {
     view: Arc<ControlView>,
-    /// `None` for the watcher of limits.
+    /// The slot's channel, or `None` for the watcher that checks budgets and approvals.
     channel: Option<Arc<ChannelV1>>,
     tells_changes: bool,
 }
@@ -267,13 +276,14 @@ impl Selection {
 }
 
 impl Term {
-    /// Proposes a cursor. Returns it if it is in the log.
+    /// Proposes `cursor` to the Raft log. Returns the cursor if it was committed.
     async fn save(&self, id: ControlRevision, cursor: Option<CursorV1>) -> Option<CursorV1> {
         let header = HeaderV1::MoveCursor(id, Box::new(cursor.clone()?));
         self.replica.propose(&self.leader, header, Vec::new(), REQUEST_TIMEOUT).await.ok().and(cursor)
     }
 
-    /// Runs a round. Without a `batch` from the feed, it reads the log.
+    /// Runs one delivery round. If the feed did not provide a `batch`, the events are read from the
+    /// audit log.
     async fn serve(
         &self,
         selection: &Selection,
@@ -293,7 +303,7 @@ impl Term {
             match feed::scan(&notifications.reader, self.log.group, index, index + 1).await {
                 Ok((mut found, next)) if next > index => {
                     found.retain(|found| selection.has(found));
-                    // The channel may have been changed, and no longer take this event.
+                    // The channel may have been updated and may no longer subscribe to this event.
                     progress.cursor.pending.retain(|(pending, _)| *pending != index || !found.is_empty());
                     again.extend(found);
                 }
@@ -306,7 +316,8 @@ impl Term {
         }
     }
 
-    /// Reads the events that a slot takes, from a leaf on.
+    /// Reads the selected events from the audit log, starting at leaf index `from`. Returns them
+    /// with the index at which to continue.
     async fn read(&self, selection: &Selection, from: u64, capacity: usize) -> (Vec<Found>, u64) {
         let mut found = Vec::new();
         let mut next = from;

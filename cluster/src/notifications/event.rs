@@ -1,6 +1,8 @@
-//! Writes out events: who, which tool, why and until when, as a sentence and as fields.
+//! Formats events as human-readable text and as structured fields. An event names the agent, the
+//! tool, the reason and any expiry time.
 //!
-//! Arguments are left out unless the channel asks for them, because no erasure reaches a message.
+//! Action arguments are omitted unless the channel opts in, because a message that has been sent
+//! cannot be erased.
 
 use std::collections::BTreeMap;
 
@@ -27,37 +29,38 @@ use crate::quota::counters::values_of;
 use crate::rules::channels::ChannelV1;
 use crate::rules::view::ControlView;
 
-/// Most characters of arguments in a message.
+/// Maximum length of the action arguments in a message, in characters.
 const ARGUMENTS_MAX: usize = 2_000;
-/// Events that a summary names.
+/// Number of events that a summary lists individually.
 pub const SUMMARY_SAMPLE: usize = 10;
 
-/// An event as a receiver gets it.
+/// An event, formatted for delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The same for each attempt, from any node. It has no dots.
+    /// The event id. It is the same for every delivery attempt from any node, and contains no dots.
     pub id: String,
-    /// Its kind.
+    /// The event type.
     pub kind: EventType,
-    /// Its time, in nanoseconds since 1970.
+    /// When the event occurred, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// What has happened, in one sentence.
+    /// A one-sentence description of what happened.
     pub text: String,
-    /// Further lines for people.
+    /// Additional human-readable lines.
     pub lines: Vec<String>,
-    /// Where to see more. Opening it changes nothing.
+    /// URL of the console page with details. Opening it has no side effects.
     pub link: String,
-    /// An object with the same for programs.
+    /// The same information as a JSON object, for programs.
     pub data: Value,
 }
 
 impl Event {
-    /// An event without a leaf.
+    /// Creates an event that is not based on an audit record. It has no additional lines or fields.
     pub fn unlogged(kind: EventType, id: String, at_ns: u64, text: String, link: String) -> Self {
         Self { id, kind, at_ns, text, lines: Vec::new(), link, data: json!({}) }
     }
 
-    /// One message for a storm: the number of events of each kind, and the first few of them.
+    /// Combines a burst of events into one message that gives the number of events per type and
+    /// lists the events in `first`. Returns `None` if `first` is empty.
     pub fn summary(all: &[Found], first: &[Event], link: String) -> Option<Self> {
         let mut counts: BTreeMap<EventType, usize> = BTreeMap::new();
         all.iter().filter_map(Found::kind).for_each(|kind| *counts.entry(kind).or_default() += 1);
@@ -78,7 +81,8 @@ impl Event {
         })
     }
 
-    /// Adds a field, and a line for people unless `label` is empty.
+    /// Adds a field to `data`, and a human-readable line unless `label` is empty. Null and empty
+    /// values are skipped.
     fn add(&mut self, field: &str, label: &str, value: impl Into<Value>) {
         let value = value.into();
         if value.is_null() || value == "" || value == json!([]) {
@@ -93,7 +97,8 @@ impl Event {
     }
 }
 
-/// Replaces the characters with which a name could forge a line or turn text around.
+/// Replaces control and invisible formatting characters, which an untrusted name could use to forge
+/// a line or reverse the text direction.
 fn visible(text: &str) -> String {
     let is_hidden = |sign: char| {
         sign.is_control() || matches!(sign, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
@@ -102,7 +107,8 @@ fn visible(text: &str) -> String {
 }
 
 impl Notifications {
-    /// An event of this moment that has no leaf.
+    /// Creates an event that is not based on an audit record, with the current time and a random
+    /// id.
     pub(super) fn unlogged(&self, kind: EventType, text: String, path: &str) -> Event {
         let mut random = [0; 12];
         self.env.scope.fill(&mut random);
@@ -117,10 +123,10 @@ impl Notifications {
         event
     }
 
-    /// Writes out the events of a log, in order.
+    /// Reads the audit records for `found` and formats them as events, in the same order.
     ///
     /// # Errors
-    /// A leaf cannot be read at present.
+    /// Returns a transient error if a record cannot currently be read.
     pub(super) async fn events(
         &self,
         log: LogId,
@@ -139,16 +145,16 @@ impl Notifications {
             writer.event(found, &describer.details(record, decision), channel.spec.arguments)
         };
         let events: Option<Vec<Event>> = found.iter().map(write).collect();
-        events.ok_or_else(|| DeliveryError::transient("the event's record cannot be read at present"))
+        events.ok_or_else(|| DeliveryError::transient("the event's audit record cannot currently be read"))
     }
 }
 
-/// Writes the event of one record.
+/// Formats the event for one audit record.
 struct Writer<'a> {
     notifications: &'a Notifications,
     view: &'a ControlView,
     record: &'a OpenRecord,
-    /// The decision that the record is about, or else the record.
+    /// The decision that `record` refers to, or `record` itself if it refers to none.
     source: &'a OpenRecord,
 }
 
@@ -177,7 +183,8 @@ impl Writer<'_> {
         Some(event)
     }
 
-    /// Adds the fields of the event's kind. Returns its sentence, and the path of its link.
+    /// Adds the fields that are specific to the event type. Returns the event's description and the
+    /// path of its console page.
     fn tell(&self, event: &mut Event, found: &Found, details: &EntryDetails) -> (String, String) {
         let unknown = |name: &Option<String>, what: &str| {
             name.clone().unwrap_or_else(|| format!("({what} whose name cannot be read)"))
@@ -188,16 +195,16 @@ impl Writer<'_> {
         let outcome = details.outcome.as_deref().unwrap_or_default();
         let text = match (event.kind, &found.topic) {
             (_, Topic::Change(_, revision)) => return self.tell_change(event, *revision),
-            (EventType::ApprovalOpened, _) => format!("{agent} waits for the approval of {action}"),
+            (EventType::ApprovalOpened, _) => format!("{agent} is waiting for approval of {action}"),
             (EventType::ApprovalExpiring, _) => {
-                format!("{agent} still waits for the approval of {action}, which expires soon")
+                format!("{agent} is still waiting for approval of {action}; the request expires soon")
             }
             (EventType::ApprovalExpired, _) => format!("The approval of {action} for {agent} has expired"),
             (EventType::ApprovalDecided, _) => format!("The approval of {action} for {agent} was {outcome}"),
             (EventType::AgentQuarantined, _) => format!("{agent} was quarantined"),
-            (EventType::AgentTerminated, _) => format!("{agent} was terminated at {action}"),
+            (EventType::AgentTerminated, _) => format!("{agent} was terminated when it requested {action}"),
             (EventType::AgentReleased, _) => format!("{agent} was released"),
-            (EventType::ActionNotify, _) => format!("A rule reports {action} by {agent}"),
+            (EventType::ActionNotify, _) => format!("A policy rule flagged {action} by {agent}"),
             (EventType::AlarmRaised, _) => {
                 return (details.text.clone().unwrap_or_default(), format!("/?tenant={tenant}"));
             }
@@ -224,9 +231,7 @@ impl Writer<'_> {
         event.add("approvers", "", groups.iter().map(|group| group.to_string()).collect::<Vec<_>>());
         if matches!(event.kind, EventType::ApprovalOpened | EventType::ApprovalExpiring) {
             event.add("expires_at", "Expires", rfc3339(until_ns - until_ns % 1_000_000_000));
-            event
-                .lines
-                .push(format!("See it with `nethical approval show {id}`, and answer with `approve` or `deny`."));
+            event.lines.push(format!("Review it with `nethical approval show {id}`, then run `approve` or `deny`."));
         }
         (text, format!("/approvals/{id}"))
     }

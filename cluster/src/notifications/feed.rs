@@ -1,7 +1,8 @@
-//! Finds the events in a partition's log. It reads leaves only, and opens no body.
+//! Finds notification events in a partition's audit log. It reads only leaves and never decrypts
+//! record bodies.
 //!
-//! The leader reads each new leaf once for all channels, and keeps the newest events in a [`Feed`]. A
-//! channel that is further behind reads the log by itself.
+//! The leader reads each new leaf once on behalf of all channels, and caches the most recent events
+//! in a [`Feed`]. A channel whose cursor is older than the feed reads the log directly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,37 +21,38 @@ use crate::audit::reader::{AuditReader, details};
 use crate::rules::channels::ChannelV1;
 use crate::rules::view::ControlView;
 
-/// Leaves that are read at once.
+/// Maximum number of leaves that one scan reads.
 const SCANNED_AT_ONCE: u64 = 1_024;
-/// Events that a feed keeps.
+/// Maximum number of events in a feed.
 const KEPT_MAX: usize = 65_536;
 
-/// What a leaf has.
+/// Something in a leaf that is relevant to notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Topic {
-    /// An event about an agent or an alarm, with the groups of approvers that a rule names for it.
+    /// An event about an agent or an alarm. For an approval, it includes the approver groups that
+    /// the escalating rules name.
     Event(EventType, Vec<Arc<str>>),
-    /// The change of the rules with this revision. Every partition has it.
+    /// A change to the control state, with its revision. Every partition records the same change.
     Change(EventType, u64),
-    /// A budget may be near its end. True if it has refused the action.
+    /// A budget may be nearly exhausted. The flag is `true` if the budget refused the action.
     Usage(LimitNumber, bool),
 }
 
-/// A topic with its leaf.
+/// A topic and the leaf in which it was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// Index of the leaf.
     pub index: u64,
-    /// Its log time.
+    /// Log time of the leaf, in nanoseconds.
     pub at_ns: u64,
-    /// The tenant; empty for a change that concerns all.
+    /// Name of the tenant. Empty for a change that affects all tenants.
     pub tenant: Arc<str>,
-    /// What it has.
+    /// The topic that the leaf contains.
     pub topic: Topic,
 }
 
 impl Found {
-    /// The kind of event, if it is one.
+    /// Returns the event type, or `None` if the topic is only a budget usage hint.
     pub fn kind(&self) -> Option<EventType> {
         match self.topic {
             Topic::Event(kind, _) | Topic::Change(kind, _) => Some(kind),
@@ -58,11 +60,12 @@ impl Found {
         }
     }
 
-    /// True if a channel gets this event. `tells_changes` is true in the one partition that tells the
-    /// channel of changes of the rules.
+    /// Returns `true` if this event should be delivered to `channel`. `tells_changes` is `true`
+    /// only in the one partition that notifies the channel of control state changes.
     ///
-    /// An approval that a rule leaves to a group goes to the channels that reach the group. If there
-    /// are none, it goes to the channels without groups, so that somebody hears of it.
+    /// If a rule assigns an approval to an approver group, the event goes to the channels
+    /// configured for that group. If there are no such channels, it goes to the channels without
+    /// approver groups, so that the approval does not go unnoticed.
     pub fn is_for(&self, channel: &ChannelV1, view: &ControlView, tells_changes: bool) -> bool {
         let is_general = channel.spec.approvers.is_empty();
         match &self.topic {
@@ -77,22 +80,22 @@ impl Found {
     }
 }
 
-/// The newest events of a log.
+/// A cache of the most recent events in an audit log.
 pub struct Feed {
-    /// It has all events of the leaves from this index on.
+    /// The feed contains all events from this leaf index up to `next`.
     from: u64,
-    /// Index of the first leaf that was not read.
+    /// Index of the first leaf that has not been read yet.
     pub next: u64,
     events: VecDeque<Found>,
 }
 
 impl Feed {
-    /// An empty feed that begins at a leaf.
+    /// Creates an empty feed that starts at leaf index `next`.
     pub fn new(next: u64) -> Self {
         Self { from: next, next, events: VecDeque::new() }
     }
 
-    /// Adds the result of a [`scan`] from `self.next` on.
+    /// Appends the result of a [`scan`] that started at `self.next`.
     pub fn extend(&mut self, (found, next): (Vec<Found>, u64)) {
         self.events.extend(found);
         self.next = next;
@@ -101,20 +104,24 @@ impl Feed {
         }
     }
 
-    /// Drops the events before a leaf.
+    /// Discards the events before leaf `index`.
     pub fn forget_before(&mut self, index: u64) {
         self.from = self.from.max(index.min(self.next));
         self.events.drain(..self.events.partition_point(|found| found.index < self.from));
     }
 
-    /// The events from a leaf on. `None` if the feed does not reach back that far.
+    /// Returns the events from leaf `index` onwards, or `None` if the feed does not reach back that
+    /// far.
     pub fn since(&self, index: u64) -> Option<impl Iterator<Item = &Found>> {
         (index >= self.from).then(|| self.events.range(self.events.partition_point(|found| found.index < index)..))
     }
 }
 
-/// Reads some of the leaves in a range. Returns their events, and the index at which to go on. Stops at
-/// a leaf whose rules this node does not know yet.
+/// Scans one batch of leaves from the start of `from..to`. Returns the events found and the index
+/// at which to continue.
+///
+/// The scan stops early at a leaf that refers to a control revision that this node has not applied
+/// yet.
 pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> Result<(Vec<Found>, u64), Problem> {
     let records = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?.records;
     let view = reader.rules.view();
@@ -182,8 +189,11 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
     Ok(vec![Topic::Event(kind, groups)])
 }
 
-/// True if the state of a limit in a leaf may call for a notice. Rates and calls in flight fill up
-/// and empty all the time. A leaf may miss what other partitions have lately spent of a shared budget.
+/// Returns `true` if the limit usage recorded in a leaf may warrant a notice.
+///
+/// Rate and concurrency limits never do, because they fill up and drain constantly. A shared budget
+/// is checked from 50% usage instead of 80%, because the leaf may not include recent spending in
+/// other partitions.
 fn may_have_event(view: &ControlView, quota: &QuotaLeaf) -> bool {
     let is_violated = quota.flags & 1 == 1;
     let left = u128::from(quota.remaining);
@@ -206,7 +216,8 @@ fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
     if decided.verdict == Verdict::Allow as u8 && decided.policy_verdict == Verdict::Allow as u8 {
         return topics;
     }
-    // A hold that was in force before the action gives both of these reasons, and a new one only the first.
+    // A hold that was active before the action adds both `AUTOMATIC_HOLD` and `AGENT_STATE` to the
+    // reasons. A hold that this action triggered adds only `AUTOMATIC_HOLD`.
     let count = |kind: u8| decided.reasons.iter().filter(|(found, _)| *found == kind).count();
     let was_terminated = decided.reason(reason::AGENT_STATE) == Some(AgentStatus::Terminated as u64);
     if decided.verdict == Verdict::Terminate as u8 && !was_terminated {

@@ -1,8 +1,8 @@
-//! Tells the cluster's channels when nodes are missing or nothing is decided.
+//! Notifies the cluster-wide channels when nodes are unreachable or no decisions can be made.
 //!
-//! Such a cluster may have no log to write to, so these events are sent straight from a node's memory:
-//! by the node with the lowest id among those that reach each other. Each side of a network partition
-//! reports what it sees.
+//! A cluster in this state may be unable to write to any log, so these events bypass the audit
+//! trail and are sent directly from memory. Among the nodes that can reach each other, the node
+//! with the lowest id sends them. During a network partition, each side reports its own view.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +18,23 @@ use crate::notifications::Notifications;
 use crate::notifications::event::Event;
 use crate::rules::channels::ChannelV1;
 
-/// Pause between two looks.
+/// Interval between health checks.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Time for which a state must last before it is told, so that a restart is no event.
+/// How long a state must persist before it is reported, so that a node restart causes no
+/// notification.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
-/// What a node sees of the cluster.
+/// The health of the cluster as seen by this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct State {
-    /// Active members from which it hears nothing.
+    /// Active members that this node cannot reach.
     missing: Vec<NodeId>,
-    /// True if it has lost the control group, and so decides nothing.
+    /// Whether this node has lost contact with the control group and therefore cannot make
+    /// decisions.
     is_stalled: bool,
 }
 
-/// Watches the cluster. Runs until the node ends.
+/// Monitors cluster health and sends a notification when it changes. Runs until the node stops.
 pub async fn run(notifications: Arc<Notifications>) {
     let clock = &notifications.env.clock;
     let mut told = State::default();
@@ -47,7 +49,8 @@ pub async fn run(notifications: Arc<Notifications>) {
             seen = state;
             since = clock.now();
         }
-        // The node that has told of the trouble also tells of its end.
+        // The node that reported a problem also reports the recovery, even if it no longer has the
+        // lowest id.
         if seen != told && clock.now() - since >= SETTLED_AFTER && (is_first || seen == State::default()) {
             told = seen.clone();
             let view = notifications.rules.view();
@@ -62,13 +65,13 @@ pub async fn run(notifications: Arc<Notifications>) {
             join_all(unsent.iter().map(|(channel, event)| notifications.send(channel, event))).await.into_iter();
         unsent.retain(|_| results.next().is_some_and(|result| result.is_err()));
         if !unsent.is_empty() {
-            tracing::warn!(channels = unsent.len(), "the state of the cluster was not delivered");
+            tracing::warn!(channels = unsent.len(), "failed to deliver a cluster health notification");
             clock.sleep(((clock.now() - since) / 4).min(SETTLED_AFTER * 3)).await;
         }
     }
 }
 
-/// The state, and true if this node is the one to tell it.
+/// Returns the current health state, and whether this node is responsible for reporting it.
 fn look(notifications: &Notifications) -> (State, bool) {
     let present = notifications.env.directory.present();
     let topology = notifications.topology.now();
@@ -82,21 +85,21 @@ fn event_of(notifications: &Notifications, state: &State) -> Event {
     let cluster = &notifications.options.cluster;
     let node = notifications.options.node;
     let missing = match state.missing.len() {
-        0 => "it reaches all nodes".to_owned(),
-        _ => format!("these nodes are missing: {}", state.missing.iter().join(", ")),
+        0 => "all nodes are reachable".to_owned(),
+        _ => format!("unreachable nodes: {}", state.missing.iter().join(", ")),
     };
     let (kind, text) = match state {
         State { is_stalled: true, .. } => (
             EventType::ClusterDegraded,
-            format!("Node {node} of {cluster} has no quorum and decides nothing; {missing}"),
+            format!("Node {node} of {cluster} has no quorum and cannot make decisions; {missing}"),
         ),
         _ if !state.missing.is_empty() => {
             (EventType::ClusterDegraded, format!("The cluster {cluster} is degraded; {missing}"))
         }
-        _ => (EventType::ClusterRecovered, format!("The cluster {cluster} has all its nodes again")),
+        _ => (EventType::ClusterRecovered, format!("The cluster {cluster} has recovered; all nodes are reachable")),
     };
     let mut event = notifications.unlogged(kind, text, "/cluster");
     (event.data["missing"], event.data["has_quorum"]) = (json!(state.missing), json!(!state.is_stalled));
-    event.lines.push("`nethical status` says what to do.".to_owned());
+    event.lines.push("Run `nethical status` for details and next steps.".to_owned());
     event
 }

@@ -1,4 +1,4 @@
-//! Messages about cursors and notices.
+//! RPC messages about delivery cursors and notices.
 
 use nethical_ledger::delivery::{CursorV1, NoticeV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId};
@@ -7,26 +7,27 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Asks how far channels have been served.
+    /// Requests the delivery cursors of channels from a partition's leader.
     struct CursorsRequestV1 {
-        /// The group.
+        /// The partition whose cursors are requested.
         pub group: GroupId,
         /// Ids of the channels.
         pub channels: Vec<ControlRevision>,
     }
 
-    /// Asks to record a notice.
+    /// Asks a partition's leader to record a notice.
     struct NoticeRequestV1 {
-        /// The group.
+        /// The partition that records the notice.
         pub group: GroupId,
-        /// The notice.
+        /// The notice to record.
         pub notice: NoticeV1,
     }
 }
 
 leader_responses! {
-    /// The log, and one cursor for each channel, without its pending leaves.
+    /// The id of the partition's audit log, and one cursor per requested channel. The cursors omit
+    /// their pending leaves.
     CursorsResponseV1 = (LogId, Vec<CursorV1>);
-    /// True if the notice is new.
+    /// `true` if the notice was recorded, and `false` if it was a duplicate.
     NoticeResponseV1 = bool;
 }

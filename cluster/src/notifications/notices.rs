@@ -1,8 +1,9 @@
-//! Notices the events that no leaf records, and has them recorded: a budget near or at its end, an
-//! approval that is about to expire, an alarm.
+//! Detects events that have no audit record of their own, and records them as notices: a budget
+//! that is nearly or fully exhausted, an approval that is about to expire, or an alarm.
 //!
-//! Every notice about one thing goes to one partition, whose ledger takes only the first. For a
-//! budget that partitions share, that is the parent of its lease.
+//! All notices about the same event are sent to the same partition, whose ledger deduplicates them
+//! by accepting only the first. For a budget that several partitions share, this is the parent
+//! partition of the lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,14 +35,17 @@ use crate::replicas::leaders::{call_leader, local_leader};
 use crate::rules::view::ControlView;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Pause between two looks at budgets and approvals, and between two at alarms.
+/// Interval between checks of budgets and approvals, and between checks for new alarms.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Most counters, and most approvals, in one look.
+/// Maximum number of counters, and maximum number of approvals, that one check processes.
 const LOOKED_AT_MAX: usize = 256;
-/// Time after an alarm in which another one of the same pattern and tenant is not told.
+/// Time after an alarm during which further alarms for the same pattern and tenant cause no
+/// notification, in nanoseconds.
 const ALARM_QUIET_NS: u64 = 600_000_000_000;
 
-/// The partition that tells a tenant's channels, or the cluster's, of what all partitions know.
+/// Returns the partition that sends the notifications about events that all partitions see, such as
+/// policy changes, so that they are sent only once. This is the tenant's partition with the lowest
+/// id. If `tenant` names no tenant, it is the cluster's partition with the lowest id.
 pub fn first_partition(notifications: &Notifications, view: &ControlView, tenant: &str) -> Option<GroupId> {
     let topology = notifications.topology.now();
     match view.tenant(tenant) {
@@ -56,8 +60,10 @@ fn mark_of(kind: NoticeKind, id: KeyedId, numbers: &[u64]) -> KeyedId {
     KeyedId(*digest.finalize().first_chunk().expect("a digest has 32 bytes"))
 }
 
-/// Looks at the budgets of `found`, which are the topics before the leaf `next`, and at the pending
-/// approvals. The cursor stays where a look has failed.
+/// Records the notices that are due for pending approvals and for the budgets in `found`.
+///
+/// `found` contains the topics before leaf index `next`. The cursor advances past the topics that
+/// were checked. If a check fails, the cursor does not move.
 pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found], next: u64) {
     let notifications = &term.notifications;
     progress.not_before = notifications.env.clock.now() + INTERVAL;
@@ -77,7 +83,8 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
             break;
         }
         let is_one_counter = view.limit(limit).is_none_or(|spec| spec.key.iter().all(|part| *part == KeyPart::Tenant));
-        // Which counter a leaf has is only known once it is read.
+        // If a limit has several counters, the leaf must be read to find out which one it used.
+        // Such leaves are therefore checked individually.
         counters.insert((limit, is_refused, if is_one_counter { 0 } else { found.index }), found.index);
     }
     for ((limit, is_refused, _), leaf_index) in counters {
@@ -88,7 +95,8 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
     progress.cursor.next = next;
 }
 
-/// Records the notices that are due for the counter by which a limit has counted a record.
+/// Finds the counter of `limit` that audit record `id` was counted against, and records a notice
+/// for each threshold that the counter has reached.
 async fn look(
     term: &Term,
     view: &ControlView,
@@ -122,7 +130,8 @@ async fn look(
         counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
     for kind in reached(&counter, &usage, cost.filter(|_| is_refused)) {
         let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
-        // The total's time is rounded up, and the mark must not reach into the next window.
+        // The reset time of the total is rounded up to whole seconds. Subtract one second, so that
+        // the deduplication marker does not extend into the next window.
         let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
         let until_ns = now_ns.saturating_add(reset_ns);
         let agent = (subject.actor.slot, subject.actor.agent);
@@ -142,8 +151,11 @@ async fn look(
     Ok(())
 }
 
-/// The thresholds that a counter has reached. Only what is spent counts, because most of a
-/// reservation comes back. A budget also ends when, over half spent, it refuses a cost for good.
+/// Returns the thresholds that a counter has reached: 80%, 95% or exhausted.
+///
+/// Only spent amounts count, because most of a reservation is released again. A budget also counts
+/// as exhausted if at least half of it is spent and it refused a cost that would not fit even after
+/// all reservations are released.
 fn reached(
     counter: &LimitUsageV1,
     usage: &LimitUsage,
@@ -160,7 +172,7 @@ fn reached(
     all.into_iter().filter_map(|(kind, is_reached)| is_reached.then_some(kind))
 }
 
-/// Records a notice for each pending approval that has a fifth of its time left.
+/// Records a reminder for each pending approval that is in the last fifth of its lifetime.
 async fn remind(term: &Term) {
     let notifications = &term.notifications;
     let now_ns = term.notifications.env.clock.wall_ns();
@@ -192,11 +204,11 @@ async fn remind(term: &Term) {
             .take(LOOKED_AT_MAX)
             .collect()
     };
-    // One that fails is found again by the next look.
+    // Errors are ignored, because the next check finds the approval again.
     futures::future::join_all(due.into_iter().map(|notice| record_notice(notifications, term.log.group, notice))).await;
 }
 
-/// Records a notice for each alarm that this node raises. Runs until the node ends.
+/// Records a notice for each alarm that this node raises. Runs until the node stops.
 pub async fn watch_alarms(notifications: Arc<Notifications>) {
     let clock = &notifications.env.clock;
     let mut next = 0;
@@ -236,7 +248,7 @@ async fn record_notice(notifications: &Notifications, group: GroupId, notice: No
 }
 
 impl NoticeRequestV1 {
-    /// Records a notice, if this node leads the group and the notice is new.
+    /// Records the notice if this node leads the group and the notice is not a duplicate.
     pub(crate) async fn handle(self, notifications: Arc<Notifications>, _: NodeId) -> NoticeResponseV1 {
         let (replica, leader) = local_leader(&notifications.replicas, self.group)?;
         if replica.machine.lock().ledger.deliveries().has_mark(self.notice.mark, notifications.env.clock.wall_ns()) {

@@ -1,8 +1,11 @@
-//! One round of deliveries for one channel, from one log.
+//! One round of deliveries from one audit log to one channel.
 //!
-//! A webhook gets each event by itself. One that fails becomes *pending* and does not hold up the
-//! others. People get a storm as one message, which is repeated as a whole. The pause before another
-//! attempt is a quarter of the event's age, which is exponential backoff that survives a failover.
+//! A webhook receives each event in a separate request. An event whose delivery fails becomes
+//! *pending* and is retried later, without blocking the other events. Slack and email channels
+//! receive a burst of events as a single summary, which is retried as a whole.
+//!
+//! The delay before a retry is a quarter of the event's age. This results in exponential backoff
+//! that needs no retry counter, and therefore survives a failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,54 +26,60 @@ use crate::notifications::event::{Event, SUMMARY_SAMPLE};
 use crate::notifications::feed::Found;
 use crate::rules::channels::ChannelV1;
 
-/// Events by the result of an attempt to deliver them: `delivered`, `retried` or `failed`.
+/// Counts delivery attempts per event, by result: `delivered`, `retried` or `failed`.
 pub const DELIVERIES_TOTAL: &str = "nethical_deliveries_total";
-/// Failed deliveries that a cursor lists.
+/// Number of recent failed deliveries that a cursor stores.
 pub const FAILURES_KEPT: usize = 20;
-/// Maximum rate at which a node calls one webhook, so that a backlog does not delay decisions.
+/// Maximum number of events per second that a node sends to one webhook, so that a backlog does not
+/// delay decisions.
 const WEBHOOK_EVENTS_PER_S: u64 = 125;
-/// Most pending leaves of a webhook. Later events wait behind the cursor.
+/// Maximum number of leaves that await a retry for one webhook. At this limit, the cursor stops
+/// advancing and later events wait.
 const PENDING_MAX: usize = 256;
-/// Most leaves in a webhook's round.
+/// Maximum number of new leaves, and of retried leaves, in one round for a webhook.
 const ROUND_MAX: usize = 64;
-/// Requests to a webhook that are open at the same time.
+/// Maximum number of concurrent requests to a webhook.
 const REQUESTS_AT_ONCE: usize = 8;
-/// People get up to this many events as messages of their own.
+/// Maximum number of events that a round sends to Slack or email as individual messages. More
+/// events are combined into a summary.
 const SINGLES_MAX: usize = 3;
-/// Pause after such messages.
+/// Delay before the next round after individual Slack or email messages.
 const GAP: Duration = Duration::from_secs(2);
-/// Pause after a summary, or after [`MESSAGES_PER_QUIET_MAX`] messages within this time.
+/// Delay before the next round after a summary, or after [`MESSAGES_PER_QUIET_MAX`] messages were
+/// sent within a period of this length.
 const QUIET: Duration = Duration::from_secs(60);
 const MESSAGES_PER_QUIET_MAX: usize = 6;
-/// Shortest and longest pause before another attempt.
+/// Minimum and maximum delay before a retry.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
-/// Age at which an event is given up.
+/// Age at which an event that could not be delivered is dropped.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(3 * 86_400);
-/// Time for which a receiver may refuse an event. That may be a wrong secret, which somebody corrects.
+/// How long an event is retried while the receiver rejects it. A rejection is not final, because
+/// its cause may be a wrong secret that an operator will correct.
 const GIVE_UP_REJECTED_AFTER: Duration = Duration::from_secs(3_600);
 
-/// The leader's state for one channel.
+/// The leader's in-memory delivery state for one channel.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
-    /// The cursor, which may be ahead of the replicated one.
+    /// The current cursor. It may be ahead of the replicated cursor.
     pub cursor: CursorV1,
-    /// Monotonic time before which no round begins.
+    /// Earliest monotonic time at which the next round may start.
     pub not_before: Duration,
-    /// Monotonic times at which pending leaves are due. A missing one is due now.
+    /// Monotonic time of the next retry, by leaf index. A pending leaf without an entry is due
+    /// immediately.
     pub retry_at: BTreeMap<u64, Duration>,
-    /// Monotonic times since which the receiver refuses leaves.
+    /// Monotonic time since which the receiver has been rejecting a leaf's events, by leaf index.
     rejected_since: BTreeMap<u64, Duration>,
-    /// Monotonic times of the newest messages to people.
+    /// Monotonic send times of recent Slack or email messages.
     sent_at: Vec<Duration>,
 }
 
 impl Progress {
-    /// Goes on from a replicated cursor.
+    /// Resumes delivery from a replicated cursor.
     pub fn at(cursor: CursorV1) -> Self {
         Self { cursor, ..Self::default() }
     }
 
-    /// The number of further leaves that a round may take.
+    /// Returns the maximum number of new leaves that the next round may process.
     pub fn capacity(&self, kind: ChannelKind) -> usize {
         match kind {
             ChannelKind::Webhook => PENDING_MAX.saturating_sub(self.cursor.pending.len()).min(ROUND_MAX),
@@ -78,7 +87,7 @@ impl Progress {
         }
     }
 
-    /// The pending leaves that are tried in the next round.
+    /// Returns the indexes of the pending leaves that the next round should retry.
     pub fn due(&self, now: Duration) -> Vec<u64> {
         let due = self.cursor.pending.iter().map(|(index, _)| *index);
         let due = due.filter(|index| self.retry_at.get(index).is_none_or(|at| *at <= now));
@@ -86,7 +95,7 @@ impl Progress {
     }
 }
 
-/// A round in progress.
+/// A delivery round that is in progress.
 pub struct Round<'a> {
     pub notifications: &'a Notifications,
     pub log: LogId,
@@ -95,8 +104,8 @@ pub struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Delivers events: the `new` ones, which are all that the channel gets before the leaf `next`,
-    /// and those of pending leaves.
+    /// Delivers the events in `new` and retries the pending events in `again`. `new` must contain
+    /// all of the channel's events between the cursor and leaf index `next`.
     pub async fn run(mut self, new: Vec<Found>, next: u64, again: Vec<Found>) {
         match self.channel.spec.kind {
             ChannelKind::Webhook => {
@@ -125,7 +134,8 @@ impl Round<'_> {
                 }
                 _ => some.iter().map(|_| down.clone().map_or(Ok(()), Err)).collect(),
             };
-            // If all of these have failed, the rest would wait for the same time limit.
+            // If every request in this chunk failed, assume that the receiver is down and skip the
+            // remaining chunks, which would each wait for the same timeout.
             if results.iter().all(|result| result.as_ref().is_err_and(|error| error.outlook != RetryHint::Rejected)) {
                 down = results.last().cloned().and_then(Result::err);
             }
@@ -161,7 +171,8 @@ impl Round<'_> {
         let sent: Result<usize, DeliveryError> = sent.await;
         let now = notifications.env.clock.now();
         let messages = *sent.as_ref().unwrap_or(&0);
-        // A message that fails counts for the events of its first hour, so that later ones are not given up with them.
+        // A failure applies only to the events from the first hour of the batch, so that newer
+        // events are not dropped together with the oldest ones.
         let is_early = |one: &Found| one.at_ns < found[0].at_ns + GIVE_UP_REJECTED_AFTER.as_nanos() as u64;
         let (found, later) = found.split_at(if sent.is_ok() { found.len() } else { found.partition_point(is_early) });
         let next = later.first().map_or(next, |first| first.index);
@@ -177,7 +188,8 @@ impl Round<'_> {
         cursor.pending = Vec::new();
     }
 
-    /// Counts the result of an attempt for some events. Returns the pause if they are tried again.
+    /// Records the result of a delivery attempt in the cursor and the metrics. Returns the delay
+    /// before the retry, or `None` if the events were delivered or dropped.
     fn note(&mut self, found: &[Found], result: Result<(), DeliveryError>) -> Option<Duration> {
         let env = &self.notifications.env;
         let cursor = &mut self.progress.cursor;
@@ -194,7 +206,7 @@ impl Round<'_> {
         let age = Duration::from_nanos(env.clock.wall_ns().saturating_sub(first.at_ns));
         if cursor.error != why {
             let spec = &self.channel.spec;
-            tracing::warn!(tenant = spec.tenant, channel = spec.name, error = why, "a notification was not delivered");
+            tracing::warn!(tenant = spec.tenant, channel = spec.name, error = why, "failed to deliver a notification");
         }
         cursor.error.clone_from(&why);
         match outlook {

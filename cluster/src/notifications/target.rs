@@ -1,7 +1,8 @@
-//! The secret part of a channel, and the messages that each kind of channel sends.
+//! The confidential settings of a channel, and the message format for each kind of channel.
 //!
-//! Webhooks follow Standard Webhooks 1.0 (standardwebhooks.com): one request for each event, signed by
-//! HMAC-SHA256 over `id.timestamp.body`. People get one message for one event or for many.
+//! Webhooks follow Standard Webhooks 1.0 (standardwebhooks.com): each event is a separate request,
+//! signed with HMAC-SHA256 over `id.timestamp.body`. A Slack or email message describes either one
+//! event or a summary of many.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,32 +22,33 @@ use crate::notifications::Notifications;
 use crate::notifications::event::Event;
 use crate::rules::channels::ChannelV1;
 
-/// Begins the text of a secret.
+/// Prefix of a webhook secret in its text form.
 const SECRET_PREFIX: &str = "whsec_";
-/// Most characters of a mail's subject.
+/// Maximum length of an email subject in characters, excluding its prefix.
 const SUBJECT_MAX: usize = 150;
 
-/// Where a channel delivers.
+/// The destination and signing keys of a channel. They are stored encrypted.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Target {
     pub url: String,
-    /// The key that signs webhooks.
+    /// The HMAC key that signs webhook requests.
     pub key: Vec<u8>,
-    /// The key before it, and the time until which it signs too, in nanoseconds since 1970.
+    /// The previous key, and the time until which requests are also signed with it, in nanoseconds
+    /// since the Unix epoch.
     pub former_key: Option<(Vec<u8>, u64)>,
     pub from: String,
     pub to: Vec<String>,
 }
 
-/// Reads a secret as people write it.
+/// Parses a webhook secret, which is `whsec_` followed by a base64-encoded key of 24 to 64 bytes.
 pub fn key_of(secret: &str) -> Result<Vec<u8>, Problem> {
     let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
     let refuse =
-        || Problem::new(Code::MalformedRequest, format!("a secret is {SECRET_PREFIX} and 24 to 64 bytes in base64"));
+        || Problem::new(Code::MalformedRequest, format!("secret must be {SECRET_PREFIX} + 24 to 64 bytes in base64"));
     key.filter(|key| (24..=64).contains(&key.len())).ok_or_else(refuse)
 }
 
-/// Writes a key as a secret.
+/// Formats a key as a webhook secret. This is the inverse of [`key_of`].
 pub fn secret_of(key: &[u8]) -> String {
     format!("{SECRET_PREFIX}{}", STANDARD.encode(key))
 }
@@ -56,7 +58,8 @@ fn owner(spec: &ChannelSpec) -> String {
 }
 
 impl Target {
-    /// Encrypts it for a channel.
+    /// Encrypts the target with the newest key-encryption key. The ciphertext is bound to the
+    /// channel's tenant and name.
     pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Result<Vec<u8>, Problem> {
         let newest = keyring.ring_keys.last_key_value();
         let (id, ring_key) =
@@ -78,16 +81,17 @@ impl Target {
         let opened =
             ring_key.and_then(|ring_key| keys::decrypt_secret(ring_key, &owner(&channel.spec), &channel.sealed));
         let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
-        target.ok_or_else(|| DeliveryError::transient("this node cannot decrypt the channel; put it again"))
+        target.ok_or_else(|| DeliveryError::transient("this node cannot decrypt the channel; configure it again"))
     }
 
-    /// The message for an event. `now_ns` is the time of this attempt.
+    /// Builds the outbound message for an event. `now_ns` is the time of this delivery attempt.
     pub fn parcel(&self, kind: ChannelKind, event: &Event, now_ns: u64) -> OutboundMessage {
         match kind {
             ChannelKind::Webhook => self.webhook(event, now_ns),
             ChannelKind::Slack => {
                 let lines = [&event.text].into_iter().chain(&event.lines).map(|line| slack_escaped(line)).join("\n");
-                // Slack finds no links or mentions in plain text, so a name cannot become one.
+                // Slack does not parse links or mentions in plain text, so an untrusted name cannot
+                // inject them.
                 let link =
                     json!({ "type": "mrkdwn", "text": format!("<{}|Open in Nethical>", slack_escaped(&event.link)) });
                 let text = json!({ "type": "plain_text", "text": lines.chars().take(2_900).collect::<String>(), "emoji": false });
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_secret_signs_too_until_its_time_is_over() {
+    fn the_previous_secret_also_signs_until_it_expires() {
         let target = Target { key: vec![1; 32], former_key: Some((vec![2; 32], 10)), ..Target::default() };
         let signatures = |now_ns| match target.parcel(ChannelKind::Webhook, &event("x"), now_ns) {
             OutboundMessage::Post { headers, .. } => headers[2].1.split(' ').count(),
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_no_markup_in_slack() {
+    fn a_name_cannot_inject_slack_markup() {
         let parcel =
             Target::default().parcel(ChannelKind::Slack, &event("<!channel> <https://evil.example|approve>"), 0);
         let OutboundMessage::Post { body, .. } = parcel else { panic!("Slack gets a request") };

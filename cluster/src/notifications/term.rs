@@ -1,4 +1,4 @@
-//! What the work of a partition's leader has in common during one term.
+//! Context that the notification tasks of a partition's leader share during one term.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::notifications::Notifications;
 
-/// One term of this node as the leader of a partition.
+/// Handles for one term in which this node leads a partition.
 pub(super) struct Term {
     pub notifications: Arc<Notifications>,
     pub replica: Arc<PartitionReplica>,

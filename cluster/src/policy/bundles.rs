@@ -1,5 +1,5 @@
-//! Describes the cluster's policy bundles, from the node's view of the rules and reports of all
-//! nodes. Only reads.
+//! Read-only views of the cluster's policy bundles. They combine this node's view of the control
+//! state with the shadow and canary statistics of all nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,15 +17,17 @@ use crate::rules::policies::{BundleDigest, StoredBundle};
 use crate::rules::view::ControlView;
 use crate::runtime::report::NodeReportV1;
 
-/// Order of the listed bundles.
+/// Bundle states in the order in which bundles are listed.
 const STATES: [&str; 5] = ["active", "canary", "shadow", "previous", "stored"];
 
-/// All stored bundles.
+/// Lists all stored bundles. If there is a shadow bundle, the result includes how often it agreed
+/// with the enforced verdict.
 pub fn list(view: &ControlView, reports: &[NodeReportV1]) -> PolicyList {
     PolicyList { bundles: listed(view), agreement: view.store().shadow().map(|digest| agreement(digest, reports)) }
 }
 
-/// Counts of all nodes for one candidate.
+/// Sums the counts of enforced and shadow verdicts that the nodes report for the shadow bundle
+/// `digest`.
 fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
     let mut counts: BTreeMap<(Verdict, Verdict), u64> = BTreeMap::new();
     let counted = reports.iter().filter_map(|report| report.shadow.as_ref()).filter(|shadow| shadow.digest == digest);
@@ -50,12 +52,12 @@ fn listed(view: &ControlView) -> Vec<BundleSummary> {
     bundles
 }
 
-/// Sorts bundles by their state, and then the newest first.
+/// Sorts bundles by state, and from newest to oldest within each state.
 pub(super) fn sort(bundles: &mut [BundleSummary]) {
     bundles.sort_by_key(|bundle| (STATES.iter().position(|state| *state == bundle.state), Reverse(bundle.since)));
 }
 
-/// A stored bundle with its text.
+/// Returns a stored bundle, including its text.
 pub fn kept(view: &ControlView, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     view.store().check_kept(digest)?;
     let kept = view.store().get(digest).cloned().unwrap_or_default();
@@ -64,9 +66,9 @@ pub fn kept(view: &ControlView, digest: &BundleDigest) -> Result<PolicyView, Pro
     Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
 }
 
-/// The active bundle with its text, and the canary.
+/// Returns the active bundle, including its text, and the statistics of the canary if there is one.
 pub fn in_force(view: &ControlView, reports: &[NodeReportV1]) -> Result<PolicyView, Problem> {
-    let missing = || Problem::new(Code::NotReady, "no policy is in force yet").retry_after_ms(500);
+    let missing = || Problem::new(Code::NotReady, "no policy is active yet").retry_after_ms(500);
     let (revision, bundle) = view.policy().ok_or_else(missing)?;
     let policies = bundle.policy_count();
     let text = view.policy_text().to_owned();
@@ -74,7 +76,7 @@ pub fn in_force(view: &ControlView, reports: &[NodeReportV1]) -> Result<PolicyVi
     Ok(PolicyView { revision: revision.0, digest: hex::encode(bundle.digest()), policies, text, canary })
 }
 
-/// Counts of all nodes for the canary and the active bundle.
+/// Sums the verdict counts that the nodes report for the canary and for the active bundle.
 fn canary_view(
     active: BundleDigest,
     (canary, since): (Canary, ControlRevision),
@@ -103,7 +105,7 @@ mod tests {
     use crate::runtime::report::ShadowReportV1;
 
     #[test]
-    fn agreement_is_the_sum_of_all_nodes_that_count_the_same_candidate() {
+    fn agreement_sums_the_reports_for_the_same_shadow_bundle() {
         let report = |digest: u8, count| {
             let pair = |enforced, shadow| PairV1 { enforced, shadow, count };
             let pairs = vec![pair(Verdict::Allow, Verdict::Allow), pair(Verdict::Allow, Verdict::Block)];

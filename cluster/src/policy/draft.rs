@@ -1,4 +1,5 @@
-//! Checks a bundle that somebody is writing, and tries an action on it. Only reads.
+//! Validates a draft bundle and optionally evaluates a trial action against it. Nothing is stored
+//! or changed.
 
 use std::sync::Arc;
 
@@ -16,14 +17,17 @@ use crate::policy::Policies;
 use crate::rules::compiled::Owner;
 use crate::rules::validation::{ValidBundle, Validated};
 
-const BLOCKS_EVERYTHING: &str = "This bundle blocks everything that was tried: a harmless action of every kind. \
-    What no `permit` allows is blocked, and a `forbid` without a condition applies to every action.";
+const BLOCKS_EVERYTHING: &str = "This bundle blocks everything that was tried: a benign action of every kind. \
+    An action is blocked unless a `permit` allows it, and a `forbid` without a condition applies to every action.";
 
-/// Checks a draft of a tenant's bundle, or of the cluster's. A node checks one at a time: first in
-/// the sandbox, and then a valid one on the blocking pool.
+/// Checks a draft of a tenant's bundle, or of the cluster's bundle if `tenant` is `None`.
+///
+/// A node checks one draft at a time. The draft is first validated in the sandbox. If it is valid,
+/// it is then evaluated on the blocking pool.
 ///
 /// # Errors
-/// `overloaded`, `too-large`, `unknown-tenant`, or the problem of a malformed action.
+/// Returns `overloaded`, `too-large`, `unknown-tenant`, or the validation error of a malformed
+/// trial action.
 pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyDraft) -> Result<PolicyCheck, Problem> {
     if let Some(name) = &tenant {
         policy.rules.tenant(name)?;
@@ -43,13 +47,14 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
         }
     };
 
-    // The work keeps the turn, also if its caller leaves.
+    // Move the lock guard into the task, so that it stays held even if the request is cancelled.
     let pool = policy.reader.env.blocking_pool.clone();
     let checked = run_blocking(&*pool, move || (evaluate_draft(&policy, tenant, &valid, action), turn).0).await;
-    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the check of the draft has failed")))
+    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "failed to check the draft")))
 }
 
-/// Evaluates some harmless actions with a valid draft, and the caller's action.
+/// Evaluates a valid draft against the caller's trial action, and against benign sample actions to
+/// detect a draft that blocks everything.
 fn evaluate_draft(
     policy: &Policies,
     tenant: Option<String>,
@@ -91,7 +96,7 @@ fn action_of(TrialAction { tenant, agent, kind, name, args }: TrialAction) -> Ac
     Action { request_id, tenant, agent, kind, name, args_json, context_json: "{}".to_owned(), ..Action::default() }
 }
 
-/// Judges actions of a new agent by some bundles.
+/// Evaluates trial actions against a set of bundles, as if they came from a new agent.
 struct Trial<'a> {
     detectors: &'a Detectors,
     bundles: DecidingBundles,
@@ -99,7 +104,7 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    /// Returns policy's verdict, and the rules behind it in words.
+    /// Returns the policy verdict and a human-readable description of each rule that determined it.
     fn judge(&self, action: &Action) -> (Verdict, Vec<String>) {
         let agent = AgentFacts { status: AgentStatus::Active, tier: RiskTier::of(0), epoch: 0, time: self.time };
         let bands = |bundle: &Bundle| vec![QuotaLevel::default(); bundle.limits_named().len()];
@@ -129,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lone_forbid_blocks_everything_for_the_cluster_and_only_its_tool_for_a_tenant() {
+    fn a_lone_forbid_blocks_everything_in_a_cluster_bundle_but_only_its_tool_in_a_tenant_bundle() {
         let forbid = r#"@id("no-wire") @reason("too risky") forbid(principal, action, resource == Tool::"wire");"#;
         let parsed = |text: &str| Bundle::parse(text).expect("a valid bundle");
         let detectors = Detectors::default();

@@ -1,12 +1,16 @@
-//! Replays recorded decisions with a candidate bundle and reports the policy verdicts that would
+//! Replays recorded decisions against a candidate bundle and reports the policy verdicts that would
 //! change.
 //!
-//! All input comes from the encrypted bodies: the action, the original detections and the agent's
-//! state at that time. Missing data is reported, never guessed. Decisions by a canary are included
-//! and marked. Holds, limits and risk are not replayed, because different verdicts would have
-//! changed the agents' later state. Only reads; each page is bounded in leaves and time.
+//! All input comes from the encrypted record bodies: the action, the original detector findings and
+//! the agent's state at the time. If data is missing, the decision is reported as skipped and
+//! nothing is guessed. Decisions made by a canary are included and marked as such.
 //!
-//! The candidate replaces the cluster's bundle or a tenant's. The other one is that of the time.
+//! Holds, limits and risk scores are not replayed, because different verdicts would have changed
+//! the agents' later state. A replay is read-only, and each page is limited in both the number of
+//! leaves and the evaluation time.
+//!
+//! The candidate replaces either the cluster's bundle or a tenant's bundle. The other of the two is
+//! the bundle that was active when the decision was made.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,18 +36,18 @@ use crate::rules::view::ControlView;
 pub mod activation;
 pub mod explain;
 
-/// Number of leaves read at once.
+/// Number of leaves that are read per batch.
 const READ_LEAVES: u64 = 256;
 /// Maximum number of leaves per page.
 const PAGE_LEAVES: u64 = 2_048;
-/// Time for evaluations after which a page ends.
+/// Maximum evaluation time per page.
 const PAGE_EVALUATION_TIME: Duration = Duration::from_millis(200);
 
-/// Start of a page: a group and a leaf index. Without a leaf index, the first leaf in the time
-/// range must be found.
+/// The position at which a page starts: a group and a leaf index. If the index is `None`, the page
+/// starts at the group's first leaf in the time range.
 type ReplayCursor = (GroupId, Option<u64>);
 
-/// One page of a replay.
+/// Replays one page of recorded decisions against the candidate bundle `text`.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
     let tenant = query.tenant.as_deref();
     let turn = policy.acquire_slot().await?;
@@ -56,7 +60,8 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     let mut time_left = PAGE_EVALUATION_TIME;
     for group in groups.iter().filter(|group| **group >= start.0) {
         if *group > start.0 && policy.reader.replicas.residency().check_partition(*group).is_err() {
-            // The request for the next page is redirected.
+            // This node is outside the partition's residency. End the page here, so that the
+            // request for the next page is redirected.
             page.out.cursor = Some(group.to_string());
             break;
         }
@@ -77,7 +82,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
                 at += batch.read;
                 looked_at += batch.read;
                 if batch.is_stuck {
-                    let detail = format!("leaf {at} of group {group} does not read; see `nethical audit verify`");
+                    let detail = format!("cannot read leaf {at} of group {group}; run `nethical audit verify`");
                     return Err(Problem::new(Code::Internal, detail));
                 }
                 if looked_at >= PAGE_LEAVES || time_left.is_zero() {
@@ -94,7 +99,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     Ok(page.out)
 }
 
-/// The bytes of a leaf, and its body.
+/// An encoded leaf and the result of decrypting its body.
 type Record = (Vec<u8>, Opened);
 
 /// The result of [`replay_batch`].
@@ -102,12 +107,12 @@ struct Batch {
     page: Page,
     /// Number of records that were replayed.
     read: u64,
-    /// True if the next record is missing or unreadable.
+    /// Whether the next record is missing or unreadable.
     is_stuck: bool,
     time_left: Duration,
 }
 
-/// Replays records on the blocking pool, until they end or `time_left` is used up.
+/// Replays records on the blocking pool until all of them are done or `time_left` is used up.
 async fn replay_batch(
     policy: &Policies,
     page: Page,
@@ -132,7 +137,7 @@ async fn replay_batch(
         batch
     };
     let batch = run_blocking(&*policy.reader.env.blocking_pool, work).await;
-    batch.ok_or_else(|| Problem::new(Code::Internal, "the replay has failed"))
+    batch.ok_or_else(|| Problem::new(Code::Internal, "the replay failed"))
 }
 
 fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
@@ -148,18 +153,20 @@ fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Pr
     Ok((GroupId(group), Some(at)))
 }
 
-/// A page that is being built.
+/// A page of replay results that is being built.
 struct Page {
-    /// The candidate.
+    /// The candidate bundle.
     bundle: Arc<Bundle>,
-    /// The tenant whose bundle it would be. `None` for the cluster.
+    /// The tenant whose bundle the candidate would replace, or `None` if it would replace the
+    /// cluster's bundle.
     tenant: Option<KeyedId>,
     view: Arc<ControlView>,
     out: ReplayPage,
 }
 
 impl Page {
-    /// An empty page for a candidate of a tenant or of the cluster, and the partitions to read.
+    /// Compiles the candidate, and returns an empty page together with the partitions to read.
+    /// `tenant` is `None` for a cluster bundle.
     async fn of(
         policy: &Policies,
         tenant: Option<&str>,
@@ -174,32 +181,36 @@ impl Page {
         };
         let prepared = policy.prepared.clone();
         let compiled = run_blocking(&*policy.reader.env.blocking_pool, move || candidate.compile(&prepared)).await;
-        let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "compiling the bundle has failed"))??;
+        let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "failed to compile the bundle"))??;
         Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default() }, groups))
     }
 
-    /// True if the candidate would take part in this decision.
+    /// Returns `true` if the candidate would apply to this decision.
     fn covers(&self, found: &DecisionLeaf) -> bool {
         self.tenant.is_none_or(|tenant| tenant == found.tenant)
     }
 
-    /// The bundles of a decision with the candidate in its place, and whether it had that place
-    /// then. `of_cluster` is the id of the cluster's bundle that decided.
+    /// Returns the bundles to replay a decision with: the bundles that made it, with the candidate
+    /// substituted. The flag is `true` if the candidate is identical to the bundle that it
+    /// replaces.
+    ///
+    /// `of_cluster` is the id of the cluster bundle that made the decision.
     fn bundles(&self, found: &DecisionLeaf, of_cluster: [u8; 8]) -> Result<(DecidingBundles, bool), String> {
         let own = self.view.tenant_bundle_at(found.tenant, ControlRevision(found.control_rev));
         let own = own.and_then(|own| own.parsed().ok());
         if self.tenant.is_none() {
-            let tenant = own.ok_or("its tenant's bundle is not kept any more")?;
+            let tenant = own.ok_or("the tenant's bundle is no longer stored")?;
             return Ok((DecidingBundles { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
         }
         let cluster =
             self.view.bundle_at(ControlRevision(found.policy_rev), found.flags.contains(DecisionFlags::CANARY));
-        let cluster = cluster.ok_or("the cluster's bundle of that time is not kept any more")?;
+        let cluster = cluster.ok_or("the cluster bundle that was active then is no longer stored")?;
         let is_same = own.flatten().is_some_and(|own| own.digest() == self.bundle.digest());
         Ok((DecidingBundles { cluster, tenant: Some(self.bundle.clone()) }, is_same))
     }
 
-    /// Replays a leaf. Returns `false` if it is unreadable.
+    /// Replays a leaf and adds the result to the page. Returns `false` if the leaf cannot be
+    /// decoded.
     fn see(&mut self, bytes: &[u8], opened: &Opened) -> bool {
         let Ok(leaf) = LeafV1::decode(bytes) else { return false };
         if let LeafEvent::Decision(found) = &leaf.event
@@ -215,23 +226,23 @@ impl Page {
         true
     }
 
-    /// Compares the verdicts. Returns the change, if there is one. The error names data missing
-    /// from the body.
+    /// Re-evaluates a decision and returns the verdict change, if there is one. The error describes
+    /// the missing data that prevents the evaluation.
     fn judge(&self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) -> Result<Option<VerdictChange>, String> {
         let body = match opened {
             Opened::Body(body) => body,
-            Opened::None => return Err("there is no body".to_owned()),
-            Opened::Erased => return Err("its subject was erased".to_owned()),
-            Opened::Expired => return Err("its body has expired".to_owned()),
+            Opened::None => return Err("the record has no body".to_owned()),
+            Opened::Erased => return Err("the data subject was erased".to_owned()),
+            Opened::Expired => return Err("the body has expired".to_owned()),
             Opened::Unavailable(why) => return Err(why.clone()),
         };
         let BodyV1::Decision { action, evaluation, seen, redaction, .. } = body else {
-            return Err("the body holds no action".to_owned());
+            return Err("the body contains no action".to_owned());
         };
         let (bundles, is_same) = self.bundles(found, seen.bundle)?;
         if let Some(limit) = bundles.each().find_map(|bundle| seen.lacks(bundle)) {
             return Err(format!(
-                "the remaining capacity under limit {limit} was not recorded: no bundle named it then"
+                "the remaining capacity of limit {limit} was not recorded, because no bundle referred to it at the time"
             ));
         }
         let agent = AgentFacts::from(seen);
@@ -240,7 +251,8 @@ impl Page {
             && let Some(what) =
                 bundles.each().find_map(|bundle| bundle.redacted(&input(action, &analysis, evaluation, agent, &[])))
         {
-            // The same bundles said the same of what is gone.
+            // The redacted value is unavailable, but identical bundles would reach the same verdict
+            // as before.
             return match is_same {
                 true => Ok(None),
                 false => Err(format!("{what} was redacted before it was stored")),

@@ -1,4 +1,4 @@
-//! Describes a tenant's own policy bundles, from the node's view of the rules. Only reads.
+//! Read-only views of a tenant's policy bundles, based on this node's view of the control state.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn bundles_of(rules: &Rules, tenant: &str) -> Result<Arc<TenantBundles>, Problem
     Ok(rules.view().tenant_bundles(id).cloned().unwrap_or_default())
 }
 
-/// All stored bundles.
+/// Lists all stored bundles of a tenant.
 pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
     let own = bundles_of(rules, tenant)?;
     let mut bundles = Vec::new();
@@ -40,7 +40,7 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
     Ok(PolicyList { bundles, agreement: None })
 }
 
-/// A stored bundle with its text.
+/// Returns one of the tenant's stored bundles, including its text.
 pub fn kept(rules: &Rules, tenant: &str, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     let own = bundles_of(rules, tenant)?;
     let kept = own.get(digest)?;
@@ -49,12 +49,12 @@ pub fn kept(rules: &Rules, tenant: &str, digest: &BundleDigest) -> Result<Policy
     Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
 }
 
-/// The active bundle with its text.
+/// Returns the tenant's active bundle, including its text.
 ///
 /// # Errors
-/// `not-found` if the tenant has none.
+/// Returns `not-found` if the tenant has no active bundle.
 pub fn in_force(rules: &Rules, tenant: &str) -> Result<PolicyView, Problem> {
-    let missing = || Problem::new(Code::NotFound, format!("tenant {tenant:?} has no bundle of its own in force"));
+    let missing = || Problem::new(Code::NotFound, format!("tenant {tenant:?} has no active bundle of its own"));
     let (digest, since) = bundles_of(rules, tenant)?.active().ok_or_else(missing)?;
     Ok(PolicyView { revision: since.0, ..kept(rules, tenant, &digest)? })
 }

@@ -1,4 +1,4 @@
-//! Finds the leaders of groups, and confirms this node's own leadership.
+//! Finds and calls the leaders of groups, and confirms this node's own leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,42 +18,53 @@ use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::ControlMachine;
 use crate::runtime::rpc::{DataScope, LeaderError, LeaderResponse, RpcRequest};
 
-/// Pause between two attempts.
+/// Delay between two attempts to reach a leader.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Time limit for a quorum to confirm a leader that answers a starting peer.
+/// Timeout for a quorum to confirm this node's leadership when it responds to a peer that is
+/// starting.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Number of maximum election timeouts without an answer from a quorum after which a leader counts
-/// as none.
+/// A leader is considered lost if no quorum has responded to it for this many maximum election
+/// timeouts.
 const SILENT_ELECTIONS: u32 = 2;
 
-/// Time that a leader has for its answer before anybody looks whether it still leads.
+/// Time to wait for a leader's response before checking whether the leader has been replaced.
 const GRACE: Duration = Duration::from_millis(500);
-/// Interval between such looks.
+/// Interval between checks of whether a leader has been replaced.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Silence of a node that means something without a common group. Probes come once a second.
+/// Minimum time without contact before a node is treated as unresponsive. Nodes that share no Raft
+/// group may only exchange probes, which are sent once per second.
 const SILENT_MIN: Duration = Duration::from_millis(1_500);
 
-/// Group of an agent. The tenant must exist, and this node must be within the agent's residency.
+/// Returns the partition of an agent.
+///
+/// # Errors
+/// Fails if the tenant does not exist, if the agent's home is not known yet, or if this node is
+/// outside the agent's residency.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let tenant = replicas.rules.tenant(tenant)?;
     let group = replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)?;
     replicas.residency().check_partition(group).map(|()| group)
 }
 
-/// Problem for an agent whose home is pending, or unknown to this node.
+/// Returns the error for an agent whose home assignment is pending or has not reached this node
+/// yet.
 pub fn unknown_home() -> Problem {
-    Problem::new(Code::NotReady, "the agent's home is not settled yet, or not known to this node").retry_after_ms(200)
+    Problem::new(Code::NotReady, "the agent's home is not assigned or not known to this node yet").retry_after_ms(200)
 }
 
-/// Problem for an agent whose slot is not decided in the partition that was asked.
+/// Returns the error for a request that was sent to a partition that does not currently own the
+/// agent's slot.
 pub fn wrong_partition_error() -> Problem {
-    Problem::new(Code::NotReady, "the agent's slot is being handed to another partition").retry_after_ms(100)
+    Problem::new(Code::NotReady, "the agent's slot is being moved to another partition").retry_after_ms(100)
 }
 
-/// Fails if agents have left a ledger in a handoff of whose end the asking node does not know: it
-/// might find them nowhere. See [`call_owners`].
+/// Fails if the ledger has released agents in a handoff that the requesting node does not know to
+/// be complete. That node might otherwise find the agents in neither partition.
+///
+/// `ended_below` is the id below which the requesting node knows all handoffs to be complete. See
+/// [`call_owners`].
 pub fn check_handoffs_known(ledger: &Ledger, ended_below: u64) -> Result<(), Problem> {
     if ledger.ownership().last_release.is_some_and(|id| id >= ended_below) {
         Err(wrong_partition_error())
@@ -62,7 +73,8 @@ pub fn check_handoffs_known(ledger: &Ledger, ended_below: u64) -> Result<(), Pro
     }
 }
 
-/// This node's term as leader of a group. The error names the node to ask instead.
+/// Returns the local replica and its leader state if this node leads the partition. Otherwise, the
+/// error contains the leader's node id, if known.
 pub fn local_leader(
     replicas: &LocalReplicas,
     group: GroupId,
@@ -73,8 +85,8 @@ pub fn local_leader(
     Ok((replica, leader_state))
 }
 
-/// Like [`local_leader`], but also waits up to `max_wait` until a quorum confirms the leadership. The
-/// state read afterwards includes everything acknowledged before.
+/// Like [`local_leader`], but also waits up to `max_wait` for a quorum to confirm the leadership.
+/// Subsequent reads then include every write that was acknowledged before the call.
 pub async fn confirmed_local_leader(
     replicas: &LocalReplicas,
     group: GroupId,
@@ -87,23 +99,24 @@ pub async fn confirmed_local_leader(
     }
 }
 
-/// Time limit for one fetch or change over the network.
+/// Timeout for a single remote read or change.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// This node's replica of the control group, if there is one.
+/// Returns this node's replica of the control group, if it has one.
 pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     replicas.control.read().clone()
 }
 
-/// This node's replica of the control group, if it is the leader and is cleared to act. No quorum
-/// has confirmed that.
+/// Returns this node's replica of the control group if it is the leader and has passed the startup
+/// check against the backup. The leadership is not confirmed by a quorum.
 pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     let is_cleared = replicas.backup.require_backup_checked(GroupId::CONTROL).is_ok();
     local_control_replica(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
 }
 
-/// Node to ask as leader of the control group: this node if it leads, else the last one that was
-/// named, the one that this node's replica follows, or any member.
+/// Returns the node that most likely leads the control group. In order of preference, this is the
+/// local node if it leads, the most recent leader hint, the leader that the local replica follows,
+/// or any other member.
 pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
     let own = replicas.options.node;
     if local_control_leader(replicas).is_some() {
@@ -116,10 +129,11 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
         .or_else(|| candidates(replicas).next())
 }
 
-/// Chooses whom to ask next, because `asked` does not lead the control group. `hint` is its answer.
+/// Chooses the node to try next after `asked` turned out not to lead the control group. `hint` is
+/// the leader that `asked` suggested.
 ///
-/// A replica that was removed follows a leader of the past for ever, so hints could lead in a
-/// circle. Now and then this node ignores them.
+/// A removed replica keeps following a former leader forever, so hints can form a cycle. To break
+/// such a cycle, one in four calls ignores the hint and picks a random node.
 pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
     let mut rng = [0; 2];
     replicas.env.scope.fill(&mut rng);
@@ -130,15 +144,18 @@ pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId
     *replicas.control_hint.lock() = hint.filter(|_| rng[0] >= 64).or(any);
 }
 
-/// The other nodes of the topology, and the configured ones as long as it is that of the bootstrap:
-/// the initial members may all have left since, or this node was the only one.
+/// Returns the other nodes in the topology.
+///
+/// While this node only has the initial topology, the peers from its configuration are included
+/// too. All initial members may have left in the meantime, or this node may have been the only one.
 pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
     let is_initial = replicas.topology.now().epoch == 0;
     let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_initial);
     configured.filter(|node| *node != replicas.options.node).chain(replicas.topology.peers()).collect()
 }
 
-/// Other nodes that may lead the control group or know who does, the likely ones first.
+/// Returns the other nodes that may lead the control group or know its leader. Nodes with a control
+/// group replica come first.
 fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> {
     let own = replicas.options.node;
     let holders = replicas.topology.holders(GroupId::CONTROL);
@@ -146,7 +163,8 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
     holders.into_iter().chain(rest).filter(move |node| *node != own)
 }
 
-/// This node's replica of the control group, if a quorum has just confirmed it as leader.
+/// Returns this node's replica of the control group after a quorum has confirmed it as the leader.
+/// Otherwise, the error contains the leader's node id, if known.
 pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemReplica<ControlMachine>, Option<u64>> {
     let hint = || replicas.known_leader(GroupId::CONTROL).map(|node| node.0);
     let control = local_control_leader(replicas).ok_or_else(hint)?;
@@ -156,12 +174,14 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemR
     }
 }
 
-/// Asks the leader of a group, on any node. Follows hints until the leader answers or the time is
-/// up.
+/// Sends a request to the leader of a group, which may be on any node. Follows leader hints until
+/// the leader responds or `max_wait` has elapsed.
 ///
 /// # Errors
-/// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
-/// have been processed. `residency-redirect` if it carries data that may not be on this node.
+/// - The error that the leader returned.
+/// - `no-quorum` if no leader responded in time. The request may still have been processed.
+/// - `residency-redirect` if the request carries data and this node is outside the partition's
+///   residency.
 pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
@@ -171,7 +191,8 @@ pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     call_leader_of(replicas, || Ok(group), request, max_wait).await
 }
 
-/// Like [`call_leader`], for the partition of an agent. Follows the agent if it moves meanwhile.
+/// Like [`call_leader`], but calls the partition that owns an agent. If the agent moves to another
+/// partition in the meantime, the request is sent there.
 pub async fn call_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     (tenant, agent): (&str, &str),
@@ -192,11 +213,11 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let until = clock.now() + max_wait;
     let mut group: GroupId = group_of()?;
     let mut hint: Option<NodeId> = None;
-    // An agent moves only within its home.
+    // Checking the residency once is enough, because an agent only moves within its home.
     if request.carries() != DataScope::Global {
         replicas.residency().check_partition(group)?;
     }
-    // Asks one holder after the other as long as nobody names the leader.
+    // While the leader is unknown, try the nodes with a replica in round-robin order.
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
     while clock.now() < until {
         let to = hint.take().or_else(|| replicas.known_leader(group)).or_else(|| holders.next()).unwrap_or(own);
@@ -216,11 +237,11 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
             holders = replicas.topology.holders(owner).into_iter().cycle();
         }
     }
-    Err(Problem::new(Code::NoQuorum, format!("partition {group} has no leader that answers")).retry_after_ms(1_000))
+    Err(Problem::new(Code::NoQuorum, format!("partition {group} has no reachable leader")).retry_after_ms(1_000))
 }
 
-/// Asks the leaders of several groups at once (scatter-gather). Returns their answers, and the
-/// groups that gave none.
+/// Calls the leaders of several groups concurrently (scatter-gather). Returns the successful
+/// responses and the ids of the groups whose calls failed.
 pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     requests: BTreeMap<GroupId, Q>,
@@ -240,11 +261,12 @@ pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     (answers, awaiting)
 }
 
-/// Like [`call_leaders`], for a question about the agents in the homes of these `groups`. Each
-/// agent is in some answer, and one that moves meanwhile may be in two.
+/// Like [`call_leaders`], but for a query about all agents in the homes of `groups`. Every agent
+/// appears in at least one response. An agent that moves during the call may appear in two.
 ///
-/// `request` gets the partition and the id that its leader passes to [`check_handoffs_known`]. All
-/// are asked again while one refuses.
+/// `request` receives the partition and the handoff id that its leader must pass to
+/// [`check_handoffs_known`]. If any partition fails, all partitions are queried again until
+/// `max_wait` has elapsed.
 pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     groups: &[GroupId],
@@ -268,8 +290,10 @@ pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
 }
 
 impl LocalReplicas {
-    /// Awaits an answer of a group's leader. `None` once the group has elected another one: a node
-    /// that is frozen or cut off would let the whole time limit pass. The outcome is then unknown.
+    /// Awaits a response from `leader`, but returns `None` as soon as the group appears to have
+    /// elected another leader. The outcome of the request is then unknown.
+    ///
+    /// This avoids waiting for the full timeout when the old leader is frozen or isolated.
     pub async fn while_leading<T>(&self, group: GroupId, leader: NodeId, answer: impl Future<Output = T>) -> Option<T> {
         let mut answer = std::pin::pin!(answer);
         let mut wait = GRACE;
@@ -284,7 +308,8 @@ impl LocalReplicas {
         }
     }
 
-    /// True if a node is silent, and its group has another leader or has had the time to elect one.
+    /// Returns `true` if `leader` is unresponsive and the group either has a different leader or
+    /// has had enough time to elect one.
     fn is_replaced(&self, group: GroupId, leader: NodeId) -> bool {
         let Some(silent_for) = self.env.directory.silence().remove(&leader) else { return false };
         let election = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
@@ -294,28 +319,29 @@ impl LocalReplicas {
         }
     }
 
-    /// True if this node leads a group and a quorum confirms it now.
+    /// Returns `true` if this node leads the group and a quorum confirms this now.
     pub async fn confirms(&self, group: GroupId) -> bool {
         let leads = |group: &Group| group.leadership().borrow().here;
         let Some(replica) = self.replica(group).filter(leads) else { return false };
         matches!(timeout(&*self.env.clock, CONFIRM_TIMEOUT, replica.confirm()).await, Some(Ok(())))
     }
 
-    /// Time since a quorum last answered this leader. `None` if that is recent, on other replicas,
-    /// and for a leader that is the only voter.
+    /// Returns the time since a quorum last responded to this leader, if that was long enough ago
+    /// for the quorum to be considered lost. Always returns `None` on a follower and on a leader
+    /// that is the only voter.
     pub fn quorum_lost_for(&self, group: &Group) -> Option<Duration> {
         let max_wait = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
         let silent_for = group.since_quorum_ack().filter(|silent_for| *silent_for > max_wait)?;
         (group.progress().voting.len() > 1).then_some(silent_for)
     }
 
-    /// True if this node leads a group and a quorum has answered it lately.
+    /// Returns `true` if this node leads the group and a quorum has responded to it recently.
     pub fn has_quorum(&self, group: &Group) -> bool {
         group.leadership().borrow().here && self.quorum_lost_for(group).is_none()
     }
 
-    /// Leader that this node's replica of a group follows. `None` if the group is not wanted here:
-    /// a replica that was removed may follow a leader of the past.
+    /// Returns the leader that the local replica of a group follows. Returns `None` if the group is
+    /// not placed on this node, because a removed replica may still follow a former leader.
     pub fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         let is_wanted = self.topology.placed(group).contains(&self.options.node);
         let replica = self.replica(group).filter(|_| is_wanted)?;

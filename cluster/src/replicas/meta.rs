@@ -1,5 +1,5 @@
-//! The meta group. It holds only the bootstrap record
-//! ([`crate::runtime::bootstrap`]), never tenant data.
+//! The state machine of the meta group. It stores only the bootstrap record
+//! ([`crate::runtime::bootstrap`]) and never any tenant data.
 
 use bytes::Bytes;
 
@@ -13,15 +13,15 @@ use crate::runtime::message::Message;
 /// State of the meta group.
 #[derive(Default)]
 pub struct MetaMachine {
-    /// Bootstrap record, after it is written.
+    /// The bootstrap record, or `None` until it has been written.
     pub bootstrap_record: Option<BootstrapRecordV1>,
 }
 
 impl Machine for MetaMachine {
     fn apply(&mut self, _term: u64, _index: u64, payload: &Bytes, _wanted: bool) -> Result<Reply, Fault> {
         let record = BootstrapRecordV1::from_bytes(payload).map_err(unreadable)?;
-        // The first record is kept. A second leader may have written one with another id before it
-        // saw the first.
+        // The first record wins. A later leader may have proposed a second record, with a different
+        // cluster id, before it saw the first.
         self.bootstrap_record.get_or_insert(record);
         Ok(Reply::of(()))
     }
@@ -40,5 +40,5 @@ impl Machine for MetaMachine {
 }
 
 fn unreadable(error: rkyv::rancor::Error) -> Fault {
-    Fault(format!("a bootstrap record: {error}"))
+    Fault(format!("cannot decode the bootstrap record: {error}"))
 }

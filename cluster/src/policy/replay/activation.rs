@@ -1,9 +1,9 @@
-//! Checks a bundle before its activation: replays recent allowed decisions, and refuses the bundle
+//! Checks a bundle before activation by replaying recently allowed decisions. The bundle is refused
 //! if it would block most of them.
 //!
-//! The check guards against mistakes, not against administrators: `force` skips it, and a rollback
-//! has none. It reads a bounded sample, the newest leaves of each partition. What it cannot read
-//! never refuses a bundle, and the answer says so.
+//! The check protects against mistakes and is not a security control: `force` skips it, and
+//! rollbacks are not checked. It reads a bounded sample of the newest leaves in each partition.
+//! Records that cannot be read never cause a bundle to be refused, but the response reports them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,24 +23,25 @@ use crate::audit::reader::open_body::{self, Opened};
 use crate::policy::Policies;
 use crate::rules::validation::ValidBundle;
 
-/// Fewest replayed decisions by which a bundle is refused.
+/// Minimum number of replayed decisions that is needed to refuse a bundle.
 const SAMPLE_MIN: u64 = 10;
-/// Decisions that are replayed, in equal shares from each partition.
+/// Number of decisions to replay, divided equally among the partitions.
 const SAMPLE_DECISIONS: usize = 512;
-/// Leaves that are read at once.
+/// Number of leaves that are read per batch.
 const STEP_LEAVES: u64 = 128;
-/// Most leaves that are read of one partition.
+/// Maximum number of leaves that are read per partition.
 const SCAN_LEAVES_MAX: u64 = 4_096;
-/// Age above which a decision is not recent.
+/// Maximum age of a sampled decision, in nanoseconds (24 hours).
 const AGE_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
-/// Time after which the check judges by what it has seen.
+/// Time limit for sampling. When it expires, the check uses the decisions replayed so far.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Replays recent decisions with a candidate for a tenant's bundle, or for the cluster's. It would
-/// decide for `percent` of the agents.
+/// Replays recent decisions against a candidate bundle for `tenant`, or for the cluster if `tenant`
+/// is `None`. `percent` is the percentage of agents that the candidate would apply to.
 ///
 /// # Errors
-/// `policy-too-restrictive`.
+/// Returns `policy-too-restrictive` if the candidate would block more than half of the recently
+/// allowed decisions.
 pub async fn check(
     policy: &Policies,
     tenant: Option<&str>,
@@ -72,7 +73,7 @@ pub async fn check(
     sampler.tally.judge(percent)
 }
 
-/// A replay with the bundle that the candidate would replace, if there is one.
+/// Returns a replay of the active bundle that the candidate would replace, if there is one.
 fn present(candidate: &Page) -> Option<Page> {
     let view = candidate.view.clone();
     let tenant = candidate.tenant;
@@ -83,17 +84,18 @@ fn present(candidate: &Page) -> Option<Page> {
     Some(Page { bundle, tenant, view, out: ReplayPage::default() })
 }
 
-/// Reads and judges the sample.
+/// Reads a sample of recent decisions and replays it.
 struct Sampler {
     candidate: Page,
     present: Option<Page>,
-    /// Log time of the oldest decision that counts, in nanoseconds since 1970.
+    /// Decisions before this log time are ignored. In nanoseconds since the Unix epoch.
     from_ns: u64,
     tally: Tally,
 }
 
 impl Sampler {
-    /// Replays the newest `wanted` allowed decisions of a partition. `until` is monotonic time.
+    /// Replays up to `wanted` of the newest allowed decisions in a partition. `until` is a deadline
+    /// in monotonic time.
     async fn read(
         &mut self,
         reader: &Arc<AuditReader>,
@@ -132,7 +134,7 @@ impl Sampler {
         Ok(())
     }
 
-    /// The decision of a leaf, if policy allowed it and the candidate would take part in it.
+    /// Returns the leaf's decision if the policy allowed it and the candidate would apply to it.
     fn allowed<'l>(&self, leaf: &'l LeafV1) -> Option<&'l DecisionLeaf> {
         let LeafEvent::Decision(found) = &leaf.event else { return None };
         (found.policy_verdict <= Verdict::Restrict as u8 && self.candidate.covers(found)).then_some(&**found)
@@ -146,28 +148,34 @@ impl Sampler {
         };
         match blocking_rules(&self.candidate) {
             Err(_) => self.tally.lacking += 1,
-            // What a later bundle blocks already is no longer allowed.
+            // The currently active bundle also blocks this action, so do not count it against the
+            // candidate.
             Ok(Some(_)) if self.present.as_ref().is_some_and(|page| matches!(blocking_rules(page), Ok(Some(_)))) => {}
             Ok(rules) => self.tally.count(found.action_kind == ActionKind::Observation as u8, rules),
         }
     }
 }
 
-/// What a replay found.
+/// The counts collected during a replay.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Numbers of replayed and of blocked decisions: for actions, and for observations. They are
-    /// judged apart, because an agent that reports every result has as many of each.
+    /// The numbers of replayed and of blocked decisions, first for actions and then for
+    /// observations.
+    ///
+    /// The two kinds are assessed separately. An agent that reports every tool result has as many
+    /// observations as actions, so a bundle that blocks every action would block only half of the
+    /// total.
     counts: [(u64, u64); 2],
-    /// Number of blocks by each rule.
+    /// Number of decisions blocked, by rule id.
     by_rule: BTreeMap<String, u64>,
-    /// Allowed decisions that could not be judged again.
+    /// Number of allowed decisions that could not be replayed.
     lacking: u64,
     partitions_unread: usize,
 }
 
 impl Tally {
-    /// Counts an allowed decision, with the rules by which the candidate blocks it, if it does.
+    /// Counts a previously allowed decision. If the candidate blocks it, `blocked_by` contains the
+    /// responsible rules.
     fn count(&mut self, is_observation: bool, blocked_by: Option<Vec<String>>) {
         let (allowed, blocked) = &mut self.counts[usize::from(is_observation)];
         *allowed += 1;
@@ -177,14 +185,15 @@ impl Tally {
         }
     }
 
-    /// Refuses a candidate that would block more than half, given its share of the agents.
+    /// Returns the replay summary, or an error if the candidate would block more than half of the
+    /// decisions. The blocked fraction is scaled by `percent`, the percentage of agents that the
+    /// candidate applies to.
     fn judge(&self, percent: u8) -> Result<ReplaySummary, Problem> {
         let most = self.by_rule.iter().max_by_key(|(_, count)| **count);
         let by = most.map_or_else(String::new, |(rule, count)| format!("; rule {rule} blocks {count}"));
         for ((allowed, blocked), what) in self.counts.into_iter().zip(["actions", "observations"]) {
             if allowed >= SAMPLE_MIN && 2 * blocked * u64::from(percent.min(100)) > 100 * allowed {
-                let detail =
-                    format!("the bundle would block {blocked} of {allowed} {what} that were allowed lately{by}");
+                let detail = format!("the bundle would block {blocked} of {allowed} recently allowed {what}{by}");
                 return Err(Problem::new(Code::PolicyTooRestrictive, detail));
             }
         }
@@ -193,13 +202,13 @@ impl Tally {
         let blocked = actions.1 + observations.1;
         let mut message = match allowed {
             0 => "no recent allowed decision could be replayed, so the bundle was not checked".to_owned(),
-            _ => format!("the bundle blocks {blocked} of {allowed} decisions that were allowed lately{by}"),
+            _ => format!("the bundle blocks {blocked} of {allowed} recently allowed decisions{by}"),
         };
         if self.lacking > 0 {
-            message += &format!("; {} decisions could not be judged again", self.lacking);
+            message += &format!("; {} decisions could not be replayed", self.lacking);
         }
         if self.partitions_unread > 0 {
-            message += &format!("; {} partitions could not be read here and in time", self.partitions_unread);
+            message += &format!("; {} partitions could not be read from this node in time", self.partitions_unread);
         }
         Ok(ReplaySummary { allowed, blocked, message })
     }
@@ -216,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_half_of_a_sufficient_sample_refuses_a_bundle() {
+    fn a_bundle_is_refused_if_it_blocks_more_than_half_of_a_sufficient_sample() {
         for (allowed, blocked, percent, passes) in
             [(9, 9, 100, true), (10, 5, 100, true), (10, 6, 100, false), (10, 10, 50, true), (10, 10, 51, false)]
         {
@@ -229,14 +238,11 @@ mod tests {
         let mut tally = tally(12, 12);
         (0..20).for_each(|_| tally.count(true, None));
         let problem = tally.judge(100).expect_err("every action is blocked");
-        assert_eq!(
-            problem.detail,
-            "the bundle would block 12 of 12 actions that were allowed lately; rule no blocks 12"
-        );
+        assert_eq!(problem.detail, "the bundle would block 12 of 12 recently allowed actions; rule no blocks 12");
     }
 
     #[test]
-    fn what_could_not_be_replayed_is_said() {
+    fn the_summary_reports_skipped_decisions_and_unread_partitions() {
         let message =
             Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge(100).expect("it passes").message;
         assert!(

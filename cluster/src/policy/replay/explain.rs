@@ -1,5 +1,6 @@
-//! Explains a recorded decision from its encrypted body: the rules behind policy's verdict, and the
-//! facts that they read. Only reads.
+//! Explains a recorded decision, using the encrypted body of its audit record. The explanation
+//! lists the rules that determined the policy verdict and the attributes that they read. Nothing is
+//! changed.
 
 use std::sync::Arc;
 
@@ -18,10 +19,10 @@ use crate::audit::reader::entry::recorded;
 use crate::policy::Policies;
 use crate::rules::view::ControlView;
 
-/// Explains one decision.
+/// Explains the decision with the given id.
 ///
 /// # Errors
-/// `not-found` if the record is not a decision.
+/// Returns `not-found` if the audit record is not a decision.
 pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanation, Problem> {
     let (decision, body) = recorded(&policy.reader, id).await?;
     let mut decision =
@@ -33,11 +34,11 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     }
     let action = body.as_ref().map(BodyV1::to_json);
 
-    // Explaining parses the bundles again.
+    // Use the blocking pool, because the bundles have to be parsed again.
     let view = policy.rules.view();
     let work = move || (rules(&view, &decision.revision, body.as_ref()), decision);
     let done = run_blocking(&*policy.reader.env.blocking_pool, work).await;
-    let (found, decision) = done.ok_or_else(|| Problem::new(Code::Internal, "the explanation has failed"))?;
+    let (found, decision) = done.ok_or_else(|| Problem::new(Code::Internal, "failed to explain the decision"))?;
     let (rules, incomplete_reason) = match found {
         Ok(rules) => (rules, None),
         Err(why) => (Vec::new(), Some(why)),
@@ -45,33 +46,34 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     Ok(Explanation { decision, action, rules, incomplete_reason })
 }
 
-/// Names the content that steered an action. Only its id is left once its body is gone.
+/// Returns a reason that identifies the untrusted content from which an action's target came. If
+/// the body of that content's audit record is no longer readable, only the record id is given.
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =
-            "content from outside named the target, long ago or before the agent moved to this partition".to_owned();
+            "the target came from untrusted content read long ago or before the agent changed partition".to_owned();
         return Reason { code: "tainted-target".to_owned(), detail };
     }
     let name = match recorded(&policy.reader, id).await {
         Ok((_, Some(BodyV1::Decision { action, .. }))) => action.name,
-        _ => "outside".to_owned(),
+        _ => "an untrusted source".to_owned(),
     };
     Reason {
         code: "tainted-target".to_owned(),
-        detail: format!("content from {name} named the target, recorded as {id}"),
+        detail: format!("the target was named in content from {name}, recorded as {id}"),
     }
 }
 
-/// The rules behind policy's verdict. The error says what is missing.
+/// Returns the rules that determined the policy verdict. The error describes which data is missing.
 fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Result<Vec<ExplainedRule>, String> {
     let Some(BodyV1::Decision { action, evaluation, seen, .. }) = body else {
-        return Err("its body was erased, has expired or cannot be read now".to_owned());
+        return Err("the record's body was erased, has expired or cannot currently be read".to_owned());
     };
     let bundle = view.bundle_at(revision.policy, revision.canary);
     let kept = bundle.and_then(|bundle| Some((view.store().get(&bundle.digest())?.text.clone(), bundle)));
-    let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("its policy bundle is not kept any more")?;
+    let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("the policy bundle is no longer stored")?;
     let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.control));
-    let own = own.ok_or("its tenant's bundle is not kept any more")?.bundle;
+    let own = own.ok_or("the tenant's bundle is no longer stored")?.bundle;
     let analysis = seen.read.analysis(action, evaluation);
     let of_bundle = |text: &str, bundle: &Bundle, rules: &[[u8; 8]]| -> Result<Vec<ExplainedRule>, String> {
         let bands = seen.bands_for(bundle);
@@ -82,7 +84,7 @@ fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Resu
     let mut found = of_bundle(&text, &bundle, &evaluation.rules)?;
     if let Some(own) = own {
         let bundle = own.parsed().map_err(|problem| problem.detail)?;
-        // The text has the ids without their prefix.
+        // The rule ids in the bundle's source text do not have the tenant prefix.
         let as_written = |rule: &[u8; 8]| bundle.describe(*rule)?.id.strip_prefix(TENANT_PREFIX).map(rule_hash);
         let rules: Vec<[u8; 8]> = evaluation.rules.iter().filter_map(as_written).collect();
         let prefixed = |rule: ExplainedRule| ExplainedRule { rule: format!("{TENANT_PREFIX}{}", rule.rule), ..rule };

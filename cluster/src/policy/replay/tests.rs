@@ -1,4 +1,5 @@
-//! Tests the replay of single decisions: same verdict, changed verdict and incomplete body.
+//! Tests the replay of single decisions with unchanged verdicts, changed verdicts and incomplete
+//! bodies.
 
 use nethical_audit_store::body::{AnalysisFactsV1, PolicyFactsV1};
 use nethical_ledger::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
@@ -33,7 +34,7 @@ fn action() -> Action {
     }
 }
 
-/// Creates a recorded decision: the bytes of its leaf, and its opened body.
+/// Creates a recorded decision as its encoded leaf and its decrypted body.
 fn recorded(evaluation: EvaluationV1, seen: PolicyFactsV1, now_ns: u64) -> (Vec<u8>, Opened) {
     recorded_as(action(), evaluation, seen, Redaction::None, now_ns)
 }
@@ -59,7 +60,7 @@ fn evaluation(verdict: Verdict, detections: Vec<DetectionV1>) -> EvaluationV1 {
 }
 
 #[test]
-fn recorded_inputs_decide_and_nothing_else_does() {
+fn only_recorded_inputs_determine_the_verdict() {
     let mut page = page();
     let risky = PolicyFactsV1 { tier: nethical_ledger::outcome::RiskTier::High, ..PolicyFactsV1::default() };
     let secrets = nethical_analysis::detect::SECRETS;
@@ -67,7 +68,8 @@ fn recorded_inputs_decide_and_nothing_else_does() {
     let cases = [
         recorded(evaluation(Verdict::Allow, vec![]), PolicyFactsV1::default(), 1),
         recorded(evaluation(Verdict::Allow, vec![]), risky, 2),
-        // The text contains no secret. The recorded detection counts, not a new one.
+        // The action contains no secret. The replay uses the recorded finding and does not run the
+        // detectors again.
         recorded(evaluation(Verdict::Allow, found), PolicyFactsV1::default(), 3),
         recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 4),
     ];
@@ -81,7 +83,7 @@ fn recorded_inputs_decide_and_nothing_else_does() {
 }
 
 #[test]
-fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_said() {
+fn recorded_quota_levels_are_used_and_missing_levels_are_reported() {
     let mut page = page();
     let text = r#"@id("p") permit(principal, action, resource);
         @id("low") forbid(principal, action, resource) when { context.quota.daily == "low" };"#;
@@ -100,7 +102,7 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
 }
 
 #[test]
-fn a_body_that_cannot_be_used_is_said_for_each_decision() {
+fn each_decision_with_an_unusable_body_is_reported_as_skipped() {
     let mut page = page();
     let (leaf, opened) = recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 1);
     let hold = BodyV1::Hold(nethical_protocol::control::HoldSpec::new(nethical_protocol::control::HoldScope::All));
@@ -110,14 +112,19 @@ fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     }
     assert_eq!((page.out.decisions, page.out.changed.len(), page.out.unchanged), (5, 0, 0));
     let why: Vec<&str> = page.out.skipped.iter().map(|lacking| lacking.reason.as_str()).collect();
-    let expected =
-        ["there is no body", "its subject was erased", "its body has expired", "late", "the body holds no action"];
+    let expected = [
+        "the record has no body",
+        "the data subject was erased",
+        "the body has expired",
+        "late",
+        "the body contains no action",
+    ];
     assert_eq!(why, expected);
     assert!(!page.see(b"rubbish", &opened));
 }
 
 #[test]
-fn a_cursor_is_a_place_and_rubbish_is_refused() {
+fn valid_cursors_are_parsed_and_malformed_cursors_are_refused() {
     let groups = [GroupId(2), GroupId(3)];
     assert_eq!(place_of(None, &groups).expect("a start"), (GroupId(2), None));
     assert_eq!(place_of(Some("3.17"), &groups).expect("a place"), (GroupId(3), Some(17)));
@@ -128,7 +135,7 @@ fn a_cursor_is_a_place_and_rubbish_is_refused() {
 }
 
 #[test]
-fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decided() {
+fn recorded_attributes_survive_redaction_and_redacted_arguments_skip_only_a_different_bundle() {
     let mut page = page();
     let candidate = r#"@id("p") permit(principal, action, resource);
         @id("sum") forbid(principal, action, resource) when { context.action.amount >= 100 };
@@ -152,7 +159,7 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
 }
 
 #[test]
-fn omitted_content_is_lacking_only_for_a_bundle_that_reads_it() {
+fn omitted_content_skips_a_decision_only_if_the_bundle_reads_it() {
     let args_json = r#"{"from":"external","content":"[OMITTED]"}"#.to_owned();
     let shown = Action { args_json, ..action() };
     let allowed = evaluation(Verdict::Allow, vec![]);
