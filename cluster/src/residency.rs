@@ -1,14 +1,18 @@
-//! Keeps the data of a home within its residency (SPEC G8).
+//! Enforces data residency: a home's data stays within its permitted regions (guarantee G8 in
+//! ARCHITECTURE.md).
 //!
-//! Placement keeps the replicas inside. This module is about all other ways out:
+//! Replica placement keeps the stored data in those regions. This module covers all other ways in
+//! which data could leave them:
 //!
-//! - The node that has the data answers no RPC for it from outside. Each RPC declares what it
-//!   [`DataScope`], and the table of handlers asks [`admits_request`].
-//! - A node outside sends no such RPC, and forwards no action. It answers `residency-redirect`.
-//! - A question about several homes is answered for the partitions within [`VisiblePartitions`], and the answer
-//!   names the other homes.
+//! - A node that has the data does not answer RPCs for it from nodes outside the residency. Each
+//!   RPC declares its [`DataScope`], and the handler table checks that scope with
+//!   [`admits_request`].
+//! - A node outside the residency does not send such RPCs and does not forward actions. It responds
+//!   with `residency-redirect` instead.
+//! - A query that spans several homes returns results only for the [`VisiblePartitions`], and the
+//!   response lists the homes that were left out.
 //!
-//! A residency only ever widens, so an old topology errs on the safe side.
+//! A residency can only be widened, so a stale topology errs on the safe side.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,29 +31,32 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::DataScope;
 use crate::runtime::topology::TopologyWatch;
 
-/// Maximum number of members that a redirect names.
+/// Maximum number of members listed in a redirect.
 const MEMBERS_MAX: usize = 8;
-/// Maximum number of them in one region, so that the loss of a region leaves some.
+/// Maximum number of members from one region in a redirect, so that the list is still useful if a
+/// region fails.
 const MEMBERS_PER_REGION_MAX: usize = 4;
 
-/// The residencies of all homes, as one node knows them at one moment.
+/// A snapshot of the residency requirements of all homes, as this node currently knows them.
 pub struct Residency {
     topology: Arc<Topology>,
     own: NodeId,
     has_http_tls: bool,
 }
 
-/// The partitions that a question is about, as seen from this node.
+/// The partitions that a query covers, split by whether data residency allows this node to read
+/// them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct VisiblePartitions {
-    /// Those that this node may ask, in order.
+    /// The partitions that this node may query, in ascending order.
     pub partitions: Vec<GroupId>,
-    /// The homes of the others.
+    /// The homes whose partitions this node may not query.
     pub elsewhere: Vec<RemoteHome>,
 }
 
 impl VisiblePartitions {
-    /// The partitions that an answer lacks, in order: those that are `silent`, and those elsewhere.
+    /// Returns the sorted list of partitions that are missing from a response: the unresponsive
+    /// partitions in `silent`, plus the partitions of remote homes.
     pub fn missing(&self, mut silent: Vec<u32>) -> Vec<u32> {
         silent.extend(self.elsewhere.iter().flat_map(|home| &home.partitions));
         silent.sort_unstable();
@@ -57,7 +64,8 @@ impl VisiblePartitions {
     }
 }
 
-/// True if this node may answer a request of another one.
+/// Returns `true` if data residency allows this node to answer a request from node `from` that
+/// involves the data described by `carries`.
 pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, carries: DataScope<'_>) -> bool {
     let residency = Residency::new(topology, &rules.options);
     let group = match carries {
@@ -71,18 +79,19 @@ pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, car
 }
 
 impl Residency {
-    /// The residencies in this node's newest topology.
+    /// Captures the residency requirements from this node's latest topology.
     pub fn new(topology: &TopologyWatch, options: &Options) -> Self {
         Self { topology: topology.now(), own: options.node, has_http_tls: options.has_http_tls }
     }
 
-    /// True if a node is known to be within the residency of a group.
+    /// Returns `true` if `node` is known to be within the residency of `group`.
     pub fn admits(&self, group: GroupId, node: NodeId) -> bool {
         !group.is_partition() || self.topology.home_of(group).is_some_and(|home| self.is_inside(home, node))
     }
 
-    /// True if a node may see what this one has noted about a tenant's agents: it is within each
-    /// home of the tenant that this one is within. For `None`, all homes count.
+    /// Returns `true` if `node` may see the data that this node has collected about a tenant's
+    /// agents. That requires `node` to be within the residency of every home of the tenant whose
+    /// residency includes this node. If `tenant` is `None`, all homes are considered.
     pub fn may_see_agent_data(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
         let is_shared = |home: &&Home| self.is_inside(home, node) || !self.is_inside(home, self.own);
         node == self.own || self.homes_of(tenant).is_ok_and(|homes| homes.iter().all(is_shared))
@@ -91,7 +100,7 @@ impl Residency {
     /// Checks that this node may read a partition's records.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if this node is outside the partition's residency.
     pub fn check_partition(&self, group: GroupId) -> Result<(), Problem> {
         match self.topology.home_of(group).filter(|home| !self.may_read(home)) {
             Some(home) => Err(self.redirect(&home.spec, false)),
@@ -99,10 +108,10 @@ impl Residency {
         }
     }
 
-    /// Checks that this node may take a tenant's actions for a partition.
+    /// Checks that this node may accept a tenant's actions for a partition.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if this node is outside the partition's residency.
     pub fn check_actions(&self, tenant: &TenantSpec, group: GroupId) -> Result<(), Problem> {
         match self.topology.home_of(group).filter(|home| !self.may_forward(home)) {
             Some(home) => Err(self.redirect(&home.spec, tenant.homes().len() == 1)),
@@ -110,11 +119,12 @@ impl Residency {
         }
     }
 
-    /// Checks that this node may take the actions of an agent, or for `None` of any agent of the
-    /// tenant. Homes that are not known yet pass: no action can be routed to them.
+    /// Checks that this node may accept an agent's actions. If `agent` is `None`, checks that the
+    /// node may accept actions for at least one of the tenant's homes. The check passes for homes
+    /// that this node does not know yet, because no action can be routed to them.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if the actions must be sent to another node.
     pub fn check_agent(&self, tenant: &TenantSpec, agent: Option<&str>) -> Result<(), Problem> {
         if self.topology.homes.iter().all(|home| self.may_forward(home)) {
             return Ok(());
@@ -130,11 +140,12 @@ impl Residency {
         }
     }
 
-    /// The partitions of a tenant or of all tenants, in the named home or in all.
+    /// Returns the partitions that a query covers. `tenant` and `home` each narrow the selection if
+    /// they are given.
     ///
     /// # Errors
-    /// `residency-redirect` if they are all in one home, and this node is outside of it. Otherwise
-    /// like [`Self::reach`].
+    /// Returns `residency-redirect` if all the partitions are in one home and this node is outside
+    /// that home's residency. Otherwise returns the same errors as [`Self::reach`].
     pub fn reach_or_redirect(
         &self,
         tenant: Option<&TenantSpec>,
@@ -149,11 +160,12 @@ impl Residency {
         }
     }
 
-    /// Like [`Self::reach_or_redirect`], for a question that has an answer without any partition.
+    /// Like [`Self::reach_or_redirect`], but never redirects. Use it for queries that can be
+    /// answered even if no partition is visible.
     ///
     /// # Errors
-    /// `not-ready` while this node does not know the homes. `malformed-request` if there is no home
-    /// of that name.
+    /// Returns `not-ready` while this node does not know the homes, and `malformed-request` if
+    /// there is no home named `home`.
     pub fn reach(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<VisiblePartitions, Problem> {
         let homes = self.homes_of(tenant)?;
         let mut reach = VisiblePartitions::default();
@@ -174,7 +186,7 @@ impl Residency {
         Ok(reach)
     }
 
-    /// The homes of a tenant, or all.
+    /// Returns the homes of a tenant, or all homes if `tenant` is `None`.
     fn homes_of(&self, tenant: Option<&TenantSpec>) -> Result<Vec<&Home>, Problem> {
         let homes: Option<Vec<&Home>> = match tenant {
             Some(tenant) => tenant.homes().into_iter().map(|name| self.topology.home(name)).collect(),
@@ -196,19 +208,21 @@ impl Residency {
         self.is_inside(home, self.own) || probe::planted("forward-outside-residency")
     }
 
-    /// The detail names an endpoint too, because the protocols of other systems carry only a text.
+    /// Builds a `residency-redirect` error. The message repeats one endpoint, because third-party
+    /// protocols can carry only an error string.
     fn redirect(&self, home: &HomeSpec, whole_tenant: bool) -> Problem {
         let name = &home.name;
         let regions = residency_text(&home.residency);
         let endpoints = self.endpoints(home);
-        let advice = endpoints.first().map(|first| format!(": ask {first}")).unwrap_or_default();
-        let detail = format!("the data of home {name} stays in {regions}, and this node is outside{advice}");
+        let advice = endpoints.first().map(|first| format!("; send the request to {first}")).unwrap_or_default();
+        let detail = format!("the data of home {name} must stay in {regions}, and this node is elsewhere{advice}");
         let redirect = Some(Box::new(Redirect { home: name.clone(), endpoints, whole_tenant }));
         Problem { redirect, ..Problem::new(Code::ResidencyRedirect, detail) }
     }
 
-    /// Listeners of the members within a residency that are up, those of the home's region first.
-    /// If none is up, the others may be again before this node hears of it.
+    /// Returns the listener URLs of the live members within a home's residency, starting with the
+    /// home's own region. If no member appears to be up, members that are down are returned,
+    /// because they may recover before this node learns of it.
     fn endpoints(&self, home: &HomeSpec) -> Vec<String> {
         let is_up = |member: &Member| member.state == MemberState::Up && !member.presumed_dead;
         let mut members: Vec<&Member> = self.topology.active().filter(|member| home.allows(&member.region)).collect();
@@ -244,7 +258,8 @@ mod tests {
     const DE: u64 = 3;
     const JP: u64 = 4;
 
-    /// Home `us` has no residency, `de` stays in de and ie, and `jp` in jp.
+    /// Returns a topology with three homes. Home `us` has no residency requirement, home `de` is
+    /// restricted to regions `de` and `ie`, and home `jp` is restricted to region `jp`.
     fn topology() -> Topology {
         let nodes = (1..).zip(["us", "ie", "de", "jp"]).map(|(node, region)| RingNode::in_region(NodeId(node), region));
         let home = |region: &str, residency: &[&str]| HomeSpec {
@@ -269,7 +284,8 @@ mod tests {
         topology().partitions_of(home).next().expect("a partition")
     }
 
-    /// A tenant whose agents `HOME-*` are in the other homes.
+    /// Returns a tenant with the default home `own`. For each home in `others`, agents named
+    /// `<home>-*` are assigned to that home.
     fn tenant(own: &str, others: &[&str]) -> TenantSpec {
         let rules = others.iter().map(|home| AgentHome { agents: format!("{home}-*"), home: (*home).to_owned() });
         TenantSpec { home: Some(own.to_owned()), agent_homes: Some(rules.collect()), ..TenantSpec::named("t") }
@@ -280,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn only_members_known_to_be_inside_get_the_data_of_a_partition() {
+    fn only_members_known_to_be_within_the_residency_receive_partition_data() {
         let residency = at(DE, topology());
         let admitted = |group| [US, IE, JP, 9].map(|node| residency.admits(group, NodeId(node)));
         assert_eq!(admitted(partition("de")), [false, true, false, false]);
@@ -289,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_names_members_that_are_up_and_inside_with_the_homes_region_first() {
+    fn a_redirect_lists_live_members_within_the_residency_with_the_home_region_first() {
         let endpoints = |topology| {
             let problem = at(US, topology).check_partition(partition("de")).expect_err("it is outside");
             problem.redirect.expect("a redirect").endpoints
@@ -301,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_are_redirected_by_agent_and_unread_only_if_no_home_of_the_tenant_is_open() {
+    fn actions_are_redirected_per_agent_and_per_tenant_only_if_none_of_its_homes_is_accessible() {
         let residency = at(US, topology());
         let mixed = tenant("us", &["jp"]);
         assert_eq!(target(residency.check_agent(&mixed, Some("jp-1"))), Some(("jp".to_owned(), false)));
@@ -312,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_about_several_homes_names_those_that_it_leaves_out() {
+    fn a_query_across_homes_lists_the_homes_that_it_omits() {
         let residency = at(IE, topology());
         let reach = residency.reach_or_redirect(None, None).expect("some are open");
         assert!(reach.partitions.contains(&partition("de")) && reach.partitions.contains(&partition("us")));
@@ -327,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_about_agents_go_only_where_their_homes_allow() {
+    fn agent_data_is_shared_only_with_nodes_within_the_residency() {
         let residency = at(DE, topology());
         let resident = tenant("de", &["jp"]);
         let free = tenant("us", &[]);

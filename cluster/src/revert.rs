@@ -1,8 +1,10 @@
-//! Reverts policies, limits and tenants' settings to a point in time.
+//! Reverts policies, limits and tenant settings to a point in time. In this module, a *rule* is one
+//! such item of control state.
 //!
-//! The control group's leader says what each rule was ([`crate::rules::undo`]). The node that was
-//! asked compares that with the rules in force ([`plan`]), and requests one ordinary change for each
-//! difference, in the caller's name. A revert is therefore not atomic, and can be repeated.
+//! The control group's leader returns the earlier value of each rule ([`crate::rules::undo`]). The
+//! node that received the request compares these values with the current ones ([`plan`]), and
+//! submits one ordinary change per difference on behalf of the caller. A revert is therefore not
+//! atomic, but it is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,18 +31,20 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 mod plan;
 
-/// Time after which a call begins with no further rule, and returns a cursor.
+/// Time budget of one request. Once it is used up, the request finishes the current rule and
+/// returns a cursor.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// Time by which a caller's clock may be ahead, in nanoseconds.
+/// How far in the future the target time may be, in nanoseconds. This allows for a caller whose
+/// clock is ahead.
 const AHEAD_NS_MAX: u64 = 60_000_000_000;
 
-/// Reverts rules.
+/// Reverts the control state to a point in time.
 pub struct Reverts {
     pub control: Arc<ControlClient>,
     pub policy: Arc<Policies>,
 }
 
-/// Registers the handler.
+/// Registers the API handler for reverts.
 pub fn register(reverts: &Arc<Reverts>, handlers: &mut Handlers) {
     handlers.of(reverts).on(async |reverts, caller, RevertRules { body }| reverts.page(&caller, &body).await);
 }
@@ -56,7 +60,7 @@ impl Reverts {
         let past = call_leader(&control.replicas, GroupId::CONTROL, &asked, REQUEST_TIMEOUT).await?;
         await_revision(control, past.revision).await;
         if control.rules.view().revision() < past.revision {
-            return Err(Problem::new(Code::NotReady, "the newest rules are on their way here").retry_after_ms(500));
+            return Err(Problem::new(Code::NotReady, "this node's control state is not current").retry_after_ms(500));
         }
         if let Some(tenant) = request.tenant.as_ref().filter(|name| past.records.is_empty() && *name != EVERY_TENANT) {
             control.rules.tenant(tenant)?;
@@ -83,7 +87,8 @@ impl Reverts {
         Ok(at_ns)
     }
 
-    /// Takes the steps that bring one rule back.
+    /// Executes the steps that restore one rule to its value at `at_ns`, and returns the result of
+    /// each step.
     async fn revert(
         &self,
         caller: &Arc<Caller>,
@@ -94,13 +99,14 @@ impl Reverts {
         let mut taken: Vec<RevertStep> = Vec::new();
         let steps = plan::steps(&self.control.rules.view(), record, at_ns);
         for Step { rule, from, to, change, message } in steps {
-            // A canary and a shadow were chosen for the bundle that they stood beside.
+            // A canary or shadow bundle was chosen to run alongside a particular active bundle, so
+            // it is not restored if that bundle could not be restored.
             let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
             let lacks_policy = matches!(record.before, PreviousValueV1::ClusterPolicy { .. })
                 && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
             let (state, message) = match change {
                 None => (RevertState::Refused, message),
-                Some(_) if lacks_policy => (RevertState::Refused, "the policy beside it was not reverted".to_owned()),
+                Some(_) if lacks_policy => (RevertState::Refused, "the active policy was not reverted".to_owned()),
                 Some(change) => match self.take(caller, request, change).await {
                     Ok(None) => (RevertState::Planned, message),
                     Ok(Some(ack)) if ack.is_pending() => (RevertState::Pending, message),
@@ -114,7 +120,8 @@ impl Reverts {
         taken
     }
 
-    /// Checks a change as its own operation does, and makes it. `None` in a dry run.
+    /// Runs the same checks as the change's regular API operation, and then commits the change. In
+    /// a dry run, nothing is committed and the result is `None`.
     async fn take(
         &self,
         caller: &Arc<Caller>,
@@ -135,7 +142,8 @@ impl Reverts {
     }
 }
 
-/// The tenant, the bundle and the percentage of agents, if a change puts a bundle in force.
+/// If `change` activates a bundle, returns the tenant, the bundle's digest and the percentage of
+/// agents that it applies to.
 fn activation(change: &ChangeRulesV1) -> Option<(Option<&str>, &[u8; 32], u8)> {
     match change {
         ChangeRulesV1::TenantPolicy(tenant, BundleChangeV1::Activate(digest)) => Some((Some(tenant), digest, 100)),
@@ -145,7 +153,7 @@ fn activation(change: &ChangeRulesV1) -> Option<(Option<&str>, &[u8; 32], u8)> {
     }
 }
 
-/// Checks the permission that the change's own operation declares.
+/// Checks that the caller has the permission that the change's regular API operation requires.
 fn authorize(caller: &Caller, change: &ChangeRulesV1) -> Result<(), Problem> {
     use ControlCommandV1 as Command;
     let activate =
@@ -159,9 +167,9 @@ fn authorize(caller: &Caller, change: &ChangeRulesV1) -> Result<(), Problem> {
             Command::PutQuarantine(body) => PutQuarantineRules { body }.authorize(caller),
             Command::ActivateBundle { .. } | Command::CanaryBundle { .. } => activate(None).authorize(caller),
             Command::ShadowPolicy { .. } => ShadowPolicy { body: ShadowRequest { digest: None } }.authorize(caller),
-            _ => Err(forbidden("a revert never makes this change")),
+            _ => Err(forbidden("a revert cannot make this kind of change")),
         },
-        _ => Err(forbidden("a revert never makes this change")),
+        _ => Err(forbidden("a revert cannot make this kind of change")),
     };
     authorized.map(drop)
 }

@@ -1,9 +1,10 @@
-//! Route: splits a batch of actions by group and sends each part to the group's leader, with at
-//! most one hop. Repeats failed parts with the same request ids until each item is decided, refused
-//! or unknown, or until the deadline.
+//! The route stage: splits a batch of actions by partition, and sends each part to the partition's
+//! leader in at most one hop. Failed parts are retried with the same request ids until every action
+//! has a final result or the deadline expires. A result is a decision, a refusal or an unknown
+//! outcome.
 //!
-//! The order of actions is fixed before the first await: the first attempt of every part has
-//! started when [`Decider::decide`] returns.
+//! The order of the actions is fixed before the first await: by the time [`Decider::decide`]
+//! returns, the first attempt for every part has already started.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,12 +50,14 @@ mod dry_run;
 pub mod here;
 pub mod messages;
 
-/// Pauses between attempts, in milliseconds.
+/// Backoff delays between attempts, in milliseconds.
 const RETRY_PAUSES_MS: [u64; 6] = [5, 10, 20, 40, 80, 160];
-/// Time reserved for the way back when a part is forwarded.
+/// Time subtracted from the deadline of forwarded actions, to allow for the response to travel
+/// back.
 const HOP_MARGIN: Duration = Duration::from_millis(5);
 
-/// What routing needs to reach a leader and to answer for it.
+/// The handles needed to route actions to a partition's leader, and to decide them when this node
+/// is the leader.
 pub struct Router {
     pub env: Env,
     pub options: Arc<Options>,
@@ -72,7 +75,8 @@ pub struct Router {
 
 type AttemptFuture = BoxFuture<'static, Attempt>;
 
-/// Router of a node. Cheap to clone.
+/// A node's entry point for decisions. It routes each action to the leader of its partition. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct Decider {
     router: Arc<Router>,
@@ -80,43 +84,45 @@ pub struct Decider {
     breakers: Arc<Breakers>,
 }
 
-/// Part of a batch: the actions of one group, with their positions in the batch.
+/// The actions of a batch that belong to one partition, with their positions in the batch.
 struct GroupBatch {
     group: GroupId,
     positions: Vec<usize>,
     actions: Vec<Action>,
 }
 
-/// Wraps actions so that attempts, actors and answers can share them.
+/// Wraps each action in an `Arc`, so that attempts, actors and responses can share it.
 fn share(actions: Vec<Action>) -> Vec<Arc<Action>> {
     actions.into_iter().map(Arc::new).collect()
 }
 
-/// A batch by destination. Each action keeps its position in the batch.
+/// A batch split by destination. Each action is stored with its position in the batch.
 #[derive(Default)]
 struct Split {
     parts: Vec<GroupBatch>,
-    /// Actions of tenants that are being created, and so have no home yet.
+    /// Actions whose tenant is still being created, and therefore has no home yet.
     waiting: Vec<(usize, Action)>,
-    /// Actions that cannot be routed.
+    /// Actions that cannot be routed, each with its error.
     refused: Vec<(usize, Problem)>,
 }
 
-/// Actions that are repeated together.
+/// A set of actions that are retried together.
 struct Part {
-    /// Group of their first attempt.
+    /// The partition of the first attempt, or `None` if the actions' tenant was still being
+    /// created.
     group: Option<GroupId>,
     positions: Vec<usize>,
     actions: Vec<Arc<Action>>,
 }
 
 impl Decider {
-    /// Creates the router for a core.
+    /// Creates a decider with no leader hints and with all circuit breakers closed.
     pub fn new(router: Arc<Router>) -> Self {
         Self { router, hints: Arc::default(), breakers: Arc::default() }
     }
 
-    /// Decides a batch. The order is kept as described for this module.
+    /// Decides a batch of actions within the time limit `deadline`, and returns one result per
+    /// action. See the module documentation for the ordering guarantee.
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
         let until = self.router.env.clock.now() + deadline;
         let span = spans::route();
@@ -153,7 +159,8 @@ impl Decider {
         .boxed()
     }
 
-    /// Addresses of the member to which a group's actions are forwarded. `None` if they are not.
+    /// Returns the addresses of the member to which this node forwards a partition's actions.
+    /// Returns `None` if this node is the leader or has no node to forward to.
     pub fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
         if self.router.replicas.partition(group).is_some_and(|replica| replica.leader_state().is_some()) {
             return None;
@@ -162,22 +169,25 @@ impl Decider {
         self.router.topology.now().member(leader).map(|member| member.addresses.clone())
     }
 
-    /// Checks that this node may take the actions of an agent, or for `None` of any agent of the
-    /// tenant. An unknown tenant passes: its actions are not routed until it is known.
+    /// Checks that data residency allows this node to accept the actions of `agent`, or of any of
+    /// the tenant's agents if `agent` is `None`. An unknown tenant passes the check, because its
+    /// actions are not routed until the tenant is known.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if the actions must be sent to another node.
     pub fn check_residency(&self, tenant: &str, agent: Option<&str>) -> Result<(), Problem> {
         let view = self.router.rules.view();
         view.tenant(tenant).map_or(Ok(()), |tenant| self.router.replicas.residency().check_agent(&tenant.spec, agent))
     }
 
-    /// Has an unknown tenant created near this node, if it may be.
+    /// Requests creation of an unknown tenant in the nearest home. Fails if the tenant may not be
+    /// created automatically.
     fn request_tenant(&self, tenant: &str) -> Result<(), Problem> {
         self.router.rules.may_appear(tenant).map(|()| self.router.control.request_tenant_creation(tenant))
     }
 
-    /// Groups actions by partition. `may_appear` checks that an unknown tenant is being created.
+    /// Groups actions by partition. `may_appear` is called for each unknown tenant, and must return
+    /// `Ok` if the tenant is being created.
     fn split(&self, actions: Vec<Action>, may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
         let view = self.router.rules.view();
         let topology = self.router.topology.now();
@@ -207,8 +217,8 @@ impl Decider {
         Split { parts: parts.into_values().collect(), ..split }
     }
 
-    /// Repeats actions. They are routed again, because their tenant may have been created since, or
-    /// their slots handed to other partitions.
+    /// Retries actions. They are routed again, because their tenant may have been created or their
+    /// slots may have moved to other partitions since the previous attempt.
     async fn attempt_again(&self, actions: Vec<Action>, until: Duration) -> Attempt {
         let mut answers = here::all(&actions, tenant_pending());
         let Split { parts, refused, .. } = self.split(actions, |tenant| self.request_tenant(tenant));
@@ -223,7 +233,8 @@ impl Decider {
         Attempt { answers, leader: None }
     }
 
-    /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
+    /// Starts one attempt to decide actions: locally if this node leads the partition, otherwise by
+    /// forwarding them to the presumed leader.
     pub fn attempt(&self, group: GroupId, actions: Vec<Arc<Action>>, until: Duration) -> AttemptFuture {
         if let Err(problem) = self.breakers.admit(group, || self.router.env.clock.now(), || self.heard(group)) {
             let answers = here::all(&actions, problem);
@@ -238,7 +249,7 @@ impl Decider {
             }
             None => {
                 let problem =
-                    Problem::new(Code::NoQuorum, format!("partition {group} has no leader that is known here"))
+                    Problem::new(Code::NoQuorum, format!("this node knows of no leader for partition {group}"))
                         .retry_after_ms(500);
                 let answers = here::all(&actions, problem);
                 async move { Attempt { answers, leader: None } }.boxed()
@@ -246,8 +257,8 @@ impl Decider {
         }
     }
 
-    /// Says which nodes of a group are heard. A group that moves counts as heard, because its voters
-    /// are not known.
+    /// Returns how many of a partition's nodes are reachable. A partition that is being moved is
+    /// reported as having a reachable majority, because its current voters are not known.
     fn heard(&self, group: GroupId) -> ReachableNodes {
         let topology = self.router.topology.now();
         let present = self.router.env.directory.present();
@@ -262,9 +273,10 @@ impl Decider {
         }
     }
 
-    /// Leader to ask: the one followed by this node's replica, else the last hint, else any replica
-    /// of the group. A hint ends with the group's move to other nodes: a node that has left answers
-    /// nobody.
+    /// Returns the node to forward a partition's actions to. In order of preference, this is the
+    /// leader that the local replica follows, the latest leader hint, or any node with a replica. A
+    /// hint is ignored once the partition has moved off the hinted node, because a node that has
+    /// left the cluster does not respond.
     fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let own = self.router.options.node;
         let topology = self.router.topology.now();
@@ -277,8 +289,10 @@ impl Decider {
         leader.filter(|node| *node != own)
     }
 
-    /// Notes the leader named by the last answer. If it names none, the next holder of the group is
-    /// asked: the known leader may be gone for ever. Also opens or closes the group's breaker.
+    /// Updates the partition's leader hint and circuit breaker after an attempt. If the response
+    /// names a leader, that node becomes the hint. If no leader was reached or named, the hint
+    /// advances to the next node with a replica, because the previous leader may be permanently
+    /// unavailable.
     fn record_leader(&self, group: GroupId, attempt: &Attempt) {
         let named = attempt.leader;
         let is_reached = !attempt.answers.iter().any(is_unreached);
@@ -300,8 +314,8 @@ impl Decider {
         }
     }
 
-    /// Forwards as many actions as fit a message. The others are refused for now, so the next
-    /// attempt sends them, still in order.
+    /// Forwards as many actions as fit into one message. The remaining actions get a retryable
+    /// error, so that the next attempt sends them in their original order.
     fn forward_page(&self, to: NodeId, group: GroupId, mut actions: Vec<Action>, until: Duration) -> AttemptFuture {
         let deferred = defer_excess(&mut actions);
         let forwarded = self.forward(to, group, actions, until);
@@ -331,21 +345,21 @@ impl Decider {
                 leader: None,
             };
             let Some(answer) = router.replicas.while_leading(group, to, call).await else {
-                return all(Problem::new(Code::OutcomeUnknown, "the partition's leader fell silent"));
+                return all(Problem::new(Code::OutcomeUnknown, "the partition's leader stopped responding"));
             };
             match answer {
                 Ok(bytes) => match ForwardResponseV1::from_bytes(&bytes) {
                     Ok(answer) if answer.answers.len() == ids.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }
                     }
-                    _ => all(Problem::new(Code::OutcomeUnknown, "the leader's answer cannot be decoded")),
+                    _ => all(Problem::new(Code::OutcomeUnknown, "cannot decode the leader's response")),
                 },
                 Err(TransportError::NotSent { why, .. }) => {
-                    all(Problem::new(Code::NoQuorum, format!("the partition's leader cannot be reached: {why}"))
+                    all(Problem::new(Code::NoQuorum, format!("cannot reach the partition's leader: {why}"))
                         .retry_after_ms(500))
                 }
                 Err(TransportError::Lost { why, .. }) => {
-                    all(Problem::new(Code::OutcomeUnknown, format!("the partition's leader did not answer: {why}")))
+                    all(Problem::new(Code::OutcomeUnknown, format!("no response from the partition's leader: {why}")))
                 }
             }
         }
@@ -353,8 +367,8 @@ impl Decider {
         .boxed()
     }
 
-    /// Repeats all items that may be repeated, with the same ids, until each is settled or the time
-    /// is up.
+    /// Awaits the first attempt, then retries every retryable action with the same request id until
+    /// all actions have a final result or the deadline expires.
     async fn run_to_completion(
         self,
         part: Part,
@@ -366,7 +380,7 @@ impl Decider {
         let mut was_unknown = vec![false; part.actions.len()];
         let mut done = first.await;
         part.group.into_iter().for_each(|group| self.record_leader(group, &done));
-        // Answers are large, so they take no memory while the first attempt is under way.
+        // Results are large, so they are allocated only after the first attempt has completed.
         answers.resize(part.actions.len(), None);
         for round in 0usize.. {
             for (at, answer) in std::mem::take(&mut open).into_iter().zip(done.answers) {
@@ -378,8 +392,8 @@ impl Decider {
                 } else if let Some(group) =
                     part.group.filter(|_| answer.result.is_ok() && buggify!("decide.repeat-answered"))
                 {
-                    // Simulates a network or client that repeats a request without waiting for the
-                    // answer.
+                    // Simulate a network or client that sends a duplicate request and does not wait
+                    // for the response.
                     let repeated = self.attempt(group, vec![part.actions[at].clone()], until);
                     self.router.env.scope.spawn(repeated);
                 }
@@ -404,18 +418,20 @@ fn tenant_pending() -> Problem {
     Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100)
 }
 
-/// Removes the actions that do not fit one message, and returns a retryable refusal for each.
+/// Removes the actions that do not fit into one message, and returns a retryable error for each of
+/// them.
 fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
     let fitting = page_len(actions.as_slice(), MESSAGE_PAGE_BYTES_MAX);
     if fitting == actions.len() {
         return Vec::new();
     }
-    let problem = Problem::new(Code::Overloaded, "earlier actions of the batch filled the message to the leader");
+    let problem = Problem::new(Code::Overloaded, "the batch is too large to forward to the leader in one message");
     here::all(&actions.split_off(fitting), problem.retry_after_ms(100))
 }
 
-/// Encodes a leader's answers to forwarded actions. Those that do not fit the frame are reported
-/// as unknown. The sender then repeats the actions, and gets their decisions from the records.
+/// Encodes a leader's responses to forwarded actions. Responses that do not fit into the frame are
+/// replaced with `outcome-unknown`. The sender then retries those actions, and receives the
+/// recorded decisions.
 pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
     let mut message = ForwardResponseV1 { leader: attempt.leader.map(|node| node.0), answers: attempt.answers };
     let bytes = message.to_bytes();
@@ -424,12 +440,13 @@ pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
     }
     let fitting = page_len(&message.answers, MESSAGE_PAGE_BYTES_MAX);
     for answer in &mut message.answers[fitting..] {
-        answer.result = Err(Problem::new(Code::OutcomeUnknown, "earlier answers filled the leader's message"));
+        answer.result = Err(Problem::new(Code::OutcomeUnknown, "the result did not fit into the leader's response"));
     }
     message.to_bytes()
 }
 
-/// Reports each forwarded action to a simulator. Facts: group, the other node, crc32c of the id.
+/// Reports each forwarded action to the simulator, as the partition, the peer node and the CRC32C
+/// of the request id.
 pub fn observe_forwarded(what: &'static str, group: GroupId, other: NodeId, actions: &[Action]) {
     for action in actions.iter().filter(|_| probe::ENABLED) {
         let crc = crc32c::crc32c(action.request_id.as_bytes());
@@ -437,24 +454,25 @@ pub fn observe_forwarded(what: &'static str, group: GroupId, other: NodeId, acti
     }
 }
 
-/// True if no leader has answered.
+/// Returns `true` if the result indicates that no leader responded.
 fn is_unreached(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if [Code::NoQuorum, Code::NotLeader, Code::OutcomeUnknown].contains(&problem.code))
 }
 
-/// True for problems that another attempt would not change.
+/// Returns `true` for errors that a retry would not resolve.
 fn is_final(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if [Code::RequestTooOld, Code::StorageFull].contains(&problem.code))
 }
 
-/// True for a refusal from memory. It says nothing about an earlier attempt of the same request
-/// that may still reach the log.
+/// Returns `true` if the result came from the denial cache. Such a result does not rule out that an
+/// earlier attempt of the same request still reaches the log.
 fn is_from_memory(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if problem.code == Code::DenialRepeated)
 }
 
-/// Final answer of an item. After an attempt with unknown outcome, a later retryable refusal does
-/// not prove that the action was not decided.
+/// Determines the final result of an action. If an earlier attempt had an unknown outcome, a later
+/// retryable error does not prove that the action was not decided, so it is reported as
+/// `outcome-unknown`.
 fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer {
     let unknown = |answer: &ItemAnswer| matches!(&answer.result, Err(problem) if problem.code == Code::OutcomeUnknown);
     sometimes!(was_unknown || answer.as_ref().is_none_or(unknown), "a decision's outcome was unknown");
@@ -463,7 +481,7 @@ fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer
         Some(ItemAnswer { request_id, result: Err(problem) })
             if was_unknown && (problem.code.class() == Class::Retry || problem.code == Code::DenialRepeated) =>
         {
-            let detail = format!("an earlier attempt was not answered; the last one said: {}", problem.detail);
+            let detail = format!("an earlier attempt got no response, and the last attempt failed: {}", problem.detail);
             ItemAnswer { request_id, result: Err(Problem::new(Code::OutcomeUnknown, detail)) }
         }
         Some(answer) => answer,
@@ -471,11 +489,12 @@ fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer
 }
 
 fn lost(id: &str) -> ItemAnswer {
-    let problem = Problem::new(Code::OutcomeUnknown, "no answer came back");
+    let problem = Problem::new(Code::OutcomeUnknown, "no response was received");
     ItemAnswer { request_id: id.to_owned(), result: Err(problem) }
 }
 
-/// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
+/// Starts deciding forwarded actions in order, or refuses them. Forwarded actions are never
+/// forwarded a second time.
 fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
     let request = ForwardRequestV1::from_bytes(body).ok()?;
     let router = router.clone();
@@ -486,10 +505,10 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let span = spans::forwarded(request.trace);
     let is_admitted = router.replicas.residency().admits(group, from) || probe::planted("forward-outside-residency");
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
-        // The sender may know a newer topology.
+        // The error is retryable, because the sender may have a newer topology than this node.
         Some(_) if !is_admitted => {
             let detail =
-                format!("the leader of partition {group} does not know node {from} to be within its residency");
+                format!("according to its leader, partition {group} has a data residency that excludes node {from}");
             let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()
         }
@@ -539,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_do_not_fit_a_frame_are_asked_for_again() {
+    fn responses_that_do_not_fit_a_frame_are_reported_as_unknown() {
         let answers = here::all(&actions(BATCH_ACTIONS_MAX, 0), Problem::new(Code::TooLarge, "x".repeat(9_000)));
         let bytes = encode_answers(Attempt { answers: answers.clone(), leader: None });
         assert!(bytes.len() <= FRAME_BYTES_MAX);

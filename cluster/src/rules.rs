@@ -1,13 +1,16 @@
-//! State of the control group: tenants, limits, policy bundles and holds on more than one
-//! agent, as numbered revisions.
+//! The control state: the cluster's configuration, such as tenants, limits, policy bundles,
+//! credentials and holds on more than one agent. The control group replicates it with Raft.
 //!
-//! Each revision is one event. Partitions never read this state: a pump writes the *facts* of each
-//! event into their own logs (ARCHITECTURE 2). Nodes build a [`view::ControlView`] with all names
-//! from the same events. Superseded events are dropped ([`compaction`]). Actions are not decided
-//! here.
+//! The state is a history of events, and each event has a sequence number called its control
+//! revision. Partitions never read this state directly. Instead, each event is translated into a
+//! *control update* (a "fact" in the code), which is appended to every partition's own log. Nodes
+//! apply the same events to build a [`view::ControlView`], which also contains the plaintext names.
+//! Superseded events are eventually dropped (see [`compaction`]). This module does not decide
+//! actions.
 //!
-//! This file declares every change ([`ControlCommandV1`]) and every event ([`EventV1`]), with the properties
-//! that differ between them. The checks and the state of each kind of rule are in a module below.
+//! This file declares all commands ([`ControlCommandV1`]) and events ([`EventV1`]) and the
+//! properties that vary between them. The submodules contain the validation and the state of each
+//! kind of configuration.
 
 use std::collections::BTreeMap;
 
@@ -56,152 +59,153 @@ pub mod view;
 pub use change::{ChangeResult, ChangeV1, ControlEntryV1};
 pub use machine::ControlMachine;
 
-/// Requests to the control group.
+/// A command that asks the control group to change the control state.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ControlCommandV1 {
-    /// Create a tenant.
+    /// Creates a tenant or updates its settings.
     PutTenant {
-        /// The tenant.
+        /// The tenant's name and settings.
         spec: TenantSpec,
-        /// Encrypted key of the tenant. Unused if the tenant exists.
+        /// The tenant's key, wrapped by a key-encryption key. Ignored if the tenant already exists.
         wrapped_key: Vec<u8>,
     },
-    /// Set a limit.
+    /// Creates or replaces a limit.
     PutLimit(LimitSpec),
-    /// Remove a limit.
+    /// Removes a limit.
     RemoveLimit {
-        /// Tenant of the limit.
+        /// The tenant that owns the limit.
         tenant: String,
         /// Id of the limit.
         id: String,
     },
-    /// Store and activate a policy bundle.
+    /// Stores and activates a policy bundle.
     PutPolicy {
-        /// SHA-256 of the text.
+        /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
-        /// Text of the bundle, validated by the proposer.
+        /// The bundle's text, which the proposer has already validated.
         text: String,
     },
-    /// Place a hold.
+    /// Places a hold on more than one agent.
     PlaceHold(HoldSpec),
-    /// Lift the holds of this scope.
+    /// Lifts a hold with the given scope.
     LiftHold(HoldSpec),
-    /// Activate a policy bundle if the cluster never had one.
+    /// Stores and activates a policy bundle, unless the cluster has ever had an active bundle.
     FirstPolicy {
-        /// SHA-256 of the text.
+        /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
-        /// Text of the bundle, validated by the proposer.
+        /// The bundle's text, which the proposer has already validated.
         text: String,
     },
-    /// Store a policy bundle.
+    /// Stores a policy bundle without activating it.
     StoreBundle {
-        /// SHA-256 of the text.
+        /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
-        /// Text of the bundle, validated by the proposer.
+        /// The bundle's text, which the proposer has already validated.
         text: String,
     },
-    /// Activate a stored bundle.
+    /// Activates a stored bundle.
     ActivateBundle {
         /// Digest of the bundle.
         digest: [u8; 32],
     },
-    /// End the canary. Without one, activate the previous bundle again.
+    /// Ends the canary rollout if there is one, and otherwise reactivates the previous bundle.
     RollbackPolicy,
-    /// Remove a stored bundle.
+    /// Removes a stored bundle.
     RemoveBundle {
         /// Digest of the bundle.
         digest: [u8; 32],
     },
-    /// Evaluate a stored bundle in the shadow of the active one.
+    /// Makes a stored bundle the shadow policy, which is evaluated but not enforced.
     ShadowPolicy {
-        /// Digest of the bundle. `None` ends the shadow policy.
+        /// Digest of the bundle, or `None` to turn off the shadow policy.
         digest: Option<[u8; 32]>,
     },
-    /// Let a stored bundle decide for a share of agents.
+    /// Starts a canary rollout, in which a stored bundle is enforced on a percentage of agents.
     CanaryBundle {
         /// Digest of the bundle.
         digest: [u8; 32],
         /// Percentage of agents, from 1 to 100.
         percent: u8,
     },
-    /// Set the rules for automatic quarantine of a tenant or the cluster.
+    /// Sets the automatic quarantine rules of a tenant or of the cluster.
     PutQuarantine(QuarantineSpec),
-    /// Erase the bodies about a subject.
+    /// Erases the audit record bodies of a data subject (an agent or a person).
     Erase(ErasureV1),
-    /// Set a legal hold.
+    /// Sets a legal hold.
     SetLegalHold(legal_holds::LegalHoldV1),
-    /// Lift a legal hold.
+    /// Lifts a legal hold.
     LiftLegalHold {
         /// Revision that set the hold.
         id: ControlRevision,
-        /// Name of the person who asks, as given.
+        /// Name of the person who lifts the hold, as supplied in the request.
         by: String,
     },
-    /// Rotate or retire signing keys.
+    /// Rotates or retires signing keys.
     Signing(SigningCommandV1),
-    /// Change the members, or the nodes of a group. Contains the topology at bootstrap, which
-    /// the first change records.
+    /// Changes the cluster's membership or the placement of a Raft group. The command includes the
+    /// bootstrap topology, which is recorded with the first topology change.
     Topology(TopologyChangeV1),
-    /// Create a credential.
+    /// Creates a credential.
     PutCredential {
-        /// The credential. Its times are set by apply.
+        /// The new credential. Its timestamps are set when the command is applied.
         credential: Credential,
-        /// Seconds until it ends; 0 for never.
+        /// Lifetime of the credential in seconds, or 0 if it never expires.
         ttl_s: u64,
-        /// Credential that it replaces, with the seconds for which that one stays valid.
+        /// For a key rotation, the id of the old credential and the number of seconds for which it
+        /// remains valid.
         replaces: Option<(String, u64)>,
     },
-    /// Revoke a credential.
+    /// Revokes a credential.
     RevokeCredential {
         /// Id of the credential.
         id: String,
-        /// True to keep the credentials that it created.
+        /// Whether to keep the credentials that were created with this credential.
         keep_children: bool,
     },
-    /// Declare an issuer of tokens.
+    /// Registers an OIDC issuer or updates its configuration.
     PutIssuer(IssuerSpec),
-    /// Remove an issuer of tokens.
+    /// Removes an OIDC issuer.
     RemoveIssuer {
         /// Name of the issuer.
         name: String,
-        /// True to keep the credentials that bearers of its tokens created.
+        /// Whether to keep the credentials that were created with this issuer's tokens.
         keep_children: bool,
     },
-    /// End a tenant.
+    /// Deletes a tenant.
     EndTenant(ended::TenantDeletedV1),
-    /// Give up keys of an ended tenant's agents.
+    /// Destroys the encryption keys of a batch of a deleted tenant's agents.
     EraseTenant(ended::TenantErasedV1),
-    /// Block a network.
+    /// Adds a network to the block list.
     Block {
-        /// The network as given.
+        /// The network, as written in the request.
         network: String,
-        /// Reason, as given.
+        /// The reason supplied in the request.
         reason: String,
     },
-    /// Remove a network, as given, from the block list.
+    /// Removes a network from the block list. The value is the network as written in the request.
     Unblock(String),
-    /// Put a tenant's pending rules for the homes of its agents in force, or drop them.
+    /// Activates or discards a tenant's pending home assignment rules.
     SettleAgentHomes(homes::HomeRulesResultV1),
-    /// Change a tenant's own policy bundles.
+    /// Changes a tenant's own policy bundles.
     TenantPolicy(TenantPolicyCommandV1),
-    /// Set and remove prices of models.
+    /// Sets and removes model prices.
     ChangePrices(PriceChange),
-    /// Create or replace a channel.
+    /// Creates or replaces a notification channel.
     PutChannel(channels::ChannelV1),
-    /// Remove a channel.
+    /// Removes a notification channel.
     RemoveChannel {
-        /// Its tenant; empty for the cluster.
+        /// The tenant that owns the channel, or empty for a cluster-wide channel.
         tenant: String,
-        /// Its name.
+        /// Name of the channel.
         name: String,
     },
-    /// Close these erasures, which every partition of their tenants has completed.
+    /// Closes the given erasures after all partitions of their tenants have completed them.
     CloseErasures(Vec<ControlRevision>),
 }
 
 impl ControlCommandV1 {
-    /// Checks the change against the current rules. Returns its event, or `None` if nothing has to
-    /// change.
+    /// Validates the command against the current control state. Returns the resulting event, or
+    /// `None` if the command would change nothing.
     fn event(&self, state: &ControlState, position: EventPosition) -> Result<Option<EventV1>, Problem> {
         let bundles = || policies::Bundles::of(state.events());
         match self {
@@ -244,8 +248,9 @@ impl ControlCommandV1 {
         }
     }
 
-    /// True if any node may request the change as it is. The others contain something that only the
-    /// leader may provide, such as a key, a keyed id or the digest of a validated bundle.
+    /// Returns `true` if any node may submit this command directly. The other commands contain a
+    /// value that only the control group's leader may supply, such as an encryption key, a keyed id
+    /// or the digest of a validated bundle.
     pub fn is_requestable(&self) -> bool {
         matches!(
             self,
@@ -275,7 +280,7 @@ impl ControlCommandV1 {
         )
     }
 
-    /// Parties that must confirm the change.
+    /// Returns who must confirm this change before it is acknowledged.
     pub(crate) fn awaited(&self) -> AckScope {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
@@ -287,7 +292,8 @@ impl ControlCommandV1 {
         }
     }
 
-    /// The account of a tenant on which the change counts, if its rate is limited.
+    /// Returns the name of the per-tenant rate limit that this command counts against, or `None` if
+    /// the command is not rate-limited.
     pub(crate) fn rate_limit_account(&self) -> Option<&'static str> {
         match self {
             Self::PlaceHold(_) | Self::LiftHold(_) => Some("holds"),
@@ -300,76 +306,77 @@ impl ControlCommandV1 {
     }
 }
 
-/// Parties that must confirm a change before it is acknowledged.
+/// Specifies who must confirm a change before it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AckScope {
-    /// Every partition, because its ledger enforces the change.
+    /// Every partition must confirm, because the ledgers enforce the change.
     Partitions,
-    /// Every node, because its listeners enforce the change.
+    /// Every node must confirm, because the listeners enforce the change.
     Nodes,
-    /// Both.
+    /// Every partition and every node must confirm.
     Everybody,
-    /// Nobody.
+    /// No confirmation is required.
     Nobody,
 }
 
-/// A change of the cluster's rules. Frozen per version.
+/// A committed change to the control state. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum EventV1 {
-    /// A tenant was created or changed. Its key is encrypted under a key-encryption key.
+    /// A tenant was created or its settings were updated.
     Tenant {
-        /// Specification as requested.
+        /// The tenant's name and settings.
         spec: TenantSpec,
-        /// Encrypted key of the tenant.
+        /// The tenant's key, wrapped by a key-encryption key.
         wrapped_key: Vec<u8>,
     },
-    /// A limit was set.
+    /// A limit was created or replaced.
     Limit {
         /// Number of the limit. It stays the same when the limit is replaced.
         number: LimitNumber,
-        /// Specification as requested.
+        /// The limit's definition, as requested.
         spec: LimitSpec,
     },
     /// A limit was removed.
     LimitRemoved {
         /// Number of the limit.
         number: LimitNumber,
-        /// Tenant of the limit.
+        /// The tenant that owned the limit.
         tenant: String,
         /// Id of the limit.
         id: String,
     },
     /// A policy bundle was stored and activated.
     Policy {
-        /// SHA-256 of the text.
+        /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
-        /// Text of the bundle. Cleared after the bundle is removed.
+        /// The bundle's text, which is cleared when the bundle is removed.
         text: String,
     },
     /// A hold on more than one agent was placed.
     Hold {
-        /// Specification as requested. Its personal text, the person and the reason, is cleared
-        /// after the hold is lifted or has ended.
+        /// The hold as requested. The requester's name and the reason are personal data, so they
+        /// are cleared after the hold is lifted or expires.
         spec: HoldSpec,
-        /// Time of the order by the control leader's wall clock, in nanoseconds since 1970.
+        /// When the hold was placed, in nanoseconds since the Unix epoch on the control group
+        /// leader's wall clock.
         at_ns: u64,
-        /// Log time at which the order ends. 0 means never.
+        /// Log time at which the hold expires, or 0 if it never expires.
         until_ns: u64,
     },
     /// A hold was lifted.
     HoldLifted {
-        /// Revision that placed the order.
+        /// Revision that placed the hold.
         id: ControlRevision,
-        /// The last person who requested the release. Empty if not given.
+        /// The last person who approved the release, or empty if the request had no name.
         approver: String,
-        /// Tenant of the hold. Empty if it was about several.
+        /// The tenant that the hold applied to, or empty if it applied to several tenants.
         tenant: String,
     },
-    /// A policy bundle was stored without activating it.
+    /// A policy bundle was stored but not activated.
     BundleStored {
-        /// SHA-256 of the text.
+        /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
-        /// Text of the bundle. Cleared after the bundle is removed.
+        /// The bundle's text, which is cleared when the bundle is removed.
         text: String,
     },
     /// A stored bundle was activated.
@@ -382,105 +389,110 @@ pub enum EventV1 {
         /// Digest of the bundle.
         digest: [u8; 32],
     },
-    /// The shadow policy was set or ended.
+    /// The shadow policy was set or turned off.
     PolicyShadowed {
-        /// Digest of the bundle. `None` ends the shadow policy.
+        /// Digest of the bundle, or `None` if the shadow policy was turned off.
         digest: Option<[u8; 32]>,
     },
-    /// A canary was set: a stored bundle decides for a share of agents, beside the active one.
+    /// A canary rollout was started or changed. A stored bundle replaces the active bundle for a
+    /// percentage of agents.
     CanarySet {
         /// Digest of the bundle.
         digest: [u8; 32],
         /// Percentage of agents, from 1 to 100.
         percent: u8,
     },
-    /// The canary ended. The active bundle decides for all agents again.
+    /// The canary rollout ended, so the active bundle applies to all agents again.
     CanaryEnded,
-    /// A person requested the release of a hold that needs several persons.
+    /// A person approved the release of a hold, but further approvals are required to lift it.
     HoldVoiced {
-        /// Revision that placed the order.
+        /// Revision that placed the hold.
         id: ControlRevision,
-        /// The person.
+        /// Name of the person who approved.
         approver: String,
     },
-    /// Rules for automatic quarantine were set. An empty set ends them.
+    /// Automatic quarantine rules were set. An empty list removes the existing rules.
     Quarantine(QuarantineSpec),
-    /// The bodies about a subject were erased. Contains no name.
+    /// The erasure of a data subject's record bodies was requested. The event does not contain the
+    /// subject's name.
     SubjectErased(ErasureV1),
-    /// A legal hold was set: covered records neither expire nor are erased. Contains no name of an
-    /// agent or person.
+    /// A legal hold was set, which exempts the covered records from expiry and erasure. The event
+    /// does not contain the name of the covered agent or person.
     LegalHold(legal_holds::LegalHoldV1),
     /// A legal hold was lifted.
     LegalHoldLifted(legal_holds::LegalHoldLiftedV1),
-    /// A change of signing keys. Contains no secret.
+    /// The signing keys changed. The event contains no secret key material.
     Signing(SigningEventV1),
-    /// A change of the members, or of the nodes of a group.
+    /// The cluster's membership or the placement of a Raft group changed.
     Topology(TopologyChangeV1),
     /// A credential was created.
     Credential {
-        /// The credential.
+        /// The new credential.
         credential: Credential,
-        /// Credential that it replaces, and the time at which that one ends.
+        /// For a key rotation, the id of the old credential and its new expiry time.
         replaces: Option<(String, u64)>,
     },
     /// A credential was revoked.
     CredentialRevoked {
         /// Id of the credential.
         id: String,
-        /// The revocation that took it along: the id of a credential, or the
-        /// [`credentials::cascade::issuer_prefix`] of an issuer.
+        /// For a cascading revocation, what triggered it: the id of the revoked credential, or the
+        /// [`credentials::cascade::issuer_prefix`] of the removed issuer.
         cause: Option<String>,
     },
-    /// An issuer of tokens was declared, or its declaration replaced.
+    /// An OIDC issuer was registered, or its configuration was replaced.
     Issuer(IssuerSpec),
-    /// An issuer of tokens was removed.
+    /// An OIDC issuer was removed.
     IssuerRemoved {
         /// Name of the issuer.
         name: String,
     },
-    /// A tenant has ended.
+    /// A tenant was deleted.
     TenantEnded(ended::TenantDeletedV1),
-    /// Keys of an ended tenant's agents were given up.
+    /// The encryption keys of a batch of a deleted tenant's agents were marked for destruction.
     TenantErased(ended::TenantErasedV1),
-    /// The end of a replaced credential. Only compaction and restores make this event.
+    /// Sets the expiry of a credential that was replaced in a key rotation. Only compaction and
+    /// restores produce this event.
     CredentialExpiry {
         /// Id of the replaced credential.
         id: String,
-        /// Time at which it ends.
+        /// When the credential expires, in nanoseconds since the Unix epoch.
         until_ns: u64,
     },
-    /// A network was blocked, or the reason for its block was replaced.
+    /// A network was added to the block list, or the reason for blocking it was updated.
     Blocked {
         /// The network in canonical form.
         network: String,
-        /// Reason, as given.
+        /// The reason supplied in the request.
         reason: String,
-        /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+        /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's
+        /// wall clock.
         at_ns: u64,
     },
     /// A network, in canonical form, was removed from the block list.
     Unblocked(String),
     /// A tenant's own policy bundles changed.
     TenantPolicy(TenantPolicyEventV1),
-    /// Prices of models changed.
+    /// Model prices changed.
     Prices(PriceChange),
-    /// A channel was created or replaced.
+    /// A notification channel was created or replaced.
     Channel(channels::ChannelV1),
-    /// A channel was removed.
+    /// A notification channel was removed.
     ChannelRemoved {
-        /// The revision that created it.
+        /// Revision that created the channel.
         id: ControlRevision,
-        /// Its tenant; empty for the cluster.
+        /// The tenant that owned the channel, or empty for a cluster-wide channel.
         tenant: String,
-        /// Its name.
+        /// Name of the channel.
         name: String,
     },
-    /// The erasures that these revisions ordered are complete.
+    /// The erasures that were requested at these revisions are complete.
     ErasuresClosed(Vec<ControlRevision>),
 }
 
 impl EventV1 {
-    /// Text of the cluster's bundle in the event. Empty for other events and for removed bundles.
+    /// Returns the text of the cluster policy bundle that this event stores. The text is empty for
+    /// other events and for bundles that have since been removed.
     pub fn text(&self) -> &str {
         match self {
             Self::Policy { text, .. } | Self::BundleStored { text, .. } => text,
@@ -488,8 +500,9 @@ impl EventV1 {
         }
     }
 
-    /// True for events that may wait until the cluster has capacity for more rules. Whatever stops
-    /// somebody, removes a rule or keeps the cluster running must not.
+    /// Returns `true` if the event adds configuration, so that it may be refused when the control
+    /// state is full. Events that stop an agent or a caller, remove configuration or keep the
+    /// cluster running must always be accepted.
     fn adds_rule(&self) -> bool {
         match self {
             Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
@@ -501,8 +514,9 @@ impl EventV1 {
         }
     }
 
-    /// The rule that the event replaces as a whole, and whether it removes that rule. Compaction
-    /// keeps other events, unless it has a case of its own for them.
+    /// Returns the compaction key of the item that this event fully replaces, and whether the event
+    /// removes that item. If this returns `None`, compaction keeps the event unless it has a
+    /// special case for it.
     fn rule(&self) -> Option<(RuleKey<'_>, bool)> {
         Some(match self {
             Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
@@ -525,56 +539,61 @@ impl EventV1 {
         })
     }
 
-    /// Describes the event for readers of the audit trail. The text names no agent, session or
-    /// person, because those can be erased. Control leaves contain its digest, so it must never
+    /// Describes the event for the audit trail.
+    ///
+    /// The text never names an agent, session or person, because those names must be erasable. The
+    /// audit leaves of control changes contain a digest of this text, so its wording must never
     /// change.
     fn describe(&self) -> String {
         let policy = |digest: &[u8; 32]| format!("policy {}", hex::encode(&digest[..6]));
         match self {
-            Self::Tenant { spec, .. } => format!("tenant {} set", spec.tenant),
+            Self::Tenant { spec, .. } => format!("tenant {} configured", spec.tenant),
             Self::TenantEnded(ended) => format!("tenant {} deleted", ended.tenant),
-            Self::TenantErased(part) => format!("keys of {} agents of {} given up", part.agents.len(), part.tenant),
-            Self::Limit { spec, .. } => format!("limit {} of {} set", spec.id, spec.tenant),
-            Self::LimitRemoved { tenant, id, .. } => format!("limit {id} of {tenant} removed"),
+            Self::TenantErased(part) => {
+                format!("encryption keys of {} agents in {} marked for destruction", part.agents.len(), part.tenant)
+            }
+            Self::Limit { spec, .. } => format!("limit {} set for {}", spec.id, spec.tenant),
+            Self::LimitRemoved { tenant, id, .. } => format!("limit {id} removed from {tenant}"),
             Self::Policy { digest, .. } | Self::PolicyActivated { digest } => format!("{} activated", policy(digest)),
             Self::BundleStored { digest, .. } => format!("{} stored", policy(digest)),
             Self::BundleRemoved { digest } => format!("{} removed", policy(digest)),
-            Self::PolicyShadowed { digest: Some(digest) } => format!("{} put in the shadow", policy(digest)),
-            Self::PolicyShadowed { digest: None } => "shadow policy ended".to_owned(),
-            Self::CanarySet { digest, percent } => format!("{} given to {percent} % of agents", policy(digest)),
-            Self::CanaryEnded => "canary ended".to_owned(),
-            Self::Hold { spec, .. } => format!("hold in {} placed", or_cluster(spec.scope.tenant().unwrap_or(""))),
-            Self::HoldVoiced { id, .. } => format!("release of hold {id} asked for"),
+            Self::PolicyShadowed { digest: Some(digest) } => format!("{} set as the shadow policy", policy(digest)),
+            Self::PolicyShadowed { digest: None } => "shadow policy turned off".to_owned(),
+            Self::CanarySet { digest, percent } => format!("{} rolled out to {percent}% of agents", policy(digest)),
+            Self::CanaryEnded => "canary rollout ended".to_owned(),
+            Self::Hold { spec, .. } => format!("hold placed in {}", or_cluster(spec.scope.tenant().unwrap_or(""))),
+            Self::HoldVoiced { id, .. } => format!("approval to lift hold {id} recorded"),
             Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
-            Self::Quarantine(spec) => format!("quarantine rules of {} set", or_cluster(&spec.tenant)),
-            Self::SubjectErased(erasure) => format!("erasure in {} ordered", erasure.tenant),
-            Self::ErasuresClosed(ids) => format!("{} erasures complete", ids.len()),
-            Self::LegalHold(hold) => format!("legal hold in {} set", hold.tenant),
+            Self::Quarantine(spec) => format!("quarantine rules set for {}", or_cluster(&spec.tenant)),
+            Self::SubjectErased(erasure) => format!("erasure requested in {}", erasure.tenant),
+            Self::ErasuresClosed(ids) => format!("{} erasures completed", ids.len()),
+            Self::LegalHold(hold) => format!("legal hold set in {}", hold.tenant),
             Self::LegalHoldLifted(lifted) => format!("legal hold {} lifted", lifted.id),
             Self::Signing(_) => "signing keys changed".to_owned(),
             Self::Topology(changed) => changed.describe(),
             Self::Credential { credential: Credential { id, role, tenant, .. }, replaces } => {
-                let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
-                format!("credential {id} ({} of {}) created{old}", role.as_str(), or_cluster(tenant))
+                let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" to replace {old}"));
+                format!("credential {id} created with role {} in {}{old}", role.as_str(), or_cluster(tenant))
             }
             Self::CredentialExpiry { id, .. } => format!("credential {id} replaced"),
             Self::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
-            Self::Issuer(spec) => format!("issuer {} declared", spec.name),
-            Self::IssuerRemoved { name } => format!("issuer {name} removed"),
+            Self::Issuer(spec) => format!("OIDC issuer {} configured", spec.name),
+            Self::IssuerRemoved { name } => format!("OIDC issuer {name} removed"),
             Self::Blocked { network, .. } => format!("network {network} blocked"),
             Self::Unblocked(network) => format!("network {network} unblocked"),
             Self::TenantPolicy(event) => event.describe(),
             Self::Prices(change) => prices::describe(change),
             Self::Channel(channel) => {
-                format!("channel {} of {} set", channel.spec.name, or_cluster(&channel.spec.tenant))
+                format!("channel {} configured for {}", channel.spec.name, or_cluster(&channel.spec.tenant))
             }
-            Self::ChannelRemoved { tenant, name, .. } => format!("channel {name} of {} removed", or_cluster(tenant)),
+            Self::ChannelRemoved { tenant, name, .. } => format!("channel {name} removed from {}", or_cluster(tenant)),
         }
     }
 }
 
 impl EventV1 {
-    /// The tenant whose rules the event changes. Empty for the cluster's.
+    /// Returns the tenant whose configuration this event changes, or an empty string for a
+    /// cluster-wide change.
     fn tenant(&self) -> &str {
         match self {
             Self::Tenant { spec, .. } => &spec.tenant,
@@ -594,7 +613,8 @@ impl EventV1 {
         }
     }
 
-    /// The values that [`Self::describe`] leaves out. Like it, they name no agent, session or person.
+    /// Returns the details that [`Self::describe`] omits. Like the description, they never name an
+    /// agent, session or person.
     fn detail(&self) -> String {
         let json = |value: serde_json::Result<serde_json::Value>, without: &[&str]| {
             let mut fields = value.ok().and_then(|value| value.as_object().cloned()).unwrap_or_default();
@@ -605,15 +625,15 @@ impl EventV1 {
             Self::Tenant { spec, .. } => json(serde_json::to_value(spec), &["tenant", "agent_homes"]),
             Self::Quarantine(spec) => json(serde_json::to_value(spec), &["tenant"]),
             Self::Limit { spec, .. } => {
-                let key: String = spec.key.iter().map(|part| format!(", by {}", part.as_str())).collect();
-                let tools: String = spec.tools_named().map(|tool| format!(", of {tool}")).collect();
-                let agent = if spec.agent.is_empty() { "" } else { ", of one agent" };
+                let key: String = spec.key.iter().map(|part| format!(", per {}", part.as_str())).collect();
+                let tools: String = spec.tools_named().map(|tool| format!(", for tool {tool}")).collect();
+                let agent = if spec.agent.is_empty() { "" } else { ", for one agent only" };
                 let cohort =
-                    if spec.cohort.is_empty() { String::new() } else { format!(", in the cohort {}", spec.cohort) };
+                    if spec.cohort.is_empty() { String::new() } else { format!(", only for cohort {}", spec.cohort) };
                 let except =
-                    if spec.except.is_empty() { String::new() } else { format!(", with {} exempt", spec.except.len()) };
+                    if spec.except.is_empty() { String::new() } else { format!(", exemptions: {}", spec.except.len()) };
                 format!(
-                    "{}: {}{key}{agent}{cohort}{except}{tools}; {}",
+                    "{}: {}{key}{agent}{cohort}{except}{tools}; {} mode",
                     money::written(&spec.unit, 0).1,
                     spec.amount_text(),
                     spec.mode.as_str()
@@ -621,21 +641,21 @@ impl EventV1 {
             }
             Self::Hold { spec, .. } => {
                 let whom = match &spec.scope {
-                    HoldScope::Tool { tool, .. } => format!("the tool {tool}"),
-                    HoldScope::Region { region, .. } => format!("the region {region}"),
-                    HoldScope::Cohort { cohort, .. } => format!("the cohort {cohort}"),
+                    HoldScope::Tool { tool, .. } => format!("tool {tool}"),
+                    HoldScope::Region { region, .. } => format!("region {region}"),
+                    HoldScope::Cohort { cohort, .. } => format!("cohort {cohort}"),
                     HoldScope::Session { .. } | HoldScope::Agent { .. } => "one session".to_owned(),
                     HoldScope::Tenant { .. } | HoldScope::All => "all agents".to_owned(),
                 };
                 let until = if spec.ttl_s == 0 {
-                    "until it is lifted".to_owned()
+                    "until the hold is lifted".to_owned()
                 } else {
                     format!("for {}", time::length(spec.ttl_s))
                 };
                 format!("{} {whom} {until}", spec.effect.as_str())
             }
             Self::Credential { credential, .. } if !credential.groups.is_empty() => {
-                format!("in {}", credential.groups.join(", "))
+                format!("groups: {}", credential.groups.join(", "))
             }
             Self::Issuer(spec) => spec.url.clone(),
             Self::Channel(channel) => channel.describe(),
@@ -643,7 +663,7 @@ impl EventV1 {
         }
     }
 
-    /// The event of which channels are told.
+    /// Returns the event type that is sent to notification channels for this event, if any.
     fn notifies(&self) -> Option<EventType> {
         match self {
             Self::Hold { .. } => Some(EventType::HoldPlaced),
@@ -663,7 +683,8 @@ fn or_cluster(tenant: &str) -> &str {
     if tenant.is_empty() { "the cluster" } else { tenant }
 }
 
-/// The rule that an event sets or removes.
+/// The compaction key of an event, which identifies the configuration item that the event sets or
+/// removes.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RuleKey<'a> {
     Tenant(&'a str),
@@ -671,13 +692,13 @@ enum RuleKey<'a> {
     Hold(ControlRevision),
     Quarantine(&'a str),
     Credential(&'a str),
-    /// The expiry that a credential got when another one replaced it.
+    /// The expiry time that a key rotation assigned to the old credential.
     CredentialExpiry(&'a str),
     Issuer(&'a str),
     Block(&'a str),
     /// A bundle that a tenant has stored.
     TenantBundle(&'a str, &'a [u8; 32]),
-    /// Which of its bundles a tenant has in force.
+    /// A tenant's choice of active bundle.
     TenantPolicy(&'a str),
     Price(&'a str),
     Channel(ControlRevision),
@@ -685,27 +706,29 @@ enum RuleKey<'a> {
     Topology,
 }
 
-/// An erasure as recorded in the cluster.
+/// An erasure request, as stored in the control state.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureV1 {
-    /// Tenant of the subject.
+    /// The tenant that the data subject belongs to.
     pub tenant: String,
     /// Keyed id of the agent or person.
     pub subject: KeyedId,
-    /// True for a person, false for an agent.
+    /// `true` if the data subject is a person, or `false` if it is an agent.
     pub is_person: bool,
     /// Reason for the erasure.
     pub reason: String,
-    /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+    /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's wall
+    /// clock.
     pub at_ns: u64,
 }
 
 /// An event with its revision.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RevisedEventV1 {
-    /// Revision. Consecutive from 1.
+    /// The event's control revision. Revisions are consecutive and start at 1.
     pub revision: ControlRevision,
-    /// Id of the credential that asked for the change. Empty for the cluster itself.
+    /// Id of the credential that requested the change, or empty if the cluster made the change
+    /// automatically.
     pub by: String,
     /// The change.
     pub event: EventV1,
@@ -713,7 +736,8 @@ pub struct RevisedEventV1 {
 
 impl RevisedEventV1 {
     fn summary(&self) -> ChangeSummaryV1 {
-        /// Summaries of many revisions stay in memory, and a limit can name kilobytes of tools.
+        /// Maximum length of a summary's detail. Many summaries are kept in memory, and the tool
+        /// names of a single limit can take kilobytes.
         const DETAIL_CHARS_MAX: usize = 400;
         let Self { revision, by, event } = self;
         let what = event.describe();
@@ -727,63 +751,68 @@ impl RevisedEventV1 {
         ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies, erasure }
     }
 
-    /// Encoded bytes that count towards [`RULES_BYTES_MAX`]. The cluster's bundles have their own bound.
+    /// Returns the encoded size in bytes that counts towards [`RULES_BYTES_MAX`]. The text of
+    /// cluster bundles is excluded, because it has a separate size limit.
     fn counted_bytes(&self) -> u64 {
         encoded_bytes(self).saturating_sub(self.event.text().len()) as u64
     }
 }
 
-/// A revision as readers of the audit trail see it. It outlives an event that is superseded.
+/// A human-readable summary of a revision for the audit trail. The summary remains available after
+/// compaction has dropped the event.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ChangeSummaryV1 {
     /// The revision.
     pub revision: ControlRevision,
-    /// Id of the credential that asked for the change. Empty for the cluster itself.
+    /// Id of the credential that requested the change, or empty if the cluster made the change
+    /// automatically.
     pub by: String,
     /// Description of the change.
     pub what: String,
-    /// The tenant whose rules changed. Empty for the cluster's.
+    /// The tenant whose configuration changed, or empty for a cluster-wide change.
     pub tenant: String,
-    /// The new values, if the description leaves them out.
+    /// The new values, if the description omits them.
     pub detail: String,
-    /// The event of which channels are told.
+    /// The event type that is sent to notification channels for this change, if any.
     pub notifies: Option<EventType>,
-    /// The erasure that the revision ordered, so that it can still be shown once it is closed.
+    /// The erasure that this revision requested, if any. It is stored here so that it can still be
+    /// listed after it is closed.
     pub erasure: Option<Box<ErasureV1>>,
 }
 
-/// All that the control group keeps of a range of revisions.
+/// A page of the control history: the events and summaries that the control group retains for a
+/// range of revisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RulesPageV1 {
-    /// Revision before the range.
+    /// The revision that immediately precedes the range.
     pub after: ControlRevision,
     /// Last revision of the range.
     pub through: ControlRevision,
     /// Newest revision of the control group.
     pub latest: ControlRevision,
-    /// Revision up to which superseded events are missing.
+    /// Superseded events up to this revision have been dropped by compaction.
     pub compacted: ControlRevision,
-    /// Revision up to which removals and summaries are missing too.
+    /// Removal events (tombstones) and summaries up to this revision have also been dropped.
     pub horizon: ControlRevision,
-    /// Events in order.
+    /// The retained events, in revision order.
     pub events: Vec<RevisedEventV1>,
-    /// Summaries of superseded events, in order.
+    /// Summaries of superseded events, in revision order.
     pub summaries: Vec<ChangeSummaryV1>,
 }
 
-/// State of the control group: its compacted history of events, from which the rules in force are
-/// derived, and their earlier values.
+/// The replicated state of the control group. It consists of the compacted event history, from
+/// which the current configuration is derived, and an undo log of earlier values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ControlState {
     events: Vec<RevisedEventV1>,
-    /// Summaries of the superseded events after the horizon, in order.
+    /// Summaries of the superseded events after the compaction horizon, in revision order.
     summaries: Vec<ChangeSummaryV1>,
     revision: ControlRevision,
     compacted: ControlRevision,
     horizon: ControlRevision,
-    /// Counted bytes of the events.
+    /// Size of the events in bytes, as counted towards `RULES_BYTES_MAX`.
     bytes: u64,
-    /// Counted bytes of the events right after the last compaction.
+    /// The value of `bytes` immediately after the last compaction.
     bytes_compacted: u64,
     limits_numbered: u32,
     erasures_open: u64,
@@ -792,12 +821,13 @@ pub struct ControlState {
 }
 
 impl ControlState {
-    /// Newest revision.
+    /// Returns the newest revision.
     pub fn revision(&self) -> ControlRevision {
         self.revision
     }
 
-    /// Applies a change at a position of the group's log. Gives the same result on every replica.
+    /// Applies a change at the given position in the control group's log. The result is
+    /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
         self.now_ns = self.now_ns.max(entry.now_ns);
         self.undo.set_time(entry.now_ns);
@@ -812,9 +842,9 @@ impl ControlState {
         };
         let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
         if event.adds_rule() && !ends_wait && self.bytes >= RULES_BYTES_MAX {
-            let next = "remove limits, keys or issuers, and check that every partition has a leader";
+            let next = "remove limits, credentials or issuers, and check that every partition has a leader";
             return ChangeResult::Refused(invalid(format!(
-                "the cluster's rules fill their {RULES_BYTES_MAX} bytes; {next}"
+                "the cluster's configuration has reached its maximum size of {RULES_BYTES_MAX} bytes; {next}"
             )));
         }
         if let EventV1::Limit { number, .. } = &event {
@@ -842,7 +872,8 @@ impl ControlState {
         ChangeResult::Revision(self.revision())
     }
 
-    /// Removes old bundles to make space for a new one, each with its own event.
+    /// Evicts old bundles to make room for a new bundle of `bytes` bytes. Each eviction is recorded
+    /// as a separate event.
     fn make_space(&mut self, bytes: usize, by: &str) {
         if bytes > 0 {
             let leaving = policies::Bundles::of(&self.events).capacity_for(bytes).unwrap_or_default();
@@ -850,8 +881,8 @@ impl ControlState {
         }
     }
 
-    /// Appends an event. The text of a removed bundle is also cleared in the history, which would
-    /// otherwise grow with every bundle.
+    /// Appends an event to the history. If the event removes a bundle, the bundle's text is also
+    /// cleared from earlier events, because the history would otherwise grow with every bundle.
     fn push(&mut self, event: EventV1, by: &str) {
         if let Some(before) = undo::PreviousValueV1::of(self, &event) {
             self.undo.record(event.tenant(), before);
@@ -879,8 +910,8 @@ impl ControlState {
         self.events.push(revised);
     }
 
-    /// Clears the key of a tenant whose records are given up, so that nobody can relate its keyed
-    /// ids to names.
+    /// Clears the key of a deleted tenant whose records are being erased, so that its keyed ids can
+    /// no longer be linked to names.
     fn forget_key(&mut self, tenant: &str) {
         for held in &mut self.events {
             if let EventV1::Tenant { spec, wrapped_key } = &mut held.event
@@ -891,8 +922,8 @@ impl ControlState {
         }
     }
 
-    /// Clears the personal text (person and reason) of the hold that this event lifts, and of
-    /// orders that have ended by now.
+    /// Clears the personal data (the requester's name and the reason) from the hold that `event`
+    /// lifts and from all expired holds.
     fn clear_personal_text(&mut self, event: &EventV1) {
         let lifted = if let EventV1::HoldLifted { id, .. } = event { Some(*id) } else { None };
         for held in &mut self.events {
@@ -905,17 +936,17 @@ impl ControlState {
         }
     }
 
-    /// True if a bundle was ever activated.
+    /// Returns `true` if a cluster policy bundle has ever been activated.
     pub fn has_had_policy(&self) -> bool {
         self.events.iter().any(|event| matches!(event.event, EventV1::Policy { .. } | EventV1::PolicyActivated { .. }))
     }
 
-    /// All events that compaction has kept, in order.
+    /// Returns all events that compaction has retained, in revision order.
     pub fn events(&self) -> &[RevisedEventV1] {
         &self.events
     }
 
-    /// The earlier values of rules.
+    /// Returns the undo log, which contains earlier configuration values.
     pub fn undo(&self) -> &undo::UndoLog {
         &self.undo
     }
@@ -929,13 +960,14 @@ impl ControlState {
     }
 }
 
-/// True if a hold that ends at `until_ns` can be forgotten. That is an hour later, because it
-/// ends by the log time of each partition, which may lag.
+/// Returns `true` if a hold that expires at `until_ns` can be discarded. A hold is retained for an
+/// hour after it expires, because each partition expires it according to its own log time, which
+/// may lag.
 fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
     until_ns != 0 && now_ns.saturating_sub(until_ns) >= 3_600_000_000_000
 }
 
-/// Problem for an invalid change.
+/// Returns an `invalid-change` error with the given detail.
 pub(crate) fn invalid(detail: impl Into<String>) -> Problem {
     Problem::new(Code::InvalidChange, detail)
 }
@@ -956,7 +988,7 @@ pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
     found
 }
 
-/// The newest settings of a tenant, with its encrypted key.
+/// Returns a tenant's latest settings and its wrapped key.
 fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a TenantSpec, &'a [u8])> {
     state.events().iter().rev().find_map(|event| match &event.event {
         EventV1::Tenant { spec, wrapped_key } if spec.tenant == name => Some((spec, wrapped_key.as_slice())),
@@ -964,7 +996,7 @@ fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a Ten
     })
 }
 
-/// Refuses a tenant that does not exist.
+/// Fails with `unknown-tenant` if the tenant does not exist.
 fn check_tenant(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     match tenants(state).contains_key(tenant) {
         true => Ok(()),
@@ -972,21 +1004,21 @@ fn check_tenant(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     }
 }
 
-/// Refuses a free text that is longer than a name may be.
+/// Fails if a free-text field is longer than `NAME_BYTES_MAX` bytes.
 fn check_length(what: &str, text: &str) -> Result<(), Problem> {
     match text.len() > NAME_BYTES_MAX {
-        true => Err(invalid(format!("{what} has more than {NAME_BYTES_MAX} bytes"))),
+        true => Err(invalid(format!("{what} is longer than {NAME_BYTES_MAX} bytes"))),
         false => Ok(()),
     }
 }
 
-/// Refuses names that are empty, too long or hold control characters.
+/// Fails if a name is empty, is too long or contains a control character.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Problem> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(invalid(format!("{what} must have 1 to {NAME_BYTES_MAX} bytes; it has {}", name.len())));
+        return Err(invalid(format!("{what} must be 1 to {NAME_BYTES_MAX} bytes long, but has {} bytes", name.len())));
     }
     match name.chars().any(char::is_control) {
-        true => Err(invalid(format!("{what} holds a control character"))),
+        true => Err(invalid(format!("{what} must not contain a control character"))),
         false => Ok(()),
     }
 }

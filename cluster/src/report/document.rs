@@ -14,24 +14,30 @@ use crate::report::html::{number, plot, table, visible, warning};
 use crate::report::lists::{List, Lists};
 
 const DAY_NS: u64 = 24 * HOUR_NS;
-/// The report has no scripts and loads nothing.
+/// The report runs no scripts and loads no external resources.
 const CONTENT_SECURITY_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'";
 const TIME: (&str, &str) = ("Time (UTC)", "time");
 
-/// Name, title, and the articles of the EU AI Act and criteria of SOC 2 of each section.
+/// The sections of the report. Each has a name, a title, the relevant EU AI Act articles and the
+/// relevant SOC 2 criteria.
 const SECTIONS: [[&str; 4]; 8] = [
     ["totals", "Totals", "Art. 12 (record-keeping), Art. 26(5) (monitoring)", "CC7.2 (monitoring)"],
-    ["refusals", "Refusals", "Art. 9 (risk management), Art. 26(5) (monitoring)", "CC6.1, CC6.3 (logical access)"],
+    [
+        "refusals",
+        "Blocked actions",
+        "Art. 9 (risk management), Art. 26(5) (monitoring)",
+        "CC6.1, CC6.3 (logical access)",
+    ],
     ["findings", "Findings", "Art. 9 (risk management), Art. 15(5) (cybersecurity)", "CC7.2 (monitoring)"],
     ["approvals", "Approvals", "Art. 14, Art. 26(2) (human oversight)", "CC6.3 (authorization, segregation of duties)"],
     ["holds", "Holds", "Art. 14(4)(e) (stopping a system), Art. 26(5) (suspending use)", "CC7.4 (incident response)"],
-    ["changes", "Changes of rules and keys", "Art. 17(1)(a) (modifications)", "CC8.1 (changes), CC6.2 (credentials)"],
+    ["changes", "Policy and key changes", "Art. 17(1)(a) (modifications)", "CC8.1 (changes), CC6.2 (credentials)"],
     ["spend", "Spend", "Art. 26(5) (monitoring)", "A1.1 (use of capacity)"],
     ["integrity", "Integrity", "Art. 12, Art. 19, Art. 26(6) (keeping logs)", "CC2.1 (quality of information)"],
 ];
 
-/// The sums of a report.
+/// The aggregated statistics in a report.
 #[derive(Default)]
 pub struct Counts {
     pub days: StatsView,
@@ -43,7 +49,7 @@ pub struct Counts {
     pub spenders: StatsView,
 }
 
-/// All that a report says.
+/// All data that is needed to render a report.
 #[derive(Default)]
 pub struct Document {
     pub cluster: String,
@@ -61,13 +67,15 @@ fn minute(at_ns: u64) -> String {
     rfc3339(at_ns).get(..16).unwrap_or_default().replace('T', " ")
 }
 
-/// The name of a row that is grouped by one property.
+/// Returns the label of a statistics row that is grouped by a single property: day, agent, model or
+/// rule.
 fn label(row: &StatsRow) -> String {
     let day = row.time.as_deref().and_then(|time| time.get(..10));
     day.or(row.agent.as_deref()).or(row.model.as_deref()).or(row.rule.as_deref()).unwrap_or_default().to_owned()
 }
 
-/// An amount. Money has all six digits behind the point.
+/// Formats an amount with thousands separators. Monetary amounts are shown with all six decimal
+/// places.
 fn amount(unit: &str, value: i64) -> String {
     let sign = if value < 0 { "-" } else { "" };
     let size = value.unsigned_abs();
@@ -86,7 +94,7 @@ fn unit_heading(unit: &str) -> String {
 }
 
 fn listed(title: &str, columns: &[(&str, &str)], list: &List) -> Markup {
-    let cut = format!("This list is cut after its first {} rows. `nethical audit export` has all.", list.rows.len());
+    let cut = format!("Only the first {} rows are shown. Use `nethical audit export` to get all.", list.rows.len());
     html! {
         @if list.is_cut && list.rows.is_empty() {
             h3 { (title) }
@@ -101,14 +109,15 @@ fn refusals(title: &str, heading: &str, view: &StatsView) -> Markup {
     let cells = |row: &StatsRow| vec![label(row), number(row.counts.blocked), number(row.counts.decisions)];
     let rows: Vec<Vec<String>> = view.rows.iter().filter(|row| row.counts.blocked > 0).map(cells).collect();
     html! {
-        (table(title, &[(heading, "text"), ("Refused", "number"), ("Decisions", "number")], &rows))
+        (table(title, &[(heading, "text"), ("Blocked", "number"), ("Decisions", "number")], &rows))
         @if view.more && rows.len() == view.rows.len() {
-            (warning(&format!("This list is cut: it has the {} with the most refusals.", rows.len())))
+            (warning(&format!("Only the {} rows with the most blocked actions are shown.", rows.len())))
         }
     }
 }
 
-/// The cells of a row of findings. A category or OWASP id without a row had no findings.
+/// Returns the cells of one row in a findings table. `row` is `None` if the category or OWASP id
+/// had no findings.
 fn finding_cells(name: String, row: Option<&StatsRow>) -> Vec<String> {
     let counts = row.map(|row| row.counts.clone()).unwrap_or_default();
     vec![name, number(counts.decisions), number(counts.allowed), number(counts.escalated), number(counts.blocked)]
@@ -130,15 +139,15 @@ fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> Mar
     let is_cut = view.more && units.iter().any(|&unit| in_rows(unit) != i128::from(spent(&view.total, unit)));
     html! {
         div class="summed" { (table(title, &columns, &rows)) }
-        @if is_cut { (warning("This list is cut: it has the largest rows. The total includes all.")) }
+        @if is_cut { (warning("Only the largest amounts are shown. The total includes the omitted rows.")) }
     }
 }
 
 impl Document {
-    /// The file without its signature.
+    /// Renders the report as HTML, without the signature.
     pub fn render(&self) -> String {
         let refused = html! {
-            p { "A decision counts for each rule, limit or hold behind its verdict." }
+            p { "A decision is counted once for each rule, limit or hold that contributed to its verdict." }
             (refusals("By agent", "Agent", &self.counts.refused_agents))
             (refusals("By rule", "Rule", &self.counts.refusing_rules))
         };
@@ -183,29 +192,30 @@ impl Document {
             h1 { "AI agent governance report" }
             dl {
                 dt { "Tenant" } dd { b { (visible(&self.tenant)) } }
-                dt { "Period" } dd { (minute(self.from_ns)) " up to " (minute(self.to_ns)) " UTC" }
+                dt { "Period" } dd { (minute(self.from_ns)) " to " (minute(self.to_ns)) " UTC" }
                 dt { "Cluster" } dd { (visible(&self.cluster)) }
-                dt { "Made" } dd { (minute(self.made_ns)) " UTC" }
+                dt { "Generated" } dd { (minute(self.made_ns)) " UTC" }
             }
             p {
                 "Nethical decides whether an AI agent may take an action, and records each decision in an audit "
-                "trail. This report summarizes that trail. Actions that were never submitted are not in it."
+                "trail. This report summarizes that trail. It does not include actions that were never submitted."
             }
             p {
-                "Each part names the articles of the EU AI Act (Regulation (EU) 2024/1689) and the SOC 2 Trust "
+                "Each section names the articles of the EU AI Act (Regulation (EU) 2024/1689) and the SOC 2 Trust "
                 "Services Criteria for which it may serve as evidence. The report does not state that they apply, "
                 "or that they are complied with."
             }
             @if let Some(home) = &self.home {
-                (warning(&format!("This report covers only the home {home}. Agents in other homes are left out.")))
+                (warning(&format!("This report covers only the home {home}. Agents in other homes are excluded.")))
             }
             @if self.to_ns > self.made_ns {
-                (warning("The period had not ended when this report was made. Its numbers are not final."))
+                (warning("The period had not ended when this report was generated. Its numbers are not final."))
             }
         }
     }
 
-    /// A value for each day of the period.
+    /// Returns the date and the result of `value` for each day of the period. Days without
+    /// statistics have the value 0.
     fn daily(&self, value: impl Fn(&StatsCounts) -> u64) -> Vec<(String, u64)> {
         let of_day = |day: u64| {
             let date: String = rfc3339(day * DAY_NS).chars().take(10).collect();
@@ -222,8 +232,8 @@ impl Document {
             ("Decisions", total.decisions),
             ("Allowed", total.allowed),
             ("Escalated", total.escalated),
-            ("Refused", total.blocked),
-            ("Approvals asked for", total.approvals),
+            ("Blocked", total.blocked),
+            ("Approvals requested", total.approvals),
             ("Approvals granted", total.approved),
             ("Approvals denied", total.approvals_denied),
             ("Approvals expired", total.approvals_expired),
@@ -233,7 +243,7 @@ impl Document {
                 @for (name, count) in tiles { div { b { (number(count)) } span { (name) } } }
             }
             (plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number))
-            (plot("Refusals by day", "refused", &self.daily(|counts| counts.blocked), number))
+            (plot("Blocked actions by day", "refused", &self.daily(|counts| counts.blocked), number))
         }
     }
 
@@ -254,14 +264,14 @@ impl Document {
                 ("Decisions", "number"),
                 ("Allowed", "number"),
                 ("Escalated", "number"),
-                ("Refused", "number"),
+                ("Blocked", "number"),
             ]
         };
         html! {
             p {
                 "A finding is something that a detector or the analysis of an action reported. It does not prove "
-                "harm. A decision counts once for each of its categories and risks. Risks of the OWASP list that are "
-                "not shown were not assessed."
+                "harm. A decision is counted once for each of its categories and risks. OWASP risks that are "
+                "not listed were not assessed."
             }
             (table("By ethical category", &columns("Category"), &by_category))
             (table("By OWASP Top 10 for LLM Applications (2025)", &columns("Risk"), &by_owasp_id))
@@ -280,7 +290,7 @@ impl Document {
         ];
         html! {
             p { "Arguments are shortened. Secrets and personal data that were detected in them are masked." }
-            (listed("Approvals that ended in the period", &columns, &self.lists.approvals))
+            (listed("Approvals resolved in the period", &columns, &self.lists.approvals))
         }
     }
 
@@ -295,9 +305,9 @@ impl Document {
         ];
         html! {
             p {
-                "A hold stops agents until it is lifted or expires. These are the holds that were ordered for single "
-                "agents. Wider holds are among the changes of rules. A quarantine that a rule imposed during a "
-                "decision shows only in the refusals."
+                "A hold stops agents until it is lifted or expires. This section lists the holds that were placed on "
+                "individual agents. Holds with a wider scope are listed under Policy and key changes. A quarantine "
+                "that a rule imposed automatically during a decision appears only under Blocked actions."
             }
             (listed("Holds placed", &columns, &self.lists.placed))
             (listed("Releases", &columns, &self.lists.lifted))
@@ -307,11 +317,10 @@ impl Document {
     fn changes(&self) -> Markup {
         let columns = [TIME, ("Revision", "word"), ("Change", "text"), ("Values", "code"), ("By credential", "text")];
         let count = self.lists.unknown_changes;
-        let incomplete =
-            format!("This list may be incomplete: the cluster cannot tell whom {count} changes concerned.");
+        let incomplete = format!("This list may be incomplete: the affected tenant is unknown for {count} changes.");
         html! {
             @if count > 0 { (warning(&incomplete)) }
-            (listed("Changes of the tenant, and of the cluster that bind it", &columns, &self.lists.changes))
+            (listed("Tenant changes, and cluster changes that apply to it", &columns, &self.lists.changes))
         }
     }
 
@@ -329,8 +338,8 @@ impl Document {
             currencies.into_iter().chain(others.into_iter().filter(|unit| *unit == price::TOKENS)).collect();
         html! {
             p {
-                "Amounts count when they were charged. A late settlement corrects an earlier charge, so a row may be "
-                "negative."
+                "Amounts are counted at the time they were charged. The actual usage may be reported later and "
+                "correct an earlier charge, so a row may be negative."
             }
             @for figure in plots { (figure) }
             (spending("By model", "Model", models, &units))
@@ -346,11 +355,11 @@ impl Document {
         html! {
             p {
                 "The cluster has signed every section of this file. A printout cannot be verified: ask for the file, "
-                "get the cluster's key by another way, and run "
+                "obtain the cluster's public key through a separate channel, and run "
                 code { "nethical audit report verify FILE --key KEY" }
-                ". The logs below may also hold entries of other tenants and periods."
+                ". The logs below may also contain entries for other tenants and periods."
             }
-            (table("The audit logs when the report was made", &columns, &rows))
+            (table("Audit logs at the time of the report", &columns, &rows))
         }
     }
 }
@@ -360,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn money_is_exact_and_a_name_adds_no_markup() {
+    fn money_is_exact_and_names_cannot_inject_markup() {
         let name = "<!--section x--><script>";
         let counts = StatsCounts { spend: [("usd_micros".to_owned(), 1_234_000_050)].into(), ..Default::default() };
         let row = StatsRow { agent: Some(name.to_owned()), counts: counts.clone(), ..Default::default() };

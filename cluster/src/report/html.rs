@@ -1,16 +1,16 @@
-//! Tables and plots as HTML and inline SVG. Cells and labels are given as plain text.
+//! Renders tables as HTML and charts as inline SVG. Callers pass cells and labels as plain text.
 
 use itertools::Itertools;
 use maud::{Markup, html};
 
-/// Characters of a text. Longer ones end in an ellipsis.
+/// Maximum length of a string in characters. Longer strings are truncated and end in an ellipsis.
 const TEXT_CHARS_MAX: usize = 400;
-/// Size of the area of a plot's columns, and the space for its scale.
+/// Width and height of a chart's plot area, and the width of the left margin for the axis labels.
 const WIDTH: usize = 600;
 const HEIGHT: u128 = 120;
 const LEFT: usize = 80;
 
-/// True for characters that show nothing, or that reorder their neighbours.
+/// Returns `true` for characters that are invisible or that reorder the surrounding text.
 fn is_invisible(letter: char) -> bool {
     letter.is_control()
         || (letter.is_whitespace() && letter != ' ')
@@ -33,18 +33,18 @@ pub fn visible(plain: &str) -> String {
     out
 }
 
-/// A number with commas between its thousands.
+/// Formats a number with commas as thousands separators.
 pub fn number(value: u64) -> String {
     let digits: Vec<char> = value.to_string().chars().collect();
     digits.rchunks(3).rev().map(String::from_iter).join(",")
 }
 
-/// A remark that readers must not miss.
+/// Renders a highlighted warning paragraph.
 pub fn warning(plain: &str) -> Markup {
     html! { p class="warning" { (visible(plain)) } }
 }
 
-/// A table. Each column has a heading and a class of the style sheet.
+/// Renders a titled table. Each element of `columns` is a heading and a CSS class.
 pub fn table(title: &str, columns: &[(&str, &str)], rows: &[Vec<String>]) -> Markup {
     html! {
         h3 { (visible(title)) }
@@ -69,11 +69,12 @@ pub fn table(title: &str, columns: &[(&str, &str)], rows: &[Vec<String>]) -> Mar
     }
 }
 
-/// A plot with a column for each day. `written` formats the scale. Empty if all values are 0.
+/// Renders a bar chart with one bar per day. `written` formats the values on the vertical axis.
+/// Renders nothing if all values are 0.
 pub fn plot(title: &str, class: &str, days: &[(String, u64)], written: impl Fn(u64) -> String) -> Markup {
     let Some(top) = days.iter().map(|(_, value)| *value).max().filter(|top| *top > 0) else { return Markup::default() };
 
-    // Horizontal positions are in hundredths, so that a thousand days fit.
+    // Horizontal positions are in hundredths of a unit, so that a chart can fit 1,000 days.
     let step = WIDTH * 100 / days.len();
     let middle = |at: usize| LEFT * 100 + at * step + step / 2;
     let width = (step * 4 / 5).min(4_000);
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markup_stays_text_and_invisible_characters_are_shown() {
+    fn markup_is_escaped_and_invisible_characters_are_shown() {
         let html = warning("<!--a\u{202e}\"&é").into_string();
         assert_eq!(html, "<p class=\"warning\">&lt;!--a[U+202E]&quot;&amp;é</p>");
         assert_eq!([0, 999, 1_234_567].map(number), ["0", "999", "1,234,567"]);

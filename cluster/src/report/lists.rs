@@ -1,4 +1,4 @@
-//! Reads the approvals, holds and changes of a report from the audit trail.
+//! Reads the approvals, holds and control state changes for a report from the audit trail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,48 +11,50 @@ use nethical_protocol::ids::GroupId;
 use crate::audit::reader::{AuditReader, query};
 use crate::rules::view::ControlView;
 
-/// Most rows of a list.
+/// Maximum number of rows in a list.
 const ROWS_MAX: usize = 1_000;
-/// Entries of a page, and most pages that are read for a list.
+/// Number of audit entries per page, and maximum number of pages that are read for one list.
 const PAGE: usize = 250;
 const PAGES_MAX: usize = 80;
-/// Characters of an action's arguments.
+/// Maximum length of an action's arguments in the report, in characters.
 const ARGUMENTS_CHARS_MAX: usize = 160;
-/// Revisions that are searched for the owners of credentials.
+/// Number of recent control revisions that are searched to find out which tenant owned a
+/// credential.
 const REVISIONS_MAX: u64 = 100_000;
-/// Beginnings of the cluster's changes that bind every tenant. Others may name another tenant.
+/// Description prefixes of the cluster-level changes that apply to every tenant. Other
+/// cluster-level changes are hidden, because they may name another tenant.
 const SHARED: [&str; 7] = ["policy ", "shadow policy ", "canary ", "quarantine ", "hold ", "signing keys ", "price"];
 
-/// Rows of plain text, the oldest first.
+/// The rows of a table as plain text, oldest first.
 #[derive(Default)]
 pub struct List {
     pub rows: Vec<Vec<String>>,
-    /// True if later entries are left out.
+    /// Whether the list was truncated, so that later entries are missing.
     pub is_cut: bool,
 }
 
-/// The lists of a report.
+/// The lists of audit entries in a report.
 #[derive(Default)]
 pub struct Lists {
     pub approvals: List,
     pub placed: List,
     pub lifted: List,
     pub changes: List,
-    /// Changes of which it is no longer known whom they concerned.
+    /// Number of changes for which the affected tenant is no longer known.
     pub unknown_changes: u64,
 }
 
-/// Refuses a report that would lack these partitions.
+/// Fails with `not-ready` if the data of any partition is `missing`.
 pub fn require_all(missing: &[u32]) -> Result<(), Problem> {
     if missing.is_empty() {
         return Ok(());
     }
-    let detail = format!("the report would lack partitions {missing:?}, which are silent or still summing up");
+    let detail = format!("the report needs partitions {missing:?}, which are unreachable or still aggregating");
     Err(Problem::new(Code::NotReady, detail).retry_after_ms(2_000))
 }
 
-/// Reads the lists of the tenant and period of `own`. Every partition records every change of rules,
-/// so those come from `oldest` alone.
+/// Reads the lists for the tenant and period in the query `own`. Every partition records every
+/// control state change, so the changes are read only from the partition `oldest`.
 pub async fn read(reader: &Arc<AuditReader>, own: EntryQuery, oldest: GroupId) -> Result<Lists, Problem> {
     let of = |kind: &str| EntryQuery { kind: Some(kind.to_owned()), ..own.clone() };
     let approvals = list(reader, of("approval-decided"), |entry| vec![approval(reader, entry)]).await?;
@@ -87,12 +89,13 @@ async fn list(
     Ok(List { rows, is_cut })
 }
 
-/// The time to the second, and the entry's id.
+/// Returns the entry's timestamp, truncated to seconds, and its id.
 fn place(entry: &EntryView) -> [String; 2] {
     [entry.details.at.get(..19).unwrap_or_default().replace('T', " "), entry.decision_id.to_string()]
 }
 
-/// A text of the body, or why the body is not shown.
+/// Returns a string field of the entry's body. If the body is unavailable, returns the reason in
+/// parentheses.
 fn field(entry: &EntryView, name: &str) -> String {
     match &entry.body_state {
         Some(state) => format!("({state})"),
@@ -125,13 +128,15 @@ fn hold(entry: &EntryView) -> Vec<String> {
     vec![time, id, or_unreadable(details.agent.as_deref()), state, by, field(entry, "reason")]
 }
 
-/// Decides which changes a tenant is shown.
+/// Decides which control state changes a tenant may see.
 #[derive(Default)]
 struct Audience {
     tenant: String,
-    /// Revision that deleted an earlier tenant of the same name.
+    /// The revision at which an earlier tenant with the same name was deleted, or 0 if there was
+    /// none.
     deleted: u64,
-    /// The tenant of each credential; empty for the cluster. A revocation does not name it.
+    /// The tenant that owns each credential, or an empty string for a cluster credential. This is
+    /// needed because a revocation does not name the tenant.
     owners: BTreeMap<String, String>,
     unknown: u64,
 }
@@ -149,14 +154,15 @@ impl Audience {
         for change in (newest.saturating_sub(REVISIONS_MAX)..=newest).filter_map(|revision| view.change(revision)) {
             if change.what == deleted {
                 audience.deleted = change.revision.0;
-            } else if let Some(id) = credential_in(&change.what).filter(|_| change.what.contains(") created")) {
+            } else if let Some(id) = credential_in(&change.what).filter(|_| change.what.contains(" created ")) {
                 audience.owners.insert(id.to_owned(), change.tenant.clone());
             }
         }
         audience
     }
 
-    /// True if the change is the tenant's, or the cluster's and binds it. `None` if that is not known.
+    /// Returns whether a change belongs to the tenant or is a cluster-level change that applies to
+    /// it. Returns `None` if this cannot be determined.
     fn is_shown(&self, revision: u64, tenant: &str, what: &str) -> Option<bool> {
         let is_own = |owner: &str| owner == self.tenant && revision > self.deleted;
         match credential_in(what) {
@@ -189,15 +195,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_sees_its_own_changes_and_those_that_bind_it_but_never_those_of_another() {
+    fn a_tenant_sees_its_own_and_cluster_wide_changes_but_not_other_tenants_changes() {
         let owners = [("k1", "shop"), ("k2", "bank")].map(|(id, owner)| (id.to_owned(), owner.to_owned())).into();
         let audience = Audience { tenant: "shop".to_owned(), deleted: 3, owners, unknown: 0 };
         for (revision, tenant, what, is_shown) in [
-            (9, "shop", "limit l of shop set", Some(true)),
-            (2, "shop", "limit l of shop set", Some(false)),
-            (9, "bank", "policy 00 of bank activated", Some(false)),
+            (9, "shop", "limit l set for shop", Some(true)),
+            (2, "shop", "limit l set for shop", Some(false)),
+            (9, "bank", "policy 00 of tenant bank activated", Some(false)),
             (9, "", "policy 00 activated", Some(true)),
-            (9, "", "keys of 3 agents of bank given up", Some(false)),
+            (9, "", "encryption keys of 3 agents in bank marked for destruction", Some(false)),
             (9, "", "credential k1 revoked", Some(true)),
             (9, "", "credential k2 revoked", Some(false)),
             (9, "", "credential k3 revoked", None),

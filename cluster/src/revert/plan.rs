@@ -1,4 +1,5 @@
-//! Compares a rule's earlier value with the one in force, and says which changes bring it back.
+//! Compares the earlier value of a policy, limit or setting with its current value, and plans the
+//! changes that restore it.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +20,19 @@ use crate::rules::tenant_policies::BundleChangeV1;
 use crate::rules::undo::{PreviousValueV1, UndoV1};
 use crate::rules::view::ControlView;
 
-/// Name of the rule that says which bundle is in force.
+/// Name of the step that restores the active bundle.
 pub const POLICY: &str = "policy";
 const NONE: &str = "none";
-const NOT_KEPT: &str = "the bundle is no longer kept; put it in force from its file";
+const NOT_KEPT: &str = "the bundle is no longer stored; upload it again from its file";
 
-/// A difference between a rule's earlier value and the one in force.
+/// One difference between the earlier and the current value of a policy, limit or setting.
 #[derive(Debug)]
 pub struct Step {
     pub rule: String,
     pub from: String,
     pub to: String,
-    /// The change that removes the difference. `None` if there is none, and `message` says why.
+    /// The change that restores the earlier value. If it is `None`, the value cannot be restored
+    /// and `message` explains why.
     pub change: Option<ChangeRulesV1>,
     pub message: String,
 }
@@ -49,17 +51,18 @@ impl Step {
     }
 }
 
-/// The steps back to a rule's value at `at_ns`, given the record of its first change after that.
+/// Returns the steps that restore a policy, limit or setting to its value at `at_ns`. `record` is
+/// the undo record of its first change after that time.
 pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
     let UndoV1 { tenant, from_ns, before, .. } = record;
     let whole = |message: String| {
         vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, message }]
     };
     let steps = match before {
-        PreviousValueV1::Created => return whole("the tenant was created later, and stays as it is".to_owned()),
+        PreviousValueV1::Created => return whole("the tenant was created later and is left unchanged".to_owned()),
         PreviousValueV1::Deleted => return whole("the tenant was deleted".to_owned()),
         PreviousValueV1::Dropped => {
-            return whole(format!("they changed so often that they go back only to {}", rfc3339(*from_ns)));
+            return whole(format!("too many changes were made; the history only goes back to {}", rfc3339(*from_ns)));
         }
         PreviousValueV1::Settings(then) => view.tenant(tenant).map(|now| settings(&now.spec, then)).unwrap_or_default(),
         PreviousValueV1::Limit(id, then) => limit(view, tenant, id, then.as_deref()).into_iter().collect(),
@@ -67,11 +70,12 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
         PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
     };
-    let undated = "it changed while the clocks were uncertain, maybe before that time";
+    let undated = "it was changed while the clocks were uncertain, possibly before the target time";
     steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()
 }
 
-/// Shows two values. Of objects, it shows the fields that differ.
+/// Formats the current and the earlier value for display. For objects, only the fields that differ
+/// are included.
 fn shown<T: Serialize>(now: &T, then: &T) -> (String, String) {
     let [now, then] = [now, then].map(|value| serde_json::to_value(value).unwrap_or_default());
     let plain = |value: &Value| match value {
@@ -138,7 +142,7 @@ fn cluster_policy(
         let is_gone = digest.is_some_and(|digest| now.get(&digest).is_none());
         steps.push(Step::new(rule, values, change).refuse_if(is_gone, NOT_KEPT));
     };
-    // An activation ends the canary.
+    // Activating a bundle also removes the canary.
     let activate = ControlCommandV1::ActivateBundle { digest: active };
     let is_other = now.active() != Some(active);
     if is_other {
@@ -165,9 +169,10 @@ fn cluster_policy(
     steps
 }
 
-/// One step for each setting. An absent setting keeps its value, so a step names a default too.
+/// Returns one step for each tenant setting that differs. Omitting a setting from an update leaves
+/// it unchanged, so a step that restores a default sets the default explicitly.
 fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
-    // This names every field, so that a new setting cannot be forgotten.
+    // Destructure without `..`, so that adding a setting causes a compile error here.
     let TenantSpec {
         tenant,
         placement,
@@ -204,7 +209,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
     steps.extend(tier_step(&unchanged, now.tier_ages.unwrap_or_default(), tier_ages.unwrap_or_default()));
     if now.agent_homes != agent_homes {
         let (from, to) = shown(&now.agent_homes, &agent_homes);
-        let message = "an agent's home never changes".to_owned();
+        let message = "an agent's home cannot be changed".to_owned();
         steps.push(Step { rule: "agent_homes".to_owned(), from, to, change: None, message });
     }
     steps
@@ -222,8 +227,8 @@ fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSp
         } = Some(to);
         let change = ChangeRulesV1::PutTenant(TenantSpec { retention: Some(ages), ..unchanged.clone() });
         let step = Step::new(&format!("retention.{}", class.as_str()), shown(&from, &to), change)
-            .message_if(to > from, "bodies that have expired stay expired")
-            .refuse_if(to < from, "a shorter time destroys bodies; if you want that, use `nethical tenant put`");
+            .message_if(to > from, "record bodies that have already expired are not restored")
+            .refuse_if(to < from, "shorter retention would destroy record bodies; use `nethical tenant put` for that");
         (from != to).then_some(step)
     })
 }
@@ -231,8 +236,8 @@ fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSp
 fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<Step> {
     let change = ChangeRulesV1::PutTenant(TenantSpec { tier_ages: Some(then), ..unchanged.clone() });
     let step = Step::new("tier_ages", shown(&now, &then), change)
-        .message_if(true, "records that have moved stay in their tier")
-        .refuse_if(then.or(now) != then, "an age cannot be unset; set one with `nethical tenant put`");
+        .message_if(true, "records that were already moved stay in their current tier")
+        .refuse_if(then.or(now) != then, "a tier age cannot be unset; set a value with `nethical tenant put`");
     (now != then).then_some(step)
 }
 

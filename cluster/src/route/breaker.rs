@@ -1,10 +1,11 @@
-//! Circuit breakers, one for each partition (Nygard, "Release It!"). Without one, every call to a
-//! partition without a quorum waits for its whole deadline.
+//! One circuit breaker per partition (Nygard, "Release It!"). Without a breaker, every call to a
+//! partition that has lost its quorum would wait until its deadline.
 //!
-//! A breaker opens when an attempt reaches no leader and most of the partition's nodes are silent.
-//! Failures alone do not open it: an election causes them too, and so does a caller with a short
-//! deadline. It closes as soon as a majority is heard again, or an attempt gets an answer. For a
-//! node that reaches only the leader, one call a second goes through as a probe.
+//! A breaker opens when an attempt fails to reach a leader and a majority of the partition's nodes
+//! is not reachable. Failures alone do not open it, because elections and callers with short
+//! deadlines also cause failures. The breaker closes as soon as a majority is reachable again or an
+//! attempt succeeds. While it is open, one call per second is let through as a probe, in case this
+//! node can reach the leader but not a majority.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,28 +16,29 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
 
-/// Interval between two probes of an open breaker.
+/// Interval between probes while a breaker is open.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Wait that callers are told.
+/// Retry delay that is returned to callers while a breaker is open, in milliseconds.
 const RETRY_MS: u64 = 500;
 
-/// The nodes of a partition that this node hears.
+/// How many of a partition's nodes this node can reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReachableNodes {
-    /// Most of them, counting itself.
+    /// A majority of the partition's nodes, counting this node if it is one of them.
     Majority,
-    /// Fewer, but at least one other node.
+    /// Less than a majority, but at least one node other than this one.
     Minority,
-    /// No other node.
+    /// None of the partition's other nodes.
     Nobody,
 }
 
-/// The open breakers, each with the monotonic time of its next probe.
+/// The partitions whose breaker is open, each with the monotonic time of its next probe.
 #[derive(Default)]
 pub struct Breakers(Mutex<BTreeMap<GroupId, Duration>>);
 
 impl Breakers {
-    /// Lets an attempt through, or refuses it with `no-quorum`.
+    /// Checks whether an attempt may proceed. Returns `no-quorum` if the partition's breaker is
+    /// open and no probe is due.
     pub fn admit(
         &self,
         group: GroupId,
@@ -53,23 +55,23 @@ impl Breakers {
             *probe_at = now + PROBE_INTERVAL;
         } else {
             sometimes!(true, "an open breaker refused an action");
-            let detail = format!("most nodes of partition {group} do not answer this node");
+            let detail = format!("this node cannot reach a majority of the nodes of partition {group}");
             return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(RETRY_MS));
         }
         Ok(())
     }
 
-    /// Opens a breaker, unless it is open.
+    /// Opens a partition's breaker. Has no effect if it is already open.
     pub fn open(&self, group: GroupId, now: Duration) {
         self.0.lock().entry(group).or_insert(now + PROBE_INTERVAL);
     }
 
-    /// Closes a breaker.
+    /// Closes a partition's breaker.
     pub fn close(&self, group: GroupId) {
         self.0.lock().remove(&group);
     }
 
-    /// True if a breaker is open.
+    /// Returns `true` if the partition's breaker is open.
     pub fn is_open(&self, group: GroupId) -> bool {
         self.0.lock().contains_key(&group)
     }
@@ -84,7 +86,7 @@ mod tests {
         let breakers = Breakers::default();
         let group = GroupId(2);
         let admits = |at_ms, heard| breakers.admit(group, || Duration::from_millis(at_ms), || heard).is_ok();
-        assert!(admits(0, ReachableNodes::Nobody), "silence alone opens nothing");
+        assert!(admits(0, ReachableNodes::Nobody), "unreachable nodes alone do not open the breaker");
         breakers.open(group, Duration::ZERO);
         let times_ms = [10, 999, 1_000, 1_001, 2_000];
         assert_eq!(times_ms.map(|at_ms| admits(at_ms, ReachableNodes::Minority)), [false, false, true, false, true]);

@@ -1,7 +1,9 @@
-//! Dry runs: says what the decisions on actions would be now. One question goes to each group's
-//! leader, which evaluates the actions as for a decision and judges them on its applied state.
+//! Dry runs, which report how actions would be decided right now. A query goes to the leader of
+//! each partition, which evaluates the actions as it would for a decision and checks them against
+//! its applied state.
 //!
-//! Nothing is written, charged, opened or taught, and no actor takes part.
+//! A dry run does not write to the log, charge limits, open approvals or update behaviour
+//! baselines. It does not involve the agent's actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,14 +29,15 @@ use crate::route::here::{add_danger_reasons, agent_capacity_error};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router, Split};
 
-/// Longest wait for a quorum to confirm the leader.
+/// Maximum time to wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before actions whose slots are being handed over are routed again.
+/// Delay before retrying actions whose slots are being handed off to another partition.
 const HANDOFF_PAUSE: Duration = Duration::from_millis(50);
 
 impl Decider {
-    /// Judges a batch without deciding it. Returns one answer for each action, in order. Like a
-    /// decision, it follows an agent whose slot moves to another partition.
+    /// Evaluates a batch without recording decisions, and returns one result per action, in order.
+    /// As with a decision, an action is routed again if its agent's slot moves to another
+    /// partition.
     pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
         let decider = self.clone();
         let until = self.router.env.clock.now() + max_wait;
@@ -59,9 +62,9 @@ impl Decider {
         .boxed()
     }
 
-    /// Routes actions, and asks their leaders once. Returns one result for each action, in order.
+    /// Routes actions and queries their leaders once. Returns one result per action, in order.
     async fn query(&self, actions: Vec<Action>, until: Duration) -> Vec<Result<DryRunResult, Problem>> {
-        let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
+        let missing = || Err(Problem::new(Code::Internal, "the leader returned no result for this dry run"));
         let mut results: Vec<Result<DryRunResult, Problem>> = (0..actions.len()).map(|_| missing()).collect();
         let Split { parts, refused, .. } = self.split(actions, |tenant| Err(self.unknown(tenant)));
         refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
@@ -72,17 +75,19 @@ impl Decider {
         results
     }
 
-    /// Problem for a tenant that does not exist. A dry run creates none.
+    /// Returns the error for an unknown tenant. Unlike a decision, a dry run never creates a
+    /// tenant.
     fn unknown(&self, tenant: &str) -> Problem {
         let problem = self.router.rules.unknown_tenant_error(tenant);
         match problem.code == Code::UnknownTenant && self.router.options.open_tenants {
-            true => Problem::new(problem.code, format!("{}: its first decision creates it", problem.detail)),
+            true => Problem::new(problem.code, format!("{}; its first real action will create it", problem.detail)),
             false => problem,
         }
     }
 }
 
-/// Asks the leader of one group, in as many messages as the actions and their answers need.
+/// Queries the leader of one partition, using several messages if the actions or their results do
+/// not fit into one.
 async fn query_group(
     router: &Arc<Router>,
     part: GroupBatch,
@@ -105,7 +110,8 @@ async fn query_group(
 }
 
 impl DryRunRequestV1 {
-    /// Judges the actions, if a quorum has confirmed this node as leader of their group.
+    /// Evaluates the actions as a dry run. The node must first confirm with a quorum that it is the
+    /// partition's leader.
     pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> DryRunResponseV1 {
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
         let (_, leader_state) = confirmed_local_leader(&router.replicas, GroupId(self.group), max_wait).await?;
@@ -117,7 +123,7 @@ impl DryRunRequestV1 {
 async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(leader_state, now_ns).await {
-        let detail = "the partition makes no progress, so expired entries still count there";
+        let detail = "the partition is not committing entries, so a dry run could count items that have expired";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
     let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
@@ -125,16 +131,16 @@ async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions:
     for (action, permit) in actions.iter().zip(&permits) {
         let result = permit.as_ref().map_err(Clone::clone).and_then(|_| judge(router, leader_state, action, now_ns));
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
-        // Decisions on this node need not wait for a whole batch.
+        // Yield after each action, so that a large batch does not delay decisions on this node.
         tokio::task::yield_now().await;
     }
-    // The asking node asks again for the answers that do not fit.
+    // The sender queries again for any results that do not fit into this message.
     answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
     Ok(answers)
 }
 
-/// Waits until everything that is due by now has expired. The leader writes a tick for that twice a
-/// second. False if that takes too long.
+/// Waits until the ledger has processed every expiry that is due at `now_ns`. The leader checks
+/// twice per second whether it must write a tick for this. Returns `false` on a timeout.
 async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
     let mut position = leader_state.machine().lock().position();
     let is_due = || leader_state.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
@@ -149,10 +155,11 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
     timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
-/// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
+/// Performs the dry run of one action. The action is evaluated again if the agent or the control
+/// state changes in the meantime.
 fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
-    let absent = || Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100);
+    let absent = || Problem::new(Code::NotReady, "this partition does not know the tenant yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
     let action = &mut action.clone();
     tenant.resolve_alias(action);
@@ -177,5 +184,5 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
             Err(DecideRejection::AgentsFull) => return Err(agent_capacity_error()),
         }
     }
-    Err(Problem::new(Code::StaleEvaluation, "the agent changed while its action was evaluated").retry_after_ms(100))
+    Err(Problem::new(Code::StaleEvaluation, "the agent's state changed during the evaluation").retry_after_ms(100))
 }

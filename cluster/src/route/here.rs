@@ -1,5 +1,5 @@
-//! Decides actions on this node: hands them to their agents' actors and converts the results to
-//! answers.
+//! Decides actions on the local leader: submits them to their agents' actors, and converts the
+//! actors' replies to responses.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use crate::route::Router;
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
 
-/// Maximum number of rounds in which larger shares are requested for one action. Each round
-/// requests all missing shares.
+/// Maximum number of times that larger leases are requested for one action. Each round requests all
+/// the leases that are too small.
 const LEASES_ASKED_MAX: u32 = 6;
 
-/// Answers every action with the same problem.
+/// Returns the same error as the result of every action.
 pub fn all(actions: &[impl Borrow<Action>], problem: Problem) -> Vec<ItemAnswer> {
     actions
         .iter()
@@ -43,21 +43,22 @@ pub fn all(actions: &[impl Borrow<Action>], problem: Problem) -> Vec<ItemAnswer>
         .collect()
 }
 
-/// What the answer needs beside the outcome.
+/// The data that is needed, in addition to the outcome, to build an action's response.
 struct ReplyContext {
     action: Arc<Action>,
     tenant: Option<Arc<Tenant>>,
 }
 
-/// State of an item before its answer is awaited.
+/// The state of one action of a batch: waiting for the actor's reply, replied to, or refused before
+/// submission.
 enum Pending {
     Waiting(oneshot::Receiver<ActorReply>),
     Arrived(Result<ActorReply, oneshot::error::RecvError>),
     Refused(Problem),
 }
 
-/// Starts deciding actions in a term that this node leads. On return, the actors have received them
-/// in order.
+/// Starts deciding actions on a partition that this node leads. By the time this function returns,
+/// the actions have been submitted to their actors in order.
 pub fn decide_as_leader(
     router: Arc<Router>,
     leader_state: Arc<LeaderState>,
@@ -80,14 +81,14 @@ pub fn decide_as_leader(
             let asked = ReplyContext { action: action.clone(), tenant: tenant.cloned() };
             let pending = match tenant {
                 Some(tenant) if !router.replicas.owns_agent(&leader_state, &tenant.spec, &action.agent) => {
-                    let detail = "the action was routed by rules that have changed since";
+                    let detail = "the routing configuration changed after the action was routed";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
                 Some(tenant) => leader_state
                     .submit(tenant.clone(), action, until, false)
                     .map_or_else(Pending::Refused, Pending::Waiting),
                 None => {
-                    let detail = "the tenant has not reached the partition's leader yet";
+                    let detail = "the partition's leader does not know the tenant yet";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(100))
                 }
             };
@@ -103,9 +104,9 @@ pub fn decide_as_leader(
     .boxed()
 }
 
-/// Receives the results of a batch one after the other, so that all share one timer and the task
-/// wakes once for an entry. Stops at the first action that needs larger shares: from then on, each
-/// action waits for itself.
+/// Awaits the replies of a batch sequentially, so that they share one timer and the task wakes only
+/// once per Raft entry. Stops at the first action that needs larger leases. The remaining actions
+/// are then awaited individually.
 async fn receive_in_order(items: &mut [(ReplyContext, Pending)]) {
     for (_, pending) in items {
         let Pending::Waiting(receiver) = pending else { continue };
@@ -118,8 +119,8 @@ async fn receive_in_order(items: &mut [(ReplyContext, Pending)]) {
     }
 }
 
-/// Waits for one action's answer. A batch has a thousand of these futures at once, so the large
-/// futures of rare cases are boxed.
+/// Waits for one action's result and builds its response. A batch can have a thousand of these
+/// futures at once, so the large futures of rare cases are boxed.
 async fn answer(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
@@ -137,7 +138,8 @@ async fn answer(
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
                     add_danger_reasons(&mut decision.reasons, grounds);
-                    // A repeat has the same arguments, and so gets the same transform.
+                    // The redacted arguments can be computed again for a retry, because it has the
+                    // same arguments and therefore gets the same result.
                     if let Some(tenant) = asked.tenant.as_ref().filter(|_| !decision.obligations.is_empty()) {
                         redact::apply_obligations(
                             &router.rules.view().detectors(&router.prepared.detectors),
@@ -151,14 +153,14 @@ async fn answer(
             }
             Some(Ok(ActorReply::Problem(problem))) => Err(problem),
             Some(Ok(ActorReply::Short(_))) => {
-                let detail = "a shared limit is almost used up, and other actions took what was left; try again";
+                let detail = "a shared limit is nearly exhausted, and other actions used its last capacity; try again";
                 Err(Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(200))
             }
             Some(Ok(ActorReply::Unknown)) => {
-                Err(Problem::new(Code::OutcomeUnknown, "this node does not know if the entry was committed"))
+                Err(Problem::new(Code::OutcomeUnknown, "it is unknown whether the decision was committed"))
             }
-            Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the agent's actor ended before it answered")),
-            None => Err(Problem::new(Code::OutcomeUnknown, "the deadline ran out while the entry was on its way")),
+            Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the agent's actor stopped before it responded")),
+            None => Err(Problem::new(Code::OutcomeUnknown, "the deadline expired while the decision was in progress")),
         },
     };
     ItemAnswer { request_id: asked.action.request_id.clone(), result }
@@ -166,8 +168,8 @@ async fn answer(
 
 type Awaited = Option<Result<ActorReply, oneshot::error::RecvError>>;
 
-/// Waits until an action is settled. If the group's shares of limits are too small, requests larger
-/// ones for all limits at once and submits the action again.
+/// Waits for an action's final reply. If the partition's leases on shared limits are too small,
+/// requests larger leases for all affected limits at once, and submits the action again.
 async fn run_to_completion(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
@@ -188,12 +190,12 @@ async fn run_to_completion(
             return Ok(Some(Ok(ActorReply::Short(short))));
         }
         rounds += 1;
-        // The action stays in its box across the await, which keeps this future small.
+        // Keep the action in its box across the await, so that this future stays small.
         let asks = std::mem::take(&mut short.0);
         let left = until.saturating_sub(leader_state.now());
         let fetched =
             timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, leader_state, asks).boxed()).await;
-        fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
+        fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline expired")))?;
         let (_, tenant, action) = *short;
         pending = Pending::Waiting(leader_state.submit(tenant, action, until, true)?);
     }
@@ -207,10 +209,11 @@ async fn applied(
     until: Duration,
 ) -> Result<Decision, Problem> {
     nethical_env::pass(&*router.env.clock, "reply.before").await;
-    // After the revocation bound, a verdict must not be returned (ARCHITECTURE 2).
+    // A leader that has been out of contact with the control group for longer than the revocation
+    // bound must not return a verdict, because it may have missed a hold or policy change.
     if leader_state.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
-        return Err(Problem::new(Code::OutcomeUnknown, "contact to the control group was lost while it was decided"));
+        return Err(Problem::new(Code::OutcomeUnknown, "lost contact with the control group during the decision"));
     }
     let result = &entry.results[at];
     match &result.outcome {
@@ -229,25 +232,25 @@ async fn applied(
         }
         OutcomeV1::Conflict { leaf_index, group } => {
             let detail = format!(
-                "this request id was used for another action, which is leaf {leaf_index} of partition {}",
+                "this request id was already used for a different action (audit record {leaf_index} of partition {})",
                 group.unwrap_or(leader_state.group())
             );
             Err(Problem::new(Code::RequestConflict, detail))
         }
         OutcomeV1::TooOld { low_water_ms } => {
-            let detail = format!("requests issued before {low_water_ms} ms since 1970 are not remembered any more");
+            let detail = format!("requests issued before Unix time {low_water_ms} ms can no longer be deduplicated");
             Err(Problem::new(Code::RequestTooOld, detail))
         }
         OutcomeV1::SlotElsewhere => Err(wrong_partition_error()),
         OutcomeV1::AgentsFull => Err(agent_capacity_error()),
         OutcomeV1::UnknownTenant => {
-            Err(Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100))
+            Err(Problem::new(Code::NotReady, "this partition does not know the tenant yet").retry_after_ms(100))
         }
-        other => Err(Problem::new(Code::Internal, format!("a decision ended as {other:?}"))),
+        other => Err(Problem::new(Code::Internal, format!("unexpected outcome of a decision: {other:?}"))),
     }
 }
 
-/// Rebuilds the decision of a repeated request from its leaf.
+/// Rebuilds the decision for a retried request from the original audit leaf.
 async fn repeated(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
@@ -266,8 +269,9 @@ async fn repeated(
     Ok(decision)
 }
 
-/// Proof that a leaf is in a checkpoint of the tree that ends with its entry. `None` if this node
-/// may not sign. The proof is also available later, so a missing one does not delay the decision.
+/// Returns the inclusion proof of a leaf, against a checkpoint that ends with the leaf's Raft
+/// entry. Returns `None` if this node may not sign. The receipt can also be fetched later, so the
+/// decision is not delayed for it.
 fn receipt(router: &Router, leader_state: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
     let replica = router.replicas.partition(leader_state.group())?;
     let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
@@ -283,7 +287,7 @@ fn decision(
     replayed: bool,
 ) -> Result<Decision, Problem> {
     let LeafEvent::Decision(recorded) = &leaf.event else {
-        return Err(Problem::new(Code::Internal, format!("leaf {} is not a decision", leaf.leaf_index)));
+        return Err(Problem::new(Code::Internal, format!("audit record {} is not a decision", leaf.leaf_index)));
     };
     let cluster = &router.options.cluster;
     let view = router.rules.view();
@@ -292,22 +296,22 @@ fn decision(
     Ok(decision_of(NameSources { cluster, view: &view }, &asked.action.request_id, leaf, hash, recorded, options))
 }
 
-/// Problem for an action of a new agent that the tenant has no capacity for.
+/// Returns the error for an action of a new agent whose tenant has no capacity for more agents.
 pub(super) fn agent_capacity_error() -> Problem {
-    let detail = "the tenant has so many agents that are held or terminated, or were denied within the hour, \
-        that the partition keeps no new one for it: release some";
+    let detail = "the partition cannot add another agent for this tenant, because too many of its agents are under a \
+                  hold, are terminated, or were denied in the last hour; release some of them";
     Problem::new(Code::TooManyAgents, detail)
 }
 
-/// Adds what made an action's rules match to the reasons of its answer.
+/// Appends the explanations of why the rules matched to `reasons`, each with the code `danger`.
 pub(super) fn add_danger_reasons(reasons: &mut Vec<Reason>, grounds: Vec<String>) {
     reasons.extend(grounds.into_iter().map(|detail| Reason { code: "danger".to_owned(), detail }));
 }
 
-/// Result of one attempt.
+/// The result of one attempt to decide a set of actions.
 pub struct Attempt {
-    /// Answers, one per action, in order.
+    /// One result per action, in order.
     pub answers: Vec<ItemAnswer>,
-    /// Leader for the next attempt, if this node was not the leader.
+    /// The node to try next, if the node that handled this attempt was not the leader.
     pub leader: Option<NodeId>,
 }

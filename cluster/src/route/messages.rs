@@ -1,4 +1,4 @@
-//! Messages that carry actions to the leader of their group.
+//! RPC messages that carry actions to the leader of their partition.
 
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
@@ -8,42 +8,44 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 use crate::runtime::spans::TraceParentV1;
 
-/// Listener → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).
+/// Message kind with which a listener's node forwards actions to a partition's leader. The request
+/// is a [`ForwardRequestV1`], and the response is a [`ForwardResponseV1`].
 pub const KIND_FORWARD: u16 = 48;
 
 message! {
-    /// Asks to decide actions that all belong to one group. Never forwarded again.
+    /// Requests decisions on actions that all belong to one partition. The receiver never forwards
+    /// them again.
     struct ForwardRequestV1 {
-        /// Group to which the sender routed the actions.
+        /// The partition to which the sender routed the actions.
         pub group: u32,
-        /// Time in milliseconds that the sender waits.
+        /// How long the sender waits for the response, in milliseconds.
         pub deadline_ms: u64,
-        /// Actions in order.
+        /// The actions, in the order in which they must be decided.
         pub actions: Vec<Action>,
-        /// The sender's span, if the request's trace is sampled.
+        /// The sender's tracing span, if the request's trace is sampled.
         pub trace: Option<TraceParentV1>,
     }
 
-    /// Answers to forwarded actions, in order.
+    /// The response to forwarded actions.
     struct ForwardResponseV1 {
-        /// The leader, if the receiver does not lead the group.
+        /// Node id of the leader, if the receiver is not the leader and knows which node is.
         pub leader: Option<u64>,
-        /// Answers, one per action.
+        /// One result per action, in the order of the request.
         pub answers: Vec<ItemAnswer>,
     }
 
-    /// Asks what the decisions on actions of one group would be now.
+    /// Requests a dry run of actions that all belong to one partition.
     struct DryRunRequestV1 {
-        /// Group to which the sender routed the actions.
+        /// The partition to which the sender routed the actions.
         pub group: u32,
-        /// Time in milliseconds that the sender waits.
+        /// How long the sender waits for the response, in milliseconds.
         pub deadline_ms: u64,
-        /// Actions in order.
+        /// The actions to evaluate.
         pub actions: Vec<Action>,
     }
 }
 
 leader_responses! {
-    /// Answers to a dry run, one per action, in order.
+    /// The results of a dry run, one per action, in the order of the request.
     DryRunResponseV1 = Vec<DryRunAnswer>;
 }

@@ -1,5 +1,5 @@
-//! The block list: networks that administrators have shut out. Unlike a ban, which a node imposes
-//! for a while, a block lasts until it is removed.
+//! The block list: IP networks from which administrators have denied all access. A block lasts
+//! until it is removed, unlike a ban, which a node imposes temporarily.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ impl Blocklist {
         list
     }
 
-    /// Applies one more event.
+    /// Applies an event to the block list. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         if let EventV1::Blocked { network, reason, at_ns } = &event.event
             && let Ok(key) = network.parse::<Network>()
@@ -42,17 +42,18 @@ impl Blocklist {
         }
     }
 
-    /// Fails if an address is blocked and is not a proxy's. The reason is not told to the client.
+    /// Fails with `forbidden` if `address` is in a blocked network and does not belong to one of
+    /// the `proxies`. The error does not reveal the reason for the block to the client.
     pub fn check(&self, address: IpAddr, proxies: &[Network]) -> Result<(), Problem> {
         let contains = |network: &Network| network.contains(address);
         if !self.0.keys().any(contains) || proxies.iter().any(contains) {
             return Ok(());
         }
         let address = address.to_canonical();
-        Err(forbidden(format!("the address {address} is blocked, whatever credential it shows; ask an administrator")))
+        Err(forbidden(format!("the address {address} is blocked for all credentials; contact an administrator")))
     }
 
-    /// All entries in order of address.
+    /// Returns all entries, sorted by address.
     pub fn entries(&self) -> Vec<BlockedNetwork> {
         self.0.values().cloned().collect()
     }
@@ -63,18 +64,20 @@ fn parse(text: &str) -> Result<Network, Problem> {
     text.parse::<Network>().map_err(invalid)
 }
 
-/// Refuses a network that overlaps a proxy. A block would hit all clients of the proxy alike.
+/// Fails if the network overlaps a configured proxy, because blocking a proxy would block all of
+/// its clients.
 pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
     let network = parse(text)?;
     match proxies.iter().find(|proxy| proxy.overlaps(&network)) {
         Some(proxy) => Err(invalid(format!(
-            "{network} overlaps {proxy} of listener.proxies, which is never blocked; block its clients at the proxy"
+            "{network} overlaps {proxy} in listener.proxies, which cannot be blocked; block its clients at the proxy"
         ))),
         None => Ok(()),
     }
 }
 
-/// Event for a new block or a new reason. `None` if the network is listed with this reason.
+/// Returns the event that blocks a network or updates the reason for its block. Returns `None` if
+/// the network is already blocked with the same reason.
 pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Option<EventV1>, Problem> {
     let network = parse(text)?;
     let list = Blocklist::of(state);
@@ -82,7 +85,7 @@ pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Opti
     match list.0.get(&network) {
         Some(listed) if listed.reason == reason => Ok(None),
         None if list.0.len() >= NETWORKS_MAX => {
-            Err(invalid(format!("{NETWORKS_MAX} networks are blocked; remove some, or merge them into larger ones")))
+            Err(invalid(format!("the block list is full ({NETWORKS_MAX} networks); remove or merge some entries")))
         }
         _ => Ok(Some(EventV1::Blocked {
             network: network.to_string(),
@@ -92,7 +95,8 @@ pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Opti
     }
 }
 
-/// Event for the end of a block.
+/// Returns the event that unblocks a network, or `not-found` if that exact network is not on the
+/// list.
 pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>, Problem> {
     let network = parse(text)?;
     let list = Blocklist::of(state);
@@ -101,7 +105,7 @@ pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>
     }
     let hint = match list.0.keys().find(|listed| listed.overlaps(&network)) {
         Some(listed) => format!("it overlaps {listed}, which stays blocked"),
-        None => "`nethical cluster block list` shows it".to_owned(),
+        None => "run `nethical cluster block list` to see the blocked networks".to_owned(),
     };
     Err(Problem::new(Code::NotFound, format!("{network} is not on the block list; {hint}")))
 }
@@ -150,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_only_the_blocks_in_force() {
+    fn compaction_keeps_only_active_blocks() {
         let mut state = ControlState::default();
         for change in [block("::1", "a"), block("::2", ""), block("::1", "b"), ControlCommandV1::Unblock("::2".into())]
         {

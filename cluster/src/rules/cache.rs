@@ -1,4 +1,5 @@
-//! This node's copy of the cluster's rules, and the checks that depend on its freshness.
+//! This node's cached copy of the control state, and the checks that depend on how up to date the
+//! copy is.
 
 use std::sync::Arc;
 
@@ -18,34 +19,36 @@ use crate::rules::contact::ControlContact;
 use crate::rules::view::{ControlView, Tenant, ViewError};
 use crate::runtime::options::Options;
 
-/// This node's copy of the cluster's rules, and how fresh it is.
+/// This node's cached copy of the control state, together with its freshness.
 pub struct Rules {
     pub env: Env,
     pub options: Arc<Options>,
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,
-    /// Last contact to the control group.
+    /// Tracks when this node last reached the control group.
     pub contact: ControlContact,
     pub(crate) view: RwLock<Arc<ControlView>>,
-    /// The next view, while it loads a snapshot of the rules. Locked while a page is applied.
+    /// The view under construction while a multi-page snapshot of the control state is loading. The
+    /// lock is held while a page is applied.
     pub(crate) loading: Mutex<Option<ControlView>>,
     pub(crate) revision: watch::Sender<ControlRevision>,
 }
 
 impl Rules {
-    /// Rules of the cluster as known to this node.
+    /// Returns this node's current view of the control state.
     pub fn view(&self) -> Arc<ControlView> {
         self.view.read().clone()
     }
 
-    /// Revision after which this node needs the next page of the rules.
+    /// Returns the last revision that this node has fetched. The next page must start after this
+    /// revision.
     pub fn fetched_revision(&self) -> ControlRevision {
         let loading = self.loading.lock().as_ref().map(ControlView::revision);
         loading.unwrap_or_else(|| self.view().revision())
     }
 
-    /// Applies a page of the rules, and returns the revision of the view in use. A snapshot of
-    /// several pages replaces that view only once it is complete.
+    /// Applies a page of the control history and returns the revision of the view in use. A
+    /// snapshot that spans several pages replaces that view only after it has loaded completely.
     pub fn apply_page(&self, page: &RulesPageV1) -> Result<ControlRevision, ViewError> {
         let mut loading = self.loading.lock();
         let current = self.view();
@@ -63,33 +66,37 @@ impl Rules {
         Ok(revision)
     }
 
-    /// Fails if this node has not heard all of the cluster's rules lately, for example after its
-    /// start.
+    /// Fails if this node has not recently been up to date with the control group, for example just
+    /// after it starts.
     pub fn check_caught_up(&self) -> Result<(), Problem> {
         self.contact.check(self.view().revision(), self.env.clock.now())
     }
 
-    /// Rules by which callers are admitted. A node admits nobody unless it was up to date lately:
-    /// it may not have heard of a revocation. A revocation therefore counts a silent node as one
-    /// that knows.
+    /// Returns the view against which callers are authenticated.
+    ///
+    /// Fails unless this node was recently up to date, because it might have missed a credential
+    /// revocation. Since an unreachable node thus stops accepting callers, a revocation can be
+    /// acknowledged without that node's confirmation.
     pub fn view_for_admission(&self) -> Result<Arc<ControlView>, Problem> {
         let view = self.view();
         self.contact.check_admission(view.revision(), self.env.clock.now())?;
         Ok(view)
     }
 
-    /// A tenant that a caller names. Fails with [`Rules::unknown_tenant_error`].
+    /// Looks up a tenant by name. Fails with [`Rules::unknown_tenant_error`] if the tenant is not
+    /// in this node's view.
     pub fn tenant(&self, name: &str) -> Result<Arc<Tenant>, Problem> {
         self.view().tenant(name).cloned().ok_or_else(|| self.unknown_tenant_error(name))
     }
 
-    /// Keyed id of the tenant to which a query is restricted, if any.
+    /// Returns the keyed id of the tenant that a query filters by, or `None` if the query has no
+    /// tenant filter.
     pub fn tenant_filter(&self, name: Option<&str>) -> Result<Option<KeyedId>, Problem> {
         name.map(|name| self.tenant(name).map(|tenant| tenant.id)).transpose()
     }
 
-    /// Problem for an unknown tenant. If this node may not have heard of it yet, the caller is
-    /// asked to try again.
+    /// Returns the error for an unknown tenant. If this node is out of date, the tenant may exist
+    /// after all, so the error tells the caller to retry.
     pub fn unknown_tenant_error(&self, name: &str) -> Problem {
         match self.check_caught_up() {
             Ok(()) => Problem::new(Code::UnknownTenant, format!("there is no tenant {name:?}")),
@@ -97,8 +104,11 @@ impl Rules {
         }
     }
 
-    /// Checks that an unknown tenant may be created. Only open clusters allow this, and only if the
-    /// name is not probably a misspelling. Only there, the problem reveals a similar tenant's name.
+    /// Checks that an unknown tenant may be created automatically.
+    ///
+    /// This is allowed only in an open cluster, and only if the name does not look like a
+    /// misspelling of an existing tenant's name. The error suggests the similar name only in an
+    /// open cluster, so other clusters do not leak tenant names.
     pub fn may_create(&self, name: &str) -> Result<(), Problem> {
         if !self.options.open_tenants {
             return Err(self.unknown_tenant_error(name));
@@ -109,7 +119,7 @@ impl Rules {
         }
         match view.tenants().map(|tenant| &tenant.spec.tenant).find(|known| is_typo(name, known)) {
             Some(known) => {
-                let how = format!("if it is a new one, create it first: `nethical tenant put {name}`");
+                let how = format!("to create a new tenant, run `nethical tenant put {name}`");
                 let detail = format!("there is no tenant {name:?}: did you mean {known:?}? {how}");
                 Err(Problem::new(Code::UnknownTenant, detail))
             }
@@ -117,21 +127,22 @@ impl Rules {
         }
     }
 
-    /// Checks that the first action of an unknown tenant may create it. Strangers must not use up
-    /// the cluster's capacity for tenants, so a part of it is left to administrators.
+    /// Checks that an unknown tenant may be created by its first action. Automatic creation stops
+    /// at `TENANTS_OPEN_MAX` tenants, so that unauthenticated clients cannot use up the capacity
+    /// that administrators need.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
         match self.view().tenants().count() < TENANTS_OPEN_MAX {
             true => Ok(()),
             false => {
-                let why = format!("the cluster has {TENANTS_OPEN_MAX} tenants, and actions create no more");
-                let detail = format!("there is no tenant {name:?}: {why}; create it: `nethical tenant put {name}`");
+                let why = format!("automatic creation stops at {TENANTS_OPEN_MAX} tenants");
+                let detail = format!("there is no tenant {name:?}: {why}; run `nethical tenant put {name}`");
                 Err(Problem::new(Code::UnknownTenant, detail))
             }
         }
     }
 
-    /// Known control revision and all later changes.
+    /// Returns a receiver that yields this node's current control revision and every later update.
     pub fn revision(&self) -> watch::Receiver<ControlRevision> {
         self.revision.subscribe()
     }

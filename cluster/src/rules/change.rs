@@ -1,4 +1,5 @@
-//! Entries of the control group's log: changes that administrators request, and checkpoints.
+//! The entries of the control group's Raft log: configuration changes, checkpoints and compaction
+//! requests.
 
 use bytes::Bytes;
 use rkyv::rancor::Error;
@@ -8,20 +9,21 @@ use nethical_protocol::ids::ControlRevision;
 
 use super::ControlCommandV1;
 
-/// One entry of the control group's log. Frozen per version.
-#[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
+/// An entry in the control group's Raft log. The encoding of this version must not change.
+#[allow(clippy::large_enum_variant, reason = "administrative changes are rare")]
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ControlEntryV1 {
-    /// A change of the cluster's rules.
+    /// A change to the control state.
     Change(ChangeV1),
-    /// Checkpoints of partitions' logs for the cluster log, as notes with only their own log's
-    /// signature.
+    /// Checkpoints of partitions' audit logs, to be appended to the cluster log. Each is a signed
+    /// note that carries only the signature of its own log.
     Checkpoints(Vec<String>),
     /// Drops superseded events from the history.
     Compact {
-        /// A revision that every partition has applied.
+        /// The revision to compact up to. Every partition must already have applied it.
         through: ControlRevision,
-        /// Number of revisions before it whose removals and summaries stay.
+        /// Number of revisions before `through` for which removal events and summaries are
+        /// retained.
         retained: u64,
     },
 }
@@ -33,23 +35,25 @@ impl ControlEntryV1 {
     }
 }
 
-/// A change requested by an administrator, completed by the leader with time and new keys.
+/// A change that an administrator requested, after the leader has added the time and any newly
+/// generated keys.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ChangeV1 {
-    /// Wall clock of the leader in nanoseconds since 1970.
+    /// The leader's wall-clock time, in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// Id of the credential that asks. Empty for the cluster itself.
+    /// Id of the credential that requested the change, or empty if the cluster made the change
+    /// automatically.
     pub by: String,
     /// The requested change.
     pub change: ControlCommandV1,
 }
 
-/// Result of a change. Equal on every replica.
+/// The result of applying a change, which is the same on every replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeResult {
-    /// The change was made with this revision.
+    /// The change was applied and produced this revision.
     Revision(ControlRevision),
-    /// Nothing had to change. This is the current revision.
+    /// The change had no effect. The value is the current revision.
     Unchanged(ControlRevision),
     /// The change is invalid.
     Refused(Problem),

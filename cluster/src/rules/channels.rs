@@ -1,4 +1,4 @@
-//! Channels for notifications, with their encrypted addresses and secrets.
+//! Notification channels, including their encrypted addresses and secrets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,48 +10,49 @@ use nethical_protocol::ids::ControlRevision;
 use super::credentials::check_groups;
 use super::{ControlState, EventV1, check_name, check_tenant, invalid, or_cluster};
 
-/// Most channels of one tenant, and of the cluster itself.
+/// Maximum number of channels per tenant. The same maximum applies to cluster-wide channels.
 const PER_TENANT_MAX: usize = 16;
-/// Most channels in all. Every partition keeps a cursor for each.
+/// Maximum total number of channels. Every partition stores a cursor for each channel.
 const CHANNELS_MAX: usize = 4_096;
 
-/// A channel.
+/// A notification channel, as stored in the control state.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ChannelV1 {
-    /// The revision that created it. Set by apply.
+    /// Revision that created the channel. It is assigned when the command is applied.
     pub id: ControlRevision,
-    /// The revision that last changed it. Set by apply.
+    /// Revision that last changed the channel. It is assigned when the command is applied.
     pub version: ControlRevision,
-    /// All that is no secret.
+    /// The channel's non-secret settings.
     pub spec: ChannelSpec,
-    /// The rest, encrypted under the cluster's key-encryption key.
+    /// The channel's secret settings, encrypted with the cluster's key-encryption key.
     pub sealed: Vec<u8>,
 }
 
 impl ChannelV1 {
-    /// Says where it sends what, for the audit trail.
+    /// Describes the channel's destination and subscribed events for the audit trail.
     pub(super) fn describe(&self) -> String {
         let ChannelSpec { kind, host, events, approvers, arguments, .. } = &self.spec;
         let events: Vec<&str> = events.iter().map(|event| event.as_str()).collect();
         let events = if events.is_empty() { "all events".to_owned() } else { events.join(", ") };
-        let approvers = if approvers.is_empty() { String::new() } else { format!(" for {}", approvers.join(", ")) };
+        let approvers =
+            if approvers.is_empty() { String::new() } else { format!(" for approvers {}", approvers.join(", ")) };
         format!("{} to {host}: {events}{approvers}{}", kind.as_str(), if *arguments { ", with arguments" } else { "" })
     }
 
-    /// True if it takes this kind of event, and is the tenant's or the cluster's. An event without a
-    /// tenant concerns everybody.
+    /// Returns `true` if the channel subscribes to this event type and either belongs to `tenant`
+    /// or is cluster-wide. An event with an empty `tenant` matches the channels of all tenants.
     pub fn takes(&self, kind: EventType, tenant: &str) -> bool {
         let is_own = self.spec.tenant.is_empty() || tenant.is_empty() || self.spec.tenant == tenant;
         is_own && (self.spec.events.is_empty() || self.spec.events.contains(&kind))
     }
 
-    /// True if it reaches one of these groups of approvers.
+    /// Returns `true` if the channel notifies at least one of the given approver groups.
     pub fn reaches(&self, groups: &[Arc<str>]) -> bool {
         self.spec.approvers.iter().any(|own| groups.iter().any(|group| **group == **own))
     }
 }
 
-/// All channels, by tenant and name.
+/// All channels, keyed by tenant and name.
 #[derive(Debug, Clone, Default)]
 pub struct Channels(BTreeMap<(String, String), Arc<ChannelV1>>);
 
@@ -62,7 +63,7 @@ impl Channels {
         channels
     }
 
-    /// Applies one more event.
+    /// Applies an event to the set of channels. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         match event {
             EventV1::Channel(channel) => {
@@ -73,38 +74,39 @@ impl Channels {
         }
     }
 
-    /// One channel.
+    /// Looks up a channel by tenant and name.
     ///
     /// # Errors
-    /// `not-found`.
+    /// Returns `not-found` if the channel does not exist.
     pub fn get(&self, tenant: &str, name: &str) -> Result<&Arc<ChannelV1>, Problem> {
         let missing = || Problem::new(Code::NotFound, format!("{} has no channel {name:?}", or_cluster(tenant)));
         self.0.get(&(tenant.to_owned(), name.to_owned())).ok_or_else(missing)
     }
 
-    /// True if there is none.
+    /// Returns `true` if there are no channels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All channels.
+    /// Returns all channels.
     pub fn all(&self) -> impl Iterator<Item = &Arc<ChannelV1>> {
         self.0.values()
     }
 
-    /// The channels of a tenant, or with an empty name those of the cluster.
+    /// Returns a tenant's channels, or the cluster-wide channels if `tenant` is empty.
     pub fn of_tenant<'a>(&'a self, tenant: &'a str) -> impl Iterator<Item = &'a Arc<ChannelV1>> {
         let from = self.0.range((tenant.to_owned(), String::new())..);
         from.map(|(_, channel)| channel).take_while(move |channel| channel.spec.tenant == tenant)
     }
 
-    /// The channels that take an event of a tenant.
+    /// Returns the cluster-wide channels and the channels of `tenant` that subscribe to this event
+    /// type.
     pub fn subscribed_to<'a>(&'a self, kind: EventType, tenant: &'a str) -> impl Iterator<Item = &'a Arc<ChannelV1>> {
         self.of_tenant("").chain(self.of_tenant(tenant)).filter(move |channel| channel.takes(kind, tenant))
     }
 }
 
-/// Event for a new or changed channel.
+/// Returns the event that creates or updates a channel, or `None` if the channel is unchanged.
 pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<EventV1>, Problem> {
     let ChannelSpec { tenant, name, approvers, .. } = &asked.spec;
     let channels = Channels::of(state);
@@ -119,7 +121,7 @@ pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<Even
         Ok(old) => old.id,
         Err(_) if channels.of_tenant(tenant).count() >= PER_TENANT_MAX || channels.0.len() >= CHANNELS_MAX => {
             return Err(invalid(format!(
-                "a tenant has at most {PER_TENANT_MAX} channels, and a cluster {CHANNELS_MAX}"
+                "too many channels: the maximum is {PER_TENANT_MAX} per tenant and {CHANNELS_MAX} per cluster"
             )));
         }
         Err(_) => version,
@@ -127,12 +129,12 @@ pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<Even
     Ok(Some(EventV1::Channel(ChannelV1 { id, version, ..asked.clone() })))
 }
 
-/// Event for the removal of a channel.
+/// Returns the event that removes a channel.
 pub(super) fn remove(state: &ControlState, tenant: &str, name: &str) -> Result<Option<EventV1>, Problem> {
     Channels::of(state).get(tenant, name).map(|channel| Some(removal(channel)))
 }
 
-/// Events that remove the channels of a tenant that has ended.
+/// Returns the events that remove a deleted tenant's channels.
 pub(super) fn cleanup_events(state: &ControlState, tenant: &str) -> Vec<EventV1> {
     Channels::of(state).of_tenant(tenant).map(|channel| removal(channel)).collect()
 }

@@ -1,5 +1,5 @@
-//! Checks a requested change against the cluster's current rules. Gives the same result on every
-//! replica.
+//! Validates requested changes against the current control state. Validation is deterministic, so
+//! every replica reaches the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,13 @@ use crate::rules::{homes, last_tenant_event, tenants, tools};
 pub(super) mod ending;
 pub(super) mod limit;
 
-/// An active hold with the persons who requested its release.
+/// An active hold and the people who have approved its release so far.
 struct ActiveHold<'a> {
     spec: &'a HoldSpec,
     approved_by: BTreeSet<&'a str>,
 }
 
-/// Active holds, by the revision that placed them.
+/// Returns the active holds, keyed by the revision that placed them.
 fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
     let mut found = BTreeMap::new();
     for event in state.events() {
@@ -47,8 +47,8 @@ fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
     found
 }
 
-/// Refuses patterns of tools beyond a tenant's bound. Each costs a comparison for every new name of
-/// a tool.
+/// Fails if adding the `new` tool patterns would exceed the tenant's maximum. The number is limited
+/// because every new tool name is compared with each pattern.
 fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> Result<(), Problem> {
     if new.is_empty() {
         return Ok(());
@@ -59,7 +59,7 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
     let of_holds = holds.values().map(|held| held.spec).filter(|spec| spec.scope.tenant() == Some(tenant));
     let all = of_limits.flat_map(tools::patterns_of).chain(of_holds.filter_map(tools::pattern_of));
     match all.chain(new.iter().copied()).collect::<BTreeSet<_>>().len() > TOOL_PATTERNS_MAX {
-        true => Err(invalid(format!("limits and holds of a tenant have at most {TOOL_PATTERNS_MAX} patterns"))),
+        true => Err(invalid(format!("a tenant's limits and holds can use at most {TOOL_PATTERNS_MAX} tool patterns"))),
         false => Ok(()),
     }
 }
@@ -86,11 +86,11 @@ pub(super) fn put_tenant(
     homes::merge(&mut spec, last.map(|(old, _)| old))?;
     match last {
         Some((old, _)) if old.placement != spec.placement => {
-            Err(invalid(format!("tenant {} exists with another placement, which is fixed at creation", spec.tenant)))
+            Err(invalid(format!("tenant {} already exists, and its placement cannot be changed", spec.tenant)))
         }
         Some((old, key)) => {
-            // Settings that the request does not mention stay unchanged. The key must stay too, so
-            // that everything sealed before can still be decrypted.
+            // Settings that the request omits keep their values. The key must also stay the same,
+            // so that previously encrypted data can still be decrypted.
             spec.storage_redaction = spec.storage_redaction.or(old.storage_redaction);
             spec.detectors_off = spec.detectors_off.or_else(|| old.detectors_off.clone());
             spec.sla = spec.sla.or(old.sla);
@@ -107,26 +107,27 @@ pub(super) fn put_tenant(
             Ok((spec != *old).then(|| EventV1::Tenant { spec, wrapped_key: key.to_vec() }))
         }
         None if tenants(state).len() >= TENANTS_MAX => {
-            Err(invalid(format!("a cluster has at most {TENANTS_MAX} tenants")))
+            Err(invalid(format!("a cluster can have at most {TENANTS_MAX} tenants")))
         }
         None => Ok(Some(EventV1::Tenant { spec, wrapped_key: wrapped_key.to_vec() })),
     }
 }
 
-/// Returns aliases of tools with canonical keys. Refuses patterns, chains and aliases given twice.
+/// Validates tool aliases and returns them with canonical keys. Wildcard patterns, aliases of
+/// aliases and duplicate aliases are rejected.
 fn checked_aliases(asked: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
     if asked.len() > TOOL_ALIASES_MAX {
-        return Err(invalid(format!("a tenant has at most {TOOL_ALIASES_MAX} aliases of tools")));
+        return Err(invalid(format!("a tenant can have at most {TOOL_ALIASES_MAX} tool aliases")));
     }
     let mut aliases = BTreeMap::new();
     for (alias, tool) in asked {
-        check_name("an alias", alias).and(check_name("the tool of an alias", tool))?;
+        check_name("an alias", alias).and(check_name("an alias's target", tool))?;
         if is_pattern(alias) || is_pattern(tool) || aliases.insert(with_server(alias), tool.clone()).is_some() {
-            return Err(invalid(format!("the alias {alias:?} must be one name, and mean one tool")));
+            return Err(invalid(format!("alias {alias:?} must be unique, and it and its target cannot contain `*`")));
         }
     }
     match aliases.values().find(|tool| alias_target(&aliases, tool).is_some()) {
-        Some(tool) => Err(invalid(format!("{tool:?} is an alias itself: name the tool that it means"))),
+        Some(tool) => Err(invalid(format!("{tool:?} is itself an alias; use the name of the tool that it refers to"))),
         None => Ok(aliases),
     }
 }
@@ -135,7 +136,7 @@ fn check_time_zone(name: Option<&str>) -> Result<(), Problem> {
     match name.filter(|name| !is_zone(name)) {
         Some(name) => {
             let name: String = name.chars().take(40).collect();
-            Err(invalid(format!("there is no time zone {name:?}; write its IANA name, such as Europe/Berlin")))
+            Err(invalid(format!("there is no time zone {name:?}; use an IANA name such as Europe/Berlin")))
         }
         None => Ok(()),
     }
@@ -145,13 +146,13 @@ fn check_detectors(names: &[String]) -> Result<(), Problem> {
     let unknown = names.iter().find(|name| detect::number_of_text(name).is_none());
     let unknown_detector = |name: &String| {
         let known = detect::NAMES.join(", ");
-        invalid(format!("there is no detector {:?}; there are {known}", name.chars().take(40).collect::<String>()))
+        invalid(format!("there is no detector {:?}; use one of {known}", name.chars().take(40).collect::<String>()))
     };
     unknown.map_or(Ok(()), |name| Err(unknown_detector(name)))
 }
 
-/// The tenant that a scope must name, even if it is empty. Only a hold on everything or on a region
-/// may be without one.
+/// Returns the tenant name that must exist for a hold scope to be valid, even if that name is
+/// empty. Returns `None` only for cluster-wide and region holds that have no tenant.
 pub fn required_tenant(scope: &HoldScope) -> Option<&str> {
     match scope {
         HoldScope::All | HoldScope::Region { .. } => scope.tenant(),
@@ -161,7 +162,7 @@ pub fn required_tenant(scope: &HoldScope) -> Option<&str> {
 
 pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     if matches!(spec.scope, HoldScope::Agent { .. }) {
-        return Err(invalid("a hold on one agent goes to the agent's own partition"));
+        return Err(invalid("a hold on a single agent must be sent to that agent's partition"));
     }
     if let Some((what, name)) = spec.scope.target() {
         check_name(&format!("the {what}'s name"), name)?;
@@ -174,12 +175,14 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     if in_force.values().any(|held| is_same(held.spec, spec) && held.approved_by.is_empty()) {
         return Ok(None);
     }
-    // Whoever holds little always finds a place, as in the tables of a partition.
-    // A tenant's own orders do not use up the places for cluster-wide orders on it.
+    // A tenant may add a hold only while it has fewer holds than there are free slots, so a tenant
+    // with few holds always has room. Partitions share their tables in the same way. Holds placed
+    // with cluster-wide credentials are counted separately, so a tenant cannot crowd them out with
+    // its own holds.
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
-        return Err(invalid(format!("{own} holds like this one are in force; lift some of them first")));
+        return Err(invalid(format!("too many active holds ({own} with the same owner); lift some of them first")));
     }
     let until_ns = match spec.ttl_s {
         0 => 0,
@@ -190,8 +193,8 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
 }
 
 pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
-    // Each revision lifts one order. If a scope is held twice, the caller repeats the request until
-    // nothing changes or nothing is held.
+    // Each revision lifts one hold. If a scope has several holds, the caller repeats the request
+    // until it has no effect or no hold remains.
     let mut refused = None;
     let mut in_force = holds(state).into_iter().filter(|(_, held)| held.spec.scope == spec.scope).peekable();
     if in_force.peek().is_none() {
@@ -207,13 +210,14 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
     refused.map_or(Ok(None), Err)
 }
 
-/// Event for a person's request to release an order. `None` if the same person requested it before.
+/// Returns the event for one person's request to release a hold. The event either lifts the hold or
+/// records the approval. Returns `None` if this person has already approved.
 fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let approver = request.approver.as_str();
     let names = &held.spec.approver_names;
     let is_cluster_wide = held.spec.authority.is_cluster_wide;
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
-        return Err(forbidden(format!("a cluster-wide credential placed hold {id}, and only such a one lifts it")));
+        return Err(forbidden(format!("hold {id} was placed by a cluster-wide credential; lifting it requires one")));
     }
     let tenant = || held.spec.scope.tenant().unwrap_or_default().to_owned();
     let lifted = || Ok(Some(EventV1::HoldLifted { id, approver: approver.to_owned(), tenant: tenant() }));
@@ -227,7 +231,7 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     let keys_until = if is_cluster_wide { ControlRevision(0) } else { id };
     if !names.is_empty() && request.authority.minted_at > keys_until {
         return Err(forbidden(format!(
-            "the tenant created this key, so it is not the {approver:?} that hold {id} names"
+            "this API key cannot approve hold {id} as {approver:?}, because the tenant itself created the key"
         )));
     }
     match held.approved_by.contains(approver) {
@@ -237,7 +241,8 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     }
 }
 
-/// True if both orders have the same effect, the same duration and the same conditions for release.
+/// Returns `true` if neither hold expires and both have the same scope, effect and release
+/// conditions.
 fn is_same(held: &HoldSpec, spec: &HoldSpec) -> bool {
     let release =
         |spec: &HoldSpec| (spec.approvers.max(1), spec.approver_names.clone(), spec.authority.is_cluster_wide);

@@ -1,4 +1,5 @@
-//! Tests reverts on the control group's state, which is compacted after every change.
+//! Tests reverts against the control group's state machine. Its history is compacted after every
+//! change.
 
 use std::sync::LazyLock;
 
@@ -18,7 +19,7 @@ use crate::rules::signing_keys::EventPosition;
 use crate::rules::tenant_policies::TenantPolicyCommandV1;
 use crate::rules::{ChangeResult, ChangeV1, ControlState};
 
-/// A control group whose clock advances by one with each change.
+/// A simulated control group whose clock advances by one nanosecond with each change.
 #[derive(Default)]
 struct Control {
     state: ControlState,
@@ -39,7 +40,7 @@ fn put_limit(tenant: &str, id: u8, cap: u64) -> ChangeRulesV1 {
 }
 
 impl Control {
-    /// Has a policy, and the tenants `bank` and `shop`.
+    /// Creates a control group with an active policy and the tenants `bank` and `shop`.
     fn new() -> Self {
         let mut control = Self::default();
         control.submit(ChangeRulesV1::PutPolicy(text(0)));
@@ -49,7 +50,7 @@ impl Control {
         control
     }
 
-    /// Completes a change as the leader does, and applies it.
+    /// Converts a requested change to a command as the leader would, and applies it.
     fn submit(&mut self, change: ChangeRulesV1) -> ChangeResult {
         let change = match change {
             ChangeRulesV1::Command(command) => command,
@@ -77,7 +78,8 @@ impl Control {
         view
     }
 
-    /// Takes all steps back to a time. Returns those that have a remark.
+    /// Executes all steps of a revert to `at_ns`. Returns a description of each step that has a
+    /// message.
     fn revert(&mut self, at_ns: u64, tenant: Option<&str>) -> Vec<String> {
         let records = self.state.undo().since(at_ns, tenant, "").collect::<Vec<_>>();
         let mut remarks = Vec::new();
@@ -92,7 +94,8 @@ impl Control {
         remarks
     }
 
-    /// The rules of a tenant, or for an empty name those of the cluster.
+    /// Formats the revertible state of a tenant for comparison. An empty name selects the
+    /// cluster-level state.
     fn rules(&self, name: &str) -> String {
         let view = self.view();
         let quarantine = view.quarantine().iter().find(|set| set.tenant == name);
@@ -141,7 +144,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn a_revert_gives_the_rules_of_that_time_and_can_be_reverted(
+    fn a_revert_restores_the_earlier_state_and_can_itself_be_reverted(
         before in prop::collection::vec((0..11u8, 0..9u8), 0..20),
         after in prop::collection::vec((0..11u8, 0..9u8), 1..20),
     ) {
@@ -164,7 +167,7 @@ proptest! {
 }
 
 #[test]
-fn what_cannot_go_back_is_named_and_stays() {
+fn changes_that_cannot_be_reverted_are_reported_and_kept() {
     let mut control = Control::new();
     let own_policy = |change| ChangeRulesV1::TenantPolicy("bank".into(), change);
     control.submit(own_policy(BundleChangeV1::Put(text(0))));
@@ -189,11 +192,11 @@ fn what_cannot_go_back_is_named_and_stays() {
     control.submit(ControlCommandV1::EndTenant(end).into());
 
     let expected = [
-        " policy refused: the bundle is no longer kept",
-        "bank policy refused: the bundle is no longer kept",
-        "bank retention.routine refused: a shorter time destroys bodies",
-        "bank retention.notable: bodies that have expired stay expired",
-        "bank tier_ages refused: an age cannot be unset",
+        " policy refused: the bundle is no longer stored",
+        "bank policy refused: the bundle is no longer stored",
+        "bank retention.routine refused: shorter retention would destroy record bodies",
+        "bank retention.notable: record bodies that have already expired are not restored",
+        "bank tier_ages refused: a tier age cannot be unset",
         "new all rules refused: the tenant was created later",
         "shop all rules refused: the tenant was deleted",
     ];
@@ -207,7 +210,7 @@ fn what_cannot_go_back_is_named_and_stays() {
 }
 
 #[test]
-fn a_change_that_may_be_from_before_the_time_is_not_reverted() {
+fn a_change_that_may_predate_the_target_time_is_not_reverted() {
     let mut control = Control::new();
     control.submit(put_limit("bank", 1, 1));
     let before = PreviousValueV1::Limit("1".into(), None);

@@ -1,4 +1,4 @@
-//! Checks the end of a tenant, and says what goes with it.
+//! Validates the deletion of a tenant and produces the events that remove its configuration.
 
 use nethical_protocol::control::{EVERY_TENANT, HoldSpec};
 use nethical_protocol::error::Problem;
@@ -10,16 +10,16 @@ use crate::rules::credentials::Credentials;
 use crate::rules::ended::{DeletedTenants, TenantDeletedV1, TenantErasedV1};
 use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, last_tenant_event, legal_holds};
 
-/// Refuses the name of a tenant that has ended, and the one that means all tenants.
+/// Fails if the name belongs to a deleted tenant or is the wildcard for all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     match DeletedTenants::of(state).get(tenant) {
-        Some(_) => Err(invalid(format!("tenant {tenant:?} was deleted, and its name is never given again"))),
-        None if tenant == EVERY_TENANT => Err(invalid(format!("{tenant:?} stands for all tenants, and names none"))),
+        Some(_) => Err(invalid(format!("tenant {tenant:?} was deleted, and its name cannot be reused"))),
+        None if tenant == EVERY_TENANT => Err(invalid(format!("{tenant:?} is reserved: it means all tenants"))),
         None => Ok(()),
     }
 }
 
-/// Event for the end of a tenant. `None` if it has ended before.
+/// Returns the event that deletes a tenant, or `None` if the tenant is already deleted.
 pub(in crate::rules) fn end(state: &ControlState, asked: &TenantDeletedV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &asked.reason)?;
     if DeletedTenants::of(state).get(&asked.tenant).is_some() {
@@ -32,16 +32,18 @@ pub(in crate::rules) fn end(state: &ControlState, asked: &TenantDeletedV1) -> Re
     Ok(Some(EventV1::TenantEnded(TenantDeletedV1 { at_ns: state.now_ns(), homes, ..asked.clone() })))
 }
 
-/// Event for more agents of an ended tenant. `None` if all of them are known.
+/// Returns the event that erases another batch of a deleted tenant's agents, or `None` if the last
+/// batch has already been recorded.
 pub(in crate::rules) fn erase(state: &ControlState, part: &TenantErasedV1) -> Result<Option<EventV1>, Problem> {
     match DeletedTenants::of(state).get(&part.tenant) {
-        None => Err(invalid(format!("tenant {:?} has not ended", part.tenant))),
+        None => Err(invalid(format!("tenant {:?} has not been deleted", part.tenant))),
         Some(ending) if ending.last.is_some() => Ok(None),
         Some(_) => Ok(Some(EventV1::TenantErased(part.clone()))),
     }
 }
 
-/// Events that follow the end of a tenant: everything that was set for it goes.
+/// Returns the events that remove a deleted tenant's limits, holds, credentials and quarantine
+/// rules.
 pub(in crate::rules) fn cleanup_events(state: &ControlState, tenant: &str) -> Vec<EventV1> {
     let limits = limits(state).into_iter().filter(|((of, _), _)| *of == tenant);
     let limits = limits.map(|((_, id), (number, _))| EventV1::LimitRemoved {

@@ -1,4 +1,4 @@
-//! Tests the end of a tenant: who may cause it, and what goes with it.
+//! Tests tenant deletion: when it is allowed and what it removes.
 
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Credential, CredentialMatch, HoldScope, TenantSpec};
@@ -55,7 +55,7 @@ fn end(state: &mut ControlState, tenant: &str) -> ChangeResult {
 }
 
 #[test]
-fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
+fn deleting_a_tenant_removes_only_its_own_configuration() {
     let mut state = initial_state();
     assert!(matches!(end(&mut state, "bank"), ChangeResult::Revision(_)));
     assert_eq!(tenants(&state).into_keys().collect::<Vec<_>>(), ["shop"]);
@@ -71,7 +71,7 @@ fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
 }
 
 #[test]
-fn a_name_is_never_given_again() {
+fn the_name_of_a_deleted_tenant_cannot_be_reused() {
     let mut state = initial_state();
     end(&mut state, "bank");
     let again = ControlCommandV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![2] };
@@ -79,7 +79,7 @@ fn a_name_is_never_given_again() {
 }
 
 #[test]
-fn a_legal_hold_keeps_its_tenant() {
+fn a_legal_hold_prevents_tenant_deletion() {
     let mut state = initial_state();
     let tenant = "bank".to_owned();
     let scope = LegalScope::Agent(KeyedId([1; 16]));
@@ -96,7 +96,7 @@ fn a_legal_hold_keeps_its_tenant() {
 }
 
 #[test]
-fn the_tenants_key_goes_with_the_last_of_its_agents() {
+fn the_tenant_key_is_cleared_when_the_last_agents_are_erased() {
     let mut state = initial_state();
     let erase = |state: &mut ControlState, is_last: bool| {
         let tenant = "bank".to_owned();
