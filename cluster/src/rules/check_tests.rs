@@ -1,5 +1,5 @@
-//! Tests changes of the cluster's rules: accepted ones, repeats without effect, and refusals with
-//! their codes.
+//! Tests changes to the control state: accepted changes, idempotent repeats, and refused changes
+//! with their error codes.
 
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Placement, Redaction, ZoneOffset};
@@ -26,7 +26,7 @@ fn limit(tenant: &str, key: Vec<KeyPart>) -> LimitSpec {
 }
 
 #[test]
-fn the_first_policy_is_put_after_other_changes_too_and_never_replaces_one() {
+fn the_initial_policy_is_activated_after_other_changes_but_never_replaces_a_policy() {
     let mut state = ControlState::default();
     let first = |text: &str| ControlCommandV1::FirstPolicy { digest: [1; 32], text: text.into() };
     let put = |text: &str| ControlCommandV1::PutPolicy { digest: [2; 32], text: text.into() };
@@ -54,7 +54,7 @@ fn a_tenants_settings_change_and_its_key_does_not() {
     assert_eq!(change(&mut state, standard), ChangeResult::Unchanged(ControlRevision(2)));
     let off = put(None, Some(&["phone", "ip", "phone"]));
     assert_eq!(change(&mut state, off), ChangeResult::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, put(None, None)), ChangeResult::Unchanged(ControlRevision(3)), "absent is as it is");
+    assert_eq!(change(&mut state, put(None, None)), ChangeResult::Unchanged(ControlRevision(3)), "omitted: unchanged");
     let (spec, key) = last_tenant_event(&state, "t").expect("it was put");
     assert_eq!((spec.storage_redaction, key), (Some(Redaction::Standard), &[1][..]));
     assert_eq!(spec.detectors_off.as_deref(), Some(&["ip".to_owned(), "phone".to_owned()][..]));
@@ -66,7 +66,7 @@ fn a_tenants_settings_change_and_its_key_does_not() {
 }
 
 #[test]
-fn a_time_zone_is_one_of_the_world_and_stays() {
+fn a_time_zone_must_be_an_iana_name_and_is_kept_when_omitted() {
     let mut state = ControlState::default();
     let put = |zone: Option<&str>| ControlCommandV1::PutTenant {
         spec: TenantSpec { time_zone: zone.map(str::to_owned), ..TenantSpec::named("t") },
@@ -79,7 +79,7 @@ fn a_time_zone_is_one_of_the_world_and_stays() {
 }
 
 #[test]
-fn model_blending_stays_until_another_setting_is_named() {
+fn model_blending_is_kept_when_omitted() {
     let mut state = ControlState::default();
     let put = |model_blending| ControlCommandV1::PutTenant {
         spec: TenantSpec { model_blending, ..TenantSpec::named("t") },
@@ -93,7 +93,7 @@ fn model_blending_stays_until_another_setting_is_named() {
 }
 
 #[test]
-fn a_tenants_promise_is_checked_and_stays_until_another_is_named() {
+fn slo_targets_are_validated_and_kept_when_omitted() {
     let mut state = ControlState::default();
     let put =
         |sla| ControlCommandV1::PutTenant { spec: TenantSpec { sla, ..TenantSpec::named("t") }, wrapped_key: vec![1] };
@@ -107,7 +107,7 @@ fn a_tenants_promise_is_checked_and_stays_until_another_is_named() {
 }
 
 #[test]
-fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
+fn a_shared_limit_is_refused_unless_it_can_be_leased() {
     let mut state = ControlState::default();
     assert_eq!(change(&mut state, tenant("s", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, tenant("one", Placement::Single)), ChangeResult::Revision(ControlRevision(2)));
@@ -137,7 +137,7 @@ fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
 }
 
 #[test]
-fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
+fn shadow_and_soft_limits_are_leased_like_enforced_limits() {
     let mut state = ControlState::default();
     assert_eq!(change(&mut state, tenant("s", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
     let kinds = [
@@ -195,7 +195,7 @@ fn amounts_and_windows_outside_their_bounds_are_refused_with_a_code() {
 }
 
 #[test]
-fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revision() {
+fn a_guarded_hold_needs_distinct_named_approvers_and_each_approval_is_a_revision() {
     let mut state = ControlState::default();
     let scope = HoldScope::Region { tenant: String::new(), region: "eu-west-1".into() };
     let names: Vec<String> = ["ann", "ben", "cy"].map(str::to_owned).into();
@@ -221,7 +221,7 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
     assert_eq!(
         lift(&mut state, "ann"),
         ChangeResult::Unchanged(ControlRevision(2)),
-        "a second word of hers is no other"
+        "a repeated approval does not count twice"
     );
     assert_eq!(lift(&mut state, "cy"), ChangeResult::Revision(ControlRevision(3)));
     assert!(matches!(&state.events()[2].event, EventV1::HoldLifted { approver, .. } if approver == "cy"));
@@ -229,18 +229,19 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
     let never = HoldSpec { approvers: 4, ..order.clone() };
     assert!(
         matches!(change(&mut state, ControlCommandV1::PlaceHold(never)), ChangeResult::Refused(_)),
-        "three names, four words"
+        "three approvers cannot give four approvals"
     );
 }
 
 const CLUSTER: HoldAuthority = HoldAuthority { is_cluster_wide: true, minted_at: ControlRevision(0) };
 
-/// A caller of the tenant, whose key the tenant created at this revision. 0 is for other ones.
+/// Returns the authority of a tenant's caller whose API key the tenant created at revision
+/// `minted_at`. Use 0 for a caller that the tenant did not create.
 fn of_tenant(minted_at: u64) -> HoldAuthority {
     HoldAuthority { is_cluster_wide: false, minted_at: ControlRevision(minted_at) }
 }
 
-/// A hold on the tenant `t`.
+/// Returns a hold on the tenant `t`.
 fn hold(authority: HoldAuthority, names: &[&str], approver: &str) -> HoldSpec {
     let approver_names = names.iter().map(|name| (*name).to_owned()).collect();
     let approver = approver.to_owned();
@@ -248,7 +249,7 @@ fn hold(authority: HoldAuthority, names: &[&str], approver: &str) -> HoldSpec {
 }
 
 #[test]
-fn a_hold_is_lifted_only_by_those_whom_its_placer_trusts() {
+fn only_authorized_callers_can_lift_a_hold() {
     for (placer, names, lifter, name, is_lifted) in [
         (of_tenant(0), vec![], of_tenant(9), "eve", true),
         (CLUSTER, vec![], of_tenant(0), "eve", false),
@@ -269,7 +270,7 @@ fn a_hold_is_lifted_only_by_those_whom_its_placer_trusts() {
 }
 
 #[test]
-fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
+fn a_tenants_own_hold_does_not_replace_a_cluster_wide_hold() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
     for authority in [of_tenant(0), CLUSTER] {
@@ -281,7 +282,7 @@ fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
 }
 
 #[test]
-fn a_replaced_limit_keeps_its_number_and_a_removed_one_never_comes_back_under_it() {
+fn a_replaced_limit_keeps_its_number_and_a_recreated_limit_gets_a_new_number() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
     change(&mut state, ControlCommandV1::PutLimit(limit("t", vec![])));
@@ -302,7 +303,7 @@ fn a_replaced_limit_keeps_its_number_and_a_removed_one_never_comes_back_under_it
 }
 
 #[test]
-fn names_in_limits_are_bounded_and_a_time_zone_needs_clocks() {
+fn names_in_limits_are_bounded_and_a_time_zone_needs_utc_offsets() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
     let limit = || limit("t", vec![KeyPart::Agent]);
@@ -314,7 +315,7 @@ fn names_in_limits_are_bounded_and_a_time_zone_needs_clocks() {
         (LimitSpec { tools: many("t"), ..limit() }, "tools has 65 names"),
         (LimitSpec { except: many("a"), ..limit() }, "except has 65 names"),
         (LimitSpec { tools: vec![String::new()], ..limit() }, "a name in tools"),
-        (LimitSpec { timezone: "Asia/Tokyo".into(), ..limit() }, "without a window of the calendar"),
+        (LimitSpec { timezone: "Asia/Tokyo".into(), ..limit() }, "only with a calendar window"),
         (tokyo.clone(), "no time zone"),
     ] {
         let ChangeResult::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(bad)) else {
@@ -353,7 +354,7 @@ fn a_tenant_has_a_bounded_number_of_patterns_in_limits_and_holds_together() {
 }
 
 #[test]
-fn a_tenant_that_places_holds_without_end_leaves_places_to_others() {
+fn one_tenant_cannot_use_up_the_capacity_for_holds() {
     let mut state = ControlState::default();
     for name in ["greedy", "modest"] {
         change(&mut state, tenant(name, Placement::Spread));

@@ -1,8 +1,9 @@
-//! The cluster log as applied by the control group. It records each checkpoint of a partition's log
-//! that covers more leaves than the previous one.
+//! The cluster log, which the control group maintains as a log of all partitions' audit
+//! checkpoints. A checkpoint is recorded only if it covers more leaves than the previous checkpoint
+//! of the same log.
 //!
-//! The result depends only on the entries. The proposer has checked the signature; this module
-//! checks that the signing key is current at this position.
+//! Applying entries is deterministic. The proposer has already verified each signature, so this
+//! module only checks that the signing key is valid at this position in the cluster log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,19 +20,20 @@ use nethical_audit_store::tail::Record;
 use nethical_env::Fault;
 use nethical_protocol::ids::LogId;
 
-/// Maximum number of checkpoints in one entry. Equals the maximum number of partitions.
+/// Maximum number of checkpoints in one entry, which equals the maximum number of partitions.
 pub const CHECKPOINTS_MAX: usize = 1_024;
 
-/// Newest checkpoint of a partition's log in the cluster log.
+/// The newest checkpoint that the cluster log contains for a partition's audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LatestCheckpoint {
-    /// Number of covered leaves.
+    /// Number of leaves that the checkpoint covers.
     pub size: u64,
-    /// Leaf index in the cluster log.
+    /// Index of the checkpoint's leaf in the cluster log.
     pub index: u64,
 }
 
-/// State of the cluster log in a snapshot. Frozen per version.
+/// The state of the cluster log, as stored in a snapshot. The encoding of this version must not
+/// change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ClusterLogV1 {
     leaves: u64,
@@ -48,23 +50,24 @@ pub struct ClusterLog {
 }
 
 impl ClusterLog {
-    /// Creates a log without leaves. Its replay must match the segments already in `store`.
+    /// Creates an empty log. Entries that are replayed into it must match the segments already in
+    /// `store`.
     pub fn new(cluster: &str, store: Arc<AuditStore>) -> Self {
         Self { cluster: cluster.to_owned(), growth: LogAppender::new(store), newest: BTreeMap::new() }
     }
 
-    /// Number of applied leaves, and their root.
+    /// Returns the number of applied leaves and their Merkle root.
     pub fn tree(&self) -> (u64, Hash) {
         (self.growth.size(), self.growth.frontier().root())
     }
 
-    /// Newest checkpoint of a partition's log.
+    /// Returns the newest recorded checkpoint of a partition's audit log.
     pub fn newest(&self, log: LogId) -> Option<LatestCheckpoint> {
         self.newest.get(&log).copied()
     }
 
-    /// Adds leaves for checkpoints that cover more than the previous one of their log and are
-    /// signed with a current key. Returns the number of new leaves.
+    /// Appends a leaf for each checkpoint that is signed with a current key and covers more leaves
+    /// than the previous checkpoint of its log. Returns the number of leaves appended.
     ///
     /// # Errors
     /// Fails if the replayed tree differs from the stored segments.
@@ -87,7 +90,7 @@ impl ClusterLog {
         Ok(self.growth.size() - before)
     }
 
-    /// State for a snapshot.
+    /// Returns the state to store in a snapshot.
     pub fn to_snapshot(&self) -> ClusterLogV1 {
         ClusterLogV1 {
             leaves: self.growth.size(),
@@ -96,14 +99,14 @@ impl ClusterLog {
         }
     }
 
-    /// Continues from a snapshot.
+    /// Restores the log from a snapshot.
     ///
     /// # Errors
     /// Fails if the snapshot is inconsistent or contradicts the stored segments.
     pub fn restore(&mut self, snapshot: ClusterLogV1) -> Result<(), Fault> {
         let fits = snapshot.newest.values().all(|newest| newest.index < snapshot.leaves);
         let restored = self.growth.restore(snapshot.leaves, snapshot.frontier).filter(|()| fits);
-        restored.ok_or_else(|| Fault("a control snapshot's cluster log contradicts itself".to_owned()))?;
+        restored.ok_or_else(|| Fault("the cluster log in a control snapshot is inconsistent".to_owned()))?;
         self.newest = snapshot.newest;
         self.growth.check_stored()
     }

@@ -22,7 +22,7 @@ fn note(group: u32, size: u64) -> String {
 }
 
 #[tokio::test]
-async fn only_checkpoints_that_say_more_become_leaves() {
+async fn only_checkpoints_that_cover_more_leaves_are_appended() {
     let mut log = fresh().await;
     let made = log
         .apply(&[note(2, 5), note(3, 4), note(2, 5), note(2, 4), note(2, 9)], &Generations::default())
@@ -37,7 +37,7 @@ async fn only_checkpoints_that_say_more_become_leaves() {
 }
 
 #[tokio::test]
-async fn what_is_no_checkpoint_of_a_partition_makes_no_leaf_and_no_fault() {
+async fn notes_that_are_not_partition_checkpoints_are_ignored() {
     let mut log = fresh().await;
     let strangers = [note(1, 5), note(0, 5), note(2, 0), "text".to_owned(), note(2, 5).replace("test/", "other/")];
     assert_eq!(log.apply(&strangers, &Generations::default()).expect("a sound log"), 0);
@@ -45,7 +45,7 @@ async fn what_is_no_checkpoint_of_a_partition_makes_no_leaf_and_no_fault() {
 }
 
 #[tokio::test]
-async fn a_snapshot_goes_on_where_it_was_taken() {
+async fn a_restored_log_continues_from_its_snapshot() {
     let mut log = fresh().await;
     log.apply(&[note(2, 5), note(3, 4)], &Generations::default()).expect("a sound log");
     let mut behind = fresh().await;

@@ -1,22 +1,24 @@
-//! Compacts the history of control events, and reads it in pages.
+//! Compacts the history of control events and serves it in pages.
 //!
-//! This is key-based log compaction, as in Apache Kafka. An event is *superseded* if a later one
-//! sets or removes the same rule. Up to the *compacted* revision, superseded events are dropped, so
-//! what remains there is a snapshot of the rules in force. After it, the history is complete.
+//! This is key-based log compaction, as in Apache Kafka. An event is *superseded* if a later event
+//! sets or removes the same configuration item. Superseded events are dropped up to the *compacted*
+//! revision, so that part of the history is a snapshot of the configuration at that revision. The
+//! history after the compacted revision is complete.
 //!
 //! ```text
-//! revision  1 ............. horizon ................... compacted ................ latest
-//! kept      rules in force  | also removals, summaries  | every event
+//! revision  1 ............. horizon ...................... compacted ................ latest
+//! retained  current items   | also tombstones, summaries   | every event
 //! ```
 //!
-//! - Every partition has applied the compacted revision. None needs the fact of a dropped event.
-//! - A node that lags reads on from its own revision. It learns of removed rules from the events
-//!   that removed them (tombstones), and of dropped events from their summaries.
-//! - Tombstones and summaries are dropped at the *horizon*. A node that lags behind it loads the
-//!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
+//! - Every partition has applied the compacted revision, so no partition needs the control update
+//!   of a dropped event.
+//! - A lagging node resumes from its own revision. It learns about removed items from the events
+//!   that removed them (tombstones), and about dropped events from their summaries.
+//! - Tombstones and summaries are dropped up to the *horizon*. A node whose revision is older than
+//!   the horizon reloads the whole snapshot (see [`super::view::ControlView::apply_page`]).
 //!
-//! Events about signing keys stay, because verifiers need every key that ever signed. So does the end
-//! of a tenant, whose name is never given again.
+//! Signing key events are never dropped, because verifiers need every key that was ever used.
+//! Tenant deletions are also retained, because a deleted tenant's name cannot be reused.
 
 use std::collections::BTreeSet;
 
@@ -28,14 +30,14 @@ use super::legal_holds::LegalHoldLiftedV1;
 use super::policies::{BundleDigest, POLICY_REVISIONS_KEPT};
 use super::{ControlState, EventV1, RevisedEventV1, RuleKey, RulesPageV1, is_long_expired};
 
-/// Growth of the history, in encoded bytes, after which it is compacted.
+/// The history is compacted after it has grown by this many encoded bytes.
 const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 
 /// What compaction does with an event.
 enum Disposition {
     Keep,
     Discard,
-    /// Only this part of the event is still needed.
+    /// Replace the event with the part of it that is still needed.
     Rewrite(Box<EventV1>),
 }
 
@@ -46,16 +48,18 @@ impl Disposition {
 }
 
 impl ControlState {
-    /// True if compacting through this revision is worth an entry: it covers `revisions_min`
-    /// further revisions, or the history has grown much, or it is at its bound.
+    /// Returns `true` if it is worth proposing a compaction up to `through`. That is the case if
+    /// the compaction covers at least `revisions_min` new revisions, if the history has grown by
+    /// `COMPACT_AFTER_BYTES`, or if it has reached its maximum size.
     pub fn is_compaction_due(&self, through: ControlRevision, revisions_min: u64) -> bool {
         let revisions = through.0.saturating_sub(self.compacted.0);
         let has_grown = self.bytes >= (self.bytes_compacted + COMPACT_AFTER_BYTES).min(RULES_BYTES_MAX);
         revisions > 0 && (revisions >= revisions_min || has_grown)
     }
 
-    /// Drops the events that are superseded at a revision, which every partition must have applied.
-    /// Tombstones and summaries stay for `retained` revisions before it.
+    /// Drops the events that are superseded as of revision `through`, which every partition must
+    /// have applied. Tombstones and summaries are kept for the last `retained` revisions up to
+    /// `through`.
     pub fn compact(&mut self, through: ControlRevision, retained: u64) {
         self.compacted = self.compacted.max(through.min(self.revision));
         self.horizon = self.horizon.max(ControlRevision(self.compacted.0.saturating_sub(retained)));
@@ -76,7 +80,7 @@ impl ControlState {
                 }
             }
         }
-        // The sort is stable, so a rewritten event keeps the summary of its original.
+        // The sort is stable, so a rewritten event keeps the summary of the original event.
         self.summaries.sort_by_key(|summary| summary.revision);
         self.summaries.dedup_by_key(|summary| summary.revision);
         self.summaries.retain(|summary| summary.revision > horizon);
@@ -84,8 +88,9 @@ impl ControlState {
         self.bytes_compacted = self.bytes;
     }
 
-    /// The history after a revision. Events and summaries each take at most `bytes_max` when
-    /// encoded, unless the first one alone is larger.
+    /// Returns a page of the history that starts after revision `after`. The events and the
+    /// summaries each take at most `bytes_max` encoded bytes, unless the first item alone is
+    /// larger.
     pub fn page_after(&self, after: ControlRevision, bytes_max: usize) -> RulesPageV1 {
         let events = &self.events[self.events.partition_point(|event| event.revision <= after)..];
         let summaries = &self.summaries[self.summaries.partition_point(|summary| summary.revision <= after)..];
@@ -105,7 +110,7 @@ impl ControlState {
     }
 }
 
-/// Dispositions of events, that of the newest one first.
+/// Returns the disposition of each event, newest first.
 fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64) -> Vec<Disposition> {
     let mut later = BTreeSet::new();
     for event in events {
@@ -122,7 +127,8 @@ fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64
     planned
 }
 
-/// Disposition of one event. `later` has the rules of all later events, and gets those of this one.
+/// Decides what to do with one event. `later` contains the compaction keys of all later events, and
+/// this event's keys are added to it.
 fn disposition<'a>(
     revised: &'a RevisedEventV1,
     later: &mut BTreeSet<RuleKey<'a>>,
@@ -147,7 +153,7 @@ fn disposition<'a>(
             later.extend(ids.iter().copied().map(RuleKey::Erasure));
             is_recent
         }
-        // Only partitions need the agents, and they have applied them.
+        // Only partitions need the list of agents, and they have already applied it.
         EventV1::TenantErased(part) => part.is_last,
         EventV1::Credential { credential, replaces } => {
             let is_current = later.insert(RuleKey::Credential(&credential.id));
@@ -155,7 +161,8 @@ fn disposition<'a>(
                 && later.insert(RuleKey::CredentialExpiry(old))
                 && !is_current
             {
-                // The credential is gone. The expiry that it gave another one must stay.
+                // This credential has been revoked, but the expiry that it assigned to its
+                // predecessor must be retained.
                 return Disposition::Rewrite(Box::new(EventV1::CredentialExpiry {
                     id: old.clone(),
                     until_ns: *until_ns,
@@ -175,18 +182,21 @@ fn disposition<'a>(
     Disposition::keep_if(is_needed)
 }
 
-/// What later events have done with the cluster's bundles, in a scan from the newest event back.
+/// Tracks what later events did to the cluster's bundles while the history is scanned from newest
+/// to oldest.
 #[derive(Default)]
 struct LaterPolicies {
-    /// Bundles that were stored or removed.
+    /// Bundles that a later event stored or removed.
     replaced: BTreeSet<BundleDigest>,
     activated: BTreeSet<BundleDigest>,
-    /// Number of activations and changes of the canary.
+    /// Number of activations and canary changes seen so far.
     revisions: usize,
-    /// True once the active bundle is known at each of the newest [`POLICY_REVISIONS_KEPT`].
+    /// Whether the retained events already determine the active bundle at each of the newest
+    /// [`POLICY_REVISIONS_KEPT`] policy revisions.
     has_base: bool,
     has_shadow: bool,
-    /// The bundle that was last put in the shadow. Its activation has ended that.
+    /// The bundle that most recently became the shadow policy. An activation of this bundle must be
+    /// retained, because activating it turned off the shadow policy.
     last_shadow: Option<BundleDigest>,
 }
 
@@ -199,7 +209,8 @@ impl LaterPolicies {
         Self { last_shadow: last_shadow.flatten(), ..Self::default() }
     }
 
-    /// `None` for events about other things.
+    /// Returns the disposition of an event, or `None` if the event is not about the cluster's
+    /// bundles.
     fn disposition(&mut self, event: &EventV1, is_recent: bool) -> Option<Disposition> {
         Some(Disposition::keep_if(match event {
             EventV1::Policy { digest, .. } => match (self.needs_activation(digest), self.replaced.insert(*digest)) {
@@ -220,8 +231,9 @@ impl LaterPolicies {
         }))
     }
 
-    /// The newest activations explain decisions. The last one of a stored bundle says that it was
-    /// active, and whether it is the previous one.
+    /// Returns `true` if this activation must be retained. The newest activations are needed to
+    /// explain past decisions. The last activation of each stored bundle records that the bundle
+    /// was once active, and whether it is the rollback target.
     fn needs_activation(&mut self, digest: &BundleDigest) -> bool {
         self.revisions += 1;
         let is_new = !self.has_base;

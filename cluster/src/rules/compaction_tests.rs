@@ -1,4 +1,5 @@
-//! Tests compaction against a history that is never compacted, and the bounds of pages and rules.
+//! Compares compaction with a history that is never compacted, and tests the size limits of pages
+//! and of the control state.
 
 use proptest::prelude::*;
 
@@ -65,7 +66,7 @@ fn created_by(creator: String, mut change: ControlCommandV1) -> ControlCommandV1
     change
 }
 
-/// A change of one of few rules, so that changes often supersede each other.
+/// Generates a change to one of a small set of items, so that changes often supersede each other.
 fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1 {
     let of = if pick < 6 { "bank" } else { "shop" };
     let name = format!("n{}", pick % 3);
@@ -125,7 +126,7 @@ fn caught_up(mut view: ControlView, state: &ControlState) -> ControlView {
     view
 }
 
-/// The rules in force in a view, in a form that can be compared.
+/// Formats a view's current configuration as a string for comparison.
 fn rules(view: &ControlView, now_ns: u64) -> String {
     let tenants: Vec<_> = view.tenants().map(|tenant| &tenant.spec).collect();
     let limits: Vec<_> =
@@ -137,7 +138,7 @@ fn rules(view: &ControlView, now_ns: u64) -> String {
 
 proptest! {
     #[test]
-    fn every_node_reaches_the_rules_and_facts_of_the_whole_history_however_it_lags(
+    fn lagging_nodes_converge_to_the_state_of_the_uncompacted_history(
         steps in prop::collection::vec((0..15u8, 0..8u8, prop::option::weighted(0.2, 0..4u64), 0..10u8), 1..120),
         retained in prop::sample::select(vec![0u64, 6, 1_000]),
     ) {
@@ -173,7 +174,7 @@ proptest! {
 }
 
 #[test]
-fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_last_limit() {
+fn pages_stay_within_their_size_limit_and_a_new_node_loads_only_the_latest_limit() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     let names: Vec<String> = (0..LIMIT_NAMES_MAX).map(|at| format!("{at:a<NAME_BYTES_MAX$}")).collect();
@@ -194,7 +195,7 @@ fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_la
 }
 
 #[test]
-fn at_the_bound_of_all_rules_only_what_adds_none_is_accepted() {
+fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "one", 1)));
@@ -229,7 +230,7 @@ fn expired_credentials_do_not_pile_up() {
 }
 
 #[test]
-fn a_tenant_at_its_bound_of_limits_can_change_them_and_add_none() {
+fn a_tenant_with_the_maximum_number_of_limits_can_update_but_not_add_limits() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     let mut put = |id: usize, cap: u64| {

@@ -1,9 +1,10 @@
-//! Cache of objects that take milliseconds to create and are independent of any node's state:
-//! detectors and parsed policy bundles.
+//! A cache of detectors and parsed policy bundles. These objects take milliseconds to build and do
+//! not depend on any node's state.
 //!
-//! The same bundle is parsed when it is accepted, when its event is applied, and by every node in a
-//! process; a simulator starts many nodes. The cached objects never change, so nodes can share
-//! them. The cache also remembers the digests of validated bundles. It only affects speed.
+//! Without the cache, a bundle would be parsed when it is accepted, again when its event is
+//! applied, and once per node in the process (the simulator runs many nodes in one process). The
+//! cached objects are immutable, so nodes can share them. The cache also stores the digests of
+//! validated bundles. It affects only performance.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,47 +16,47 @@ use nethical_analysis::detect::Detectors;
 use nethical_env::block_in_place;
 use nethical_policy::{Bundle, PolicyError};
 
-/// Number of the latest bundles that are kept. Each takes about as much memory as its text, plus a
-/// cache of up to a megabyte.
+/// Maximum number of cached bundles. Each bundle takes about as much memory as its text, plus an
+/// internal cache of up to one megabyte.
 const BUNDLES_MAX: usize = 4;
 
-/// Number of the latest valid bundles whose digests are kept.
+/// Maximum number of cached digests of validated bundles.
 const VALID_MAX: usize = 64;
 
-/// The owner of a bundle, which decides what it may contain.
+/// The owner of a bundle, which determines what the bundle may contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     /// The cluster.
     Cluster,
-    /// A tenant. Its bundle is smaller and has no knowledge.
+    /// A tenant. Tenant bundles have a lower size limit and cannot extend the knowledge base.
     Tenant,
 }
 
 impl Owner {
-    /// The owner for a request that may name a tenant.
+    /// Returns `Tenant` if the request names a tenant, and `Cluster` otherwise.
     pub fn of(tenant: Option<&str>) -> Self {
         if tenant.is_some() { Self::Tenant } else { Self::Cluster }
     }
 }
 
-/// Detectors and parsed bundles.
+/// A cache of compiled detectors and parsed bundles.
 #[derive(Default)]
 pub struct Prepared {
     /// Compiled detectors.
     pub detectors: Detectors,
-    /// Parsed bundles, the latest one last.
+    /// Parsed bundles, oldest first.
     bundles: Mutex<VecDeque<Arc<Bundle>>>,
-    /// Digests of bundles that have passed validation, the latest one last.
+    /// Digests of bundles that have passed validation, oldest first.
     valid: Mutex<VecDeque<(Owner, [u8; 32])>>,
 }
 
 impl Prepared {
-    /// Uses existing detectors.
+    /// Creates an empty cache that uses already compiled detectors.
     pub fn with(detectors: Detectors) -> Self {
         Self { detectors, bundles: Mutex::default(), valid: Mutex::default() }
     }
 
-    /// True if the bundle with this digest has recently passed validation.
+    /// Returns `true` if the bundle with this digest recently passed validation for this owner.
     pub(super) fn is_valid(&self, owner: Owner, digest: [u8; 32]) -> bool {
         self.valid.lock().contains(&(owner, digest))
     }
@@ -69,17 +70,17 @@ impl Prepared {
         }
     }
 
-    /// Compiles a validated or committed bundle, or returns the cached one with the same text.
+    /// Compiles a validated or committed bundle, or returns the cached bundle with the same text.
     ///
     /// # Errors
-    /// Fails like [`Bundle::compile`]. Errors are not cached.
+    /// Returns the errors of [`Bundle::compile`]. Errors are not cached.
     pub(super) fn bundle(&self, text: &str) -> Result<Arc<Bundle>, PolicyError> {
         let digest: [u8; 32] = Sha256::digest(text.as_bytes()).into();
         if let Some(held) = self.bundles.lock().iter().find(|held| held.digest() == digest) {
             return Ok(held.clone());
         }
-        // Parses without the lock, because it takes long. Two callers with the same text get equal
-        // results.
+        // Parsing is slow, so it runs without the lock. Two callers may parse the same text
+        // concurrently, but they get equal results.
         let bundle = Arc::new(block_in_place(|| Bundle::compile(text))?);
         let mut bundles = self.bundles.lock();
         bundles.push_back(bundle.clone());
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_texts_have_one_bundle_and_only_the_latest_are_held() {
+    fn identical_texts_share_a_bundle_and_old_bundles_are_evicted() {
         let prepared = Prepared::default();
         let text = |number: usize| format!("@id(\"rule-{number}\")\npermit (principal, action, resource);");
         let first = prepared.bundle(&text(0)).expect("it parses");
@@ -105,7 +106,7 @@ mod tests {
             assert_ne!(prepared.bundle(&text(number)).expect("it parses").digest(), first.digest());
         }
         let again = prepared.bundle(&text(0)).expect("it parses");
-        assert!(!Arc::ptr_eq(&first, &again), "it gave way to later ones");
+        assert!(!Arc::ptr_eq(&first, &again), "it was evicted by newer bundles");
         assert_eq!(first.digest(), again.digest());
     }
 }

@@ -1,14 +1,15 @@
-//! Tracks when this node last reached the control group, confirmed by a quorum (ARCHITECTURE 2). A
-//! leader without contact for the length of the revocation bound refuses decisions. A hold
-//! can therefore be acknowledged although a leader is silent.
+//! Tracks when this node last received a quorum-confirmed response from the control group.
 //!
-//! Contact counts only once everything that the control group had at that time is known here.
-//! Otherwise a node that returns could admit a caller whose credential was revoked meanwhile.
+//! A partition leader refuses to decide actions once it has had no contact for longer than the
+//! revocation bound. A hold can therefore be acknowledged even if a leader is unreachable.
 //!
-//! Contact counts for a group only under two conditions. The request must have named the group as
-//! led by this node. The group must have applied everything that the control group had at that
-//! time. Otherwise a new or returning leader could decide by rules that an order acknowledged
-//! meanwhile has changed.
+//! A contact is valid for the node only after the node has applied the revision that the control
+//! group reported in its response. Otherwise, a node that reconnects could accept a credential that
+//! was revoked while the node was disconnected.
+//!
+//! A contact is valid for a Raft group only if the request listed the group as led by this node,
+//! and the group has applied the reported revision. Otherwise, a new or reconnecting leader could
+//! decide actions with outdated configuration after a change had been acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,36 +22,41 @@ use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::limits::REVOCATION_BOUND_MS;
 use nethical_protocol::{probe, sometimes};
 
-/// Maximum number of answers that a group may still have to catch up with.
+/// Maximum number of tracked responses whose revisions a group has not applied yet.
 const ANSWERS_MAX: usize = 64;
-/// A revocation waits this long for a silent node. With an election before, that is under 10 s.
+/// How long a node keeps accepting callers without contact, and therefore how long a credential
+/// revocation waits for an unreachable node. Even with a preceding election, the total is under 10
+/// s.
 const ADMISSION_MAX: Duration = Duration::from_millis(6_500);
 
-/// Last contact to the control group, for this node and for each group that it leads.
+/// The last contact with the control group, tracked for this node and for each Raft group that it
+/// leads.
 #[derive(Default)]
 pub struct ControlContact {
     /// Time of the last contact.
     last: Mutex<Option<Duration>>,
     node: Mutex<Answers>,
     groups: Mutex<BTreeMap<GroupId, Answers>>,
-    /// Notified when this node begins to lead a group, so that contact is made at once.
+    /// Notified when this node becomes the leader of a group, so that it contacts the control group
+    /// immediately.
     pub wanted: Notify,
 }
 
-/// Answers of the control group for this node, or for one group.
+/// The control group's recent responses, tracked for this node or for one Raft group.
 #[derive(Default)]
 struct Answers {
-    /// Time of each request and the revision in its answer, in order of time. Revisions never
-    /// decrease.
+    /// For each response whose revision is not applied yet, the time at which the request was sent
+    /// and the reported revision. Entries are ordered by time, and revisions never decrease.
     ahead: VecDeque<(Duration, ControlRevision)>,
-    /// Time of the latest request whose answer the node or group has caught up with.
+    /// Send time of the latest request whose reported revision the node or group has applied.
     caught_up: Option<Duration>,
 }
 
 impl Answers {
     fn add(&mut self, sent: Duration, revision: ControlRevision) {
         let known = self.ahead.back().map_or(revision, |(_, known)| *known);
-        // Of two answers with the same revision, the later one is more useful.
+        // If two responses report the same revision, keep the later response, which proves more
+        // recent contact.
         if (known >= revision && !self.ahead.is_empty()) || self.ahead.len() >= ANSWERS_MAX {
             self.ahead.pop_back();
         }
@@ -66,8 +72,9 @@ impl Answers {
 }
 
 impl ControlContact {
-    /// Records a confirmed answer. The request was *sent* at this monotonic time and named the
-    /// groups that this node leads. `revision` is the control group's revision in the answer.
+    /// Records a quorum-confirmed response. `sent` is the monotonic time at which the request was
+    /// *sent*, and `groups` are the groups that the request listed as led by this node. `revision`
+    /// is the control revision that the response reported.
     pub fn confirmed(&self, sent: Duration, revision: ControlRevision, groups: impl Iterator<Item = GroupId>) {
         let mut last = self.last.lock();
         *last = (*last).max(Some(sent));
@@ -77,18 +84,18 @@ impl ControlContact {
         groups.for_each(|group| held.entry(group).or_default().add(sent, revision));
     }
 
-    /// Time since this node last reached the control group. `None` if it never has.
+    /// Returns the time since this node last reached the control group, or `None` if it never has.
     pub fn silent_for(&self, now: Duration) -> Option<Duration> {
         self.last.lock().map(|sent| now.saturating_sub(sent))
     }
 
-    /// Fails if this node was not up to date within the revocation bound. `known` is the control
-    /// revision that it knows.
+    /// Fails if this node has not been up to date at any time within the revocation bound. `known`
+    /// is the control revision that the node has applied.
     pub fn check(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
         within(revocation_bound(), self.up_to_date_at(known), now)
     }
 
-    /// Fails like [`ControlContact::check`], but after the shorter [`admission_bound`].
+    /// Like [`ControlContact::check`], but uses the shorter [`admission_bound`].
     pub fn check_admission(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
         within(admission_bound(), self.up_to_date_at(known), now)
     }
@@ -102,8 +109,8 @@ impl ControlContact {
         node.caught_up
     }
 
-    /// Fails if a group led by this node was not up to date within the revocation bound. `applied`
-    /// is the control revision that the group has applied.
+    /// Fails if a group that this node leads has not been up to date at any time within the
+    /// revocation bound. `applied` is the control revision that the group has applied.
     pub fn check_group(&self, group: GroupId, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
         if probe::planted("contact-of-the-node-counts") {
             return within(revocation_bound(), *self.last.lock(), now);
@@ -115,12 +122,14 @@ impl ControlContact {
     }
 }
 
-/// Maximum time for which a leader may decide after its last valid contact.
+/// Returns how long a leader may keep deciding actions after its last valid contact with the
+/// control group.
 pub fn revocation_bound() -> Duration {
     Duration::from_millis(probe::knob("control.revocation-ms", REVOCATION_BOUND_MS))
 }
 
-/// Maximum time for which a node may admit callers after its last valid contact.
+/// Returns how long a node may keep accepting callers after its last valid contact with the control
+/// group.
 pub fn admission_bound() -> Duration {
     revocation_bound().min(ADMISSION_MAX)
 }
@@ -131,9 +140,9 @@ fn within(bound: Duration, contact: Option<Duration>, now: Duration) -> Result<(
         Some(sent) if now.saturating_sub(sent) < bound => Ok(()),
         Some(_) => {
             sometimes!(true, "a node had not reached the control group for too long");
-            Err(stale("the control group has not been reached for too long").retry_after_ms(1_000))
+            Err(stale("this node has lost contact with the control group").retry_after_ms(1_000))
         }
-        None => Err(stale("the control group has not been reached yet").retry_after_ms(200)),
+        None => Err(stale("this node has not yet synchronized with the control group").retry_after_ms(200)),
     }
 }
 
@@ -148,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn contact_of_the_node_is_none_of_a_group_that_it_did_not_speak_for() {
+    fn a_contact_is_valid_only_for_the_groups_listed_in_the_request() {
         let contact = ControlContact::default();
         assert_eq!(contact.silent_for(at(1)), None);
         contact.confirmed(at(1), ControlRevision(5), std::iter::empty());
@@ -162,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_out_of_touch_stops_admitting_callers_before_it_stops_deciding() {
+    fn a_disconnected_node_stops_accepting_callers_before_it_stops_deciding() {
         let contact = ControlContact::default();
         let known = ControlRevision(5);
         contact.confirmed(at(1), known, std::iter::empty());
@@ -171,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_lags_lives_on_the_last_answer_that_it_has_caught_up_with() {
+    fn a_lagging_group_relies_on_the_last_response_whose_revision_it_has_applied() {
         let contact = ControlContact::default();
         contact.confirmed(at(1), ControlRevision(5), std::iter::once(GROUP));
         for (sent, revision) in [(2, 6), (3, 6), (4, 7)] {

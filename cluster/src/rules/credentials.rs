@@ -1,7 +1,7 @@
-//! Credentials of the cluster: the ones in force, and the rules for creating and revoking them.
+//! The cluster's credentials, and the validation of their creation and revocation.
 //!
-//! The control group and every node's view build this state from the same events. A listener asks
-//! its node's view, so nothing is fetched while a caller waits.
+//! The control group and every node's view build this state from the same events. Listeners
+//! authenticate callers against the local view, so a request never waits for a remote lookup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,18 +19,20 @@ pub mod cascade;
 pub mod issuers;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// Number of recent revocations whose cascades are remembered, for their answers and repeats.
+/// Number of recent cascading revocations whose results are retained, so that the response to the
+/// original or a repeated request can list the revoked credentials.
 const CASCADES_MAX: usize = 64;
-/// Number of credentials of a tenant, with the expired ones that a cascade passes through.
+/// Maximum number of stored credentials per tenant. This includes expired credentials that are
+/// retained so that a cascading revocation can reach their descendants.
 const CREDENTIALS_KEPT_MAX: usize = 2 * CREDENTIALS_PER_TENANT_MAX;
 
-/// Credentials that were created and not revoked. Some may have ended since.
+/// All credentials that have not been revoked, including expired credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     held: BTreeMap<String, Credential>,
-    /// Ids by name in a client certificate.
+    /// Maps each client certificate name to its credential id.
     certificates: BTreeMap<String, String>,
-    /// Credentials that recent revocations took along, by cause, the newest last.
+    /// The credentials that recent revocations cascaded to, grouped by cause, oldest first.
     cascades: VecDeque<(String, Vec<Credential>)>,
 }
 
@@ -41,7 +43,7 @@ impl Credentials {
         credentials
     }
 
-    /// Applies one more event.
+    /// Applies an event to the set of credentials. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         match event {
             EventV1::Credential { credential, replaces } => {
@@ -56,7 +58,7 @@ impl Credentials {
                 self.held.insert(credential.id.clone(), credential.clone());
             }
             EventV1::CredentialRevoked { id, cause } => self.remove(id, cause.as_deref()),
-            // An issuer of this name may have been removed before.
+            // Discard the cascade recorded for any earlier issuer with the same name.
             EventV1::IssuerRemoved { name } => {
                 let prefix = cascade::issuer_prefix(name);
                 self.cascades.retain(|(cause, _)| *cause != prefix);
@@ -70,8 +72,8 @@ impl Credentials {
         }
     }
 
-    /// Removes a credential. Its parent adopts its children, so that they stay below every other
-    /// ancestor.
+    /// Removes a credential. Its children are reassigned to its parent, so that revoking any
+    /// remaining ancestor still revokes them.
     fn remove(&mut self, id: &str, cause: Option<&str>) {
         let Some(removed) = self.held.remove(id) else { return };
         self.certificates.retain(|_, held| held.as_str() != id);
@@ -88,19 +90,20 @@ impl Credentials {
         }
     }
 
-    /// Credentials that a recent revocation took along.
+    /// Returns the credentials that the recent revocation of `cause` cascaded to.
     pub fn revoked_with(&self, cause: &str) -> &[Credential] {
         let found = self.cascades.iter().find(|(known, _)| known.as_str() == cause);
         found.map(|(_, taken)| taken.as_slice()).unwrap_or_default()
     }
 
-    /// The credential that a caller proves to have. It may have ended.
+    /// Returns the credential that matches the presented API key or certificate. The credential may
+    /// have expired, so the caller must check its validity.
     pub fn proven(&self, proof: &Proof) -> Option<&Credential> {
         match proof {
             Proof::Key(key) => {
                 let (id, _) = key.strip_prefix(KEY_PREFIX)?.split_once('_')?;
-                // The digests of two keys say nothing about the keys, so a plain comparison is
-                // safe.
+                // This compares digests, which reveal nothing about the keys, so the comparison
+                // does not need to be constant-time.
                 self.held.get(id).filter(|held| held.mark == mark_of(key))
             }
             Proof::Certificate(names) => {
@@ -110,19 +113,20 @@ impl Credentials {
         }
     }
 
-    /// The credential with this id.
+    /// Returns the credential with this id.
     pub fn get(&self, id: &str) -> Option<&Credential> {
         self.held.get(id)
     }
 
-    /// All credentials, ordered by id.
+    /// Returns all credentials, sorted by id.
     pub fn all(&self) -> impl Iterator<Item = &Credential> {
         self.held.values()
     }
 }
 
-/// Writes into the event of each credential the parent that it has after all these events. An
-/// adoption follows from the event of the former parent, which compaction drops.
+/// Updates each credential's creation event with the parent that the credential has after all
+/// `events`. A change of parent is otherwise derived from the former parent's events, which
+/// compaction drops.
 pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
     let mut current = Credentials::default();
     events.iter().for_each(|revised| current.fold(&revised.event));
@@ -135,19 +139,20 @@ pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
     }
 }
 
-/// Returns how a key is recognised.
+/// Returns the SHA-256 digest by which an API key is recognized.
 pub fn mark_of(key: &str) -> CredentialMatch {
     CredentialMatch::Key(Sha256::digest(key.as_bytes()).into())
 }
 
-/// Returns the caller that a credential stands for.
+/// Returns the caller identity that a credential authenticates.
 pub fn caller_of(credential: &Credential) -> Caller {
     let Credential { id, name, role, tenant, agents, groups, .. } = credential.clone();
     let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
     Caller { credential: id, name, role, tenant, agents, groups, token: None, minted_at: credential.lineage.minted_at }
 }
 
-/// Event for a new credential. `None` if it exists already, as after a repeated request.
+/// Returns the event that creates a credential, or `None` if it already exists, for example because
+/// the request was retried.
 pub(super) fn put(
     state: &ControlState,
     asked: &Credential,
@@ -163,13 +168,13 @@ pub(super) fn put(
     check_creator(state, &asked.by)?;
     let of_tenant = held.all().filter(|other| other.tenant == asked.tenant && other.is_valid(now_ns));
     if of_tenant.count() >= CREDENTIALS_PER_TENANT_MAX {
-        return Err(invalid(format!("{CREDENTIALS_PER_TENANT_MAX} credentials are in force; revoke one first")));
+        return Err(invalid(format!("at most {CREDENTIALS_PER_TENANT_MAX} credentials can be active; revoke one")));
     }
     if let CredentialMatch::Certificate(name) = &asked.mark
         && let Some(other) = held.proven(&Proof::Certificate(vec![name.clone()]))
         && other.is_valid(now_ns)
     {
-        return Err(invalid(format!("certificate {name:?} is credential {} already", other.id)));
+        return Err(invalid(format!("certificate {name:?} is already registered as credential {}", other.id)));
     }
     let replaces = replaces.map(|(old, overlap_s)| ends(&held, old, *overlap_s, now_ns)).transpose()?;
     let until_ns = if ttl_s == 0 { 0 } else { now_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS)) };
@@ -181,22 +186,24 @@ pub(super) fn put(
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
-/// Returns the revision at which a tenant chose the name of a new key, or 0 if none did.
+/// Returns the revision at which a tenant chose the name of a new API key, or 0 if the name was not
+/// chosen by a tenant.
 fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
     let by_tenant = match held.get(&asked.by) {
-        // Whoever rotates their own key stays the same person.
+        // A caller who rotates their own key keeps the same identity.
         Some(creator) if old == Some(creator.id.as_str()) => return creator.lineage.minted_at,
         Some(creator) => !creator.tenant.is_empty(),
-        // The id of a token does not say whether its bearer is bound to the tenant.
+        // A token's id does not show whether its bearer is restricted to the tenant, so assume that
+        // it is.
         None => asked.by.contains(':') && !asked.tenant.is_empty(),
     };
-    // A rotation keeps the name, and with it who chose the name.
+    // A rotation keeps the key's name, so it also keeps the record of who chose that name.
     let inherited = old.and_then(|old| held.get(old)).map_or(ControlRevision(0), |old| old.lineage.minted_at);
     if by_tenant { revision } else { inherited }
 }
 
-/// Refuses a request that was admitted before its sender was revoked. The new credential would
-/// escape that revocation.
+/// Fails if the creating credential was revoked after the request was authenticated. The new
+/// credential would otherwise escape the cascading revocation.
 fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     let is_revoked = match by.split_once(':') {
         Some((issuer, _)) => issuers::Issuers::of(state).get(issuer).is_none(),
@@ -205,8 +212,8 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
-/// Revocations that make space for a new credential. Expired credentials stay until their tenant is
-/// at its bound.
+/// Returns the revocation events that make room for a new credential. Expired credentials are
+/// evicted only once their tenant has reached its maximum number of credentials.
 pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> {
     let held = Credentials::of(state);
     if held.all().filter(|other| other.tenant == new.tenant).count() < CREDENTIALS_PER_TENANT_MAX {
@@ -216,8 +223,8 @@ pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> 
     first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
 }
 
-/// Returns the credential of the new one's tenant that expired first, among those that no cascade
-/// passes through: it has no children, and is not in the middle of a chain of rotations.
+/// Returns the longest-expired credential of `new`'s tenant that no cascading revocation depends
+/// on. Such a credential has no children and is not in the middle of a chain of key rotations.
 fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
     let mut parents = BTreeSet::new();
     let mut replaced = BTreeSet::new();
@@ -233,7 +240,8 @@ fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option
     expired.filter(|other| !is_needed(other)).min_by_key(|other| other.until_ns)
 }
 
-/// Refuses a new credential if its tenant keeps too many expired ones that cannot be evicted.
+/// Fails if the tenant of the new credential has too many expired credentials that cannot be
+/// evicted.
 fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<(), Problem> {
     let own: Vec<&Credential> = held.all().filter(|other| other.tenant == new.tenant).collect();
     if own.len() < CREDENTIALS_KEPT_MAX || evictable(held, new, now_ns).is_some() {
@@ -241,31 +249,34 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
     }
     let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
     let id = first.map_or("", |first| first.id.as_str());
-    let next = format!("with an unrelated credential, revoke an expired one such as {id} and keep its children");
-    Err(invalid(format!("{CREDENTIALS_KEPT_MAX} credentials are in force or have descendants; {next}")))
+    let next = format!("use an unrelated credential to revoke an expired one, such as {id}, keeping its children");
+    Err(invalid(format!("too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have descendants; {next}")))
 }
 
-/// Time at which a replaced credential ends.
+/// Returns the id and the new expiry time of a credential that is being rotated. A rotation never
+/// extends the credential's lifetime.
 fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(String, u64), Problem> {
     let found = held.get(old).ok_or_else(|| none(old))?;
     if overlap_s > KEY_OVERLAP_S_MAX {
-        return Err(invalid(format!("an old key stays for at most {KEY_OVERLAP_S_MAX} s, not {overlap_s}")));
+        return Err(invalid(format!("the key overlap can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s")));
     }
     let until_ns = now_ns.saturating_add(overlap_s.saturating_mul(SECOND_NS)).max(1);
     let sooner = if found.until_ns == 0 { until_ns } else { found.until_ns.min(until_ns) };
     Ok((old.to_owned(), sooner))
 }
 
-/// Checks the fields of a new credential. Without the `known` tenants, its tenant is not looked up.
+/// Validates the fields of a new credential. The tenant's existence is checked only if `known` is
+/// given.
 pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credential) -> Result<(), Problem> {
     check_name("the credential's name", &asked.name)?;
-    // An issuer may be declared later.
+    // Every name that contains `:` is reserved, because an issuer with that prefix could be
+    // registered later.
     if asked.name == "admin-token" || asked.name.contains(':') {
-        return Err(invalid(format!("{:?}: admin-token and names with `:` are for callers with tokens", asked.name)));
+        return Err(invalid(format!("{:?}: admin-token and names with `:` are reserved for tokens", asked.name)));
     }
     check_rights(known, asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
-        return Err(invalid(format!("a credential names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
+        return Err(invalid(format!("a credential can list at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
     check_groups(Some(asked.role), &asked.groups)?;
     if let CredentialMatch::Certificate(name) = &asked.mark {
@@ -274,19 +285,20 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
     asked.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))
 }
 
-/// Refuses too many groups of approvers, odd names, and groups for a role that answers no approvals.
+/// Validates a list of approver groups. Fails if there are too many groups, if a name is invalid,
+/// or if `role` is not permitted to approve actions.
 pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), Problem> {
     if let Some(role) = role.filter(|role| !role.may(Permission::Approve) && !groups.is_empty()) {
-        return Err(invalid(format!("role {} answers no approvals, so its groups would mean nothing", role.as_str())));
+        return Err(invalid(format!("role {} cannot approve actions, so it cannot have groups", role.as_str())));
     }
     if groups.len() > nethical_protocol::limits::GROUPS_MAX {
-        return Err(invalid(format!("at most {} groups can be named", nethical_protocol::limits::GROUPS_MAX)));
+        return Err(invalid(format!("at most {} groups are allowed", nethical_protocol::limits::GROUPS_MAX)));
     }
     groups.iter().try_for_each(|group| check_name("a group's name", group))
 }
 
-/// Refuses a role for callers that cannot have it. An empty tenant stands for all. Without the
-/// `known` tenants, the tenant is not looked up.
+/// Checks that a role is compatible with the given tenant and agents. An empty tenant means all
+/// tenants. The tenant's existence is checked only if `known` is given.
 fn check_rights(
     known: Option<&BTreeMap<&str, Placement>>,
     role: Role,
@@ -295,25 +307,25 @@ fn check_rights(
 ) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
-        _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!("no credential has the role {word}"))),
-        "" if role.needs_tenant() => Err(invalid(format!("a credential of role {word} needs a tenant"))),
+        _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!("the role {word} cannot be assigned"))),
+        "" if role.needs_tenant() => Err(invalid(format!("a credential with role {word} needs a tenant"))),
         tenant if role == Role::ClusterAdmin && !tenant.is_empty() => {
-            Err(invalid(format!("a cluster_admin is of all tenants, not of {tenant:?}; use tenant_admin")))
+            Err(invalid(format!("a cluster_admin cannot be restricted to tenant {tenant:?}; use tenant_admin")))
         }
         tenant if !tenant.is_empty() && known.is_some_and(|known| !known.contains_key(tenant)) => {
             Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))
         }
         _ if role == Role::Agent && agents.is_empty() => {
-            Err(invalid("a credential of role agent needs the agent's name"))
+            Err(invalid("a credential with role agent needs the agent's name"))
         }
         _ if !role.may(Permission::Decide) && !agents.is_empty() => {
-            Err(invalid(format!("role {word} concerns all agents; only an agent or a gateway is bound to some")))
+            Err(invalid(format!("role {word} cannot be restricted to specific agents; only agent and gateway can")))
         }
         _ => Ok(()),
     }
 }
 
-/// Event for a revocation.
+/// Returns the event that revokes a credential, or `None` if it is already revoked.
 pub(super) fn revoke(state: &ControlState, id: &str) -> Result<Option<EventV1>, Problem> {
     if Credentials::of(state).get(id).is_some() {
         return Ok(Some(EventV1::CredentialRevoked { id: id.to_owned(), cause: None }));
@@ -328,7 +340,7 @@ fn was_revoked(state: &ControlState, id: &str) -> bool {
 
 fn none(id: &str) -> Problem {
     let shown: String = id.chars().take(NAME_BYTES_MAX.min(40)).collect();
-    Problem::new(Code::NotFound, format!("there is no credential {shown:?}; `nethical key list` shows them"))
+    Problem::new(Code::NotFound, format!("there is no credential {shown:?}; see `nethical key list`"))
 }
 
 #[cfg(test)]

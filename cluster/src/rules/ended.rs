@@ -1,9 +1,10 @@
-//! Tenants that have ended, and the state of their erasures.
+//! Deleted tenants and the progress of their erasure.
 //!
-//! A tenant ends in two steps. First nothing is decided for it any more, and nobody can read its
-//! records. Then the control group's leader finds all agents that have records
-//! ([`crate::tenants::deletion`]) and has their keys destroyed, like those of a single erased
-//! agent. A name that has ended is never given again, because old records and proofs have it.
+//! A tenant is deleted in two steps. First, the cluster stops deciding its actions and makes its
+//! records inaccessible. Then the control group's leader finds all of the tenant's agents that have
+//! records (see [`crate::tenants::deletion`]) and requests the destruction of their keys, as in the
+//! erasure of a single agent. A deleted tenant's name can never be reused, because old records and
+//! proofs refer to it.
 
 use std::collections::BTreeMap;
 
@@ -11,46 +12,49 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 
 use super::{ControlState, EventV1, RevisedEventV1};
 
-/// The end of a tenant.
+/// The deletion of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantDeletedV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its keyed id. Its key will be forgotten.
+    /// Keyed id of the tenant. It is stored here because the key needed to compute it will be
+    /// destroyed.
     pub id: KeyedId,
-    /// Reason, as given.
+    /// The reason supplied in the request.
     pub reason: String,
-    /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+    /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's wall
+    /// clock.
     pub at_ns: u64,
-    /// Names of the homes in which it may have records. The control group fills them in.
+    /// Names of the homes that may store the tenant's records. The control group sets this field.
     pub homes: Vec<String>,
 }
 
-/// Agents of an ended tenant whose keys are to be destroyed.
+/// A batch of a deleted tenant's agents whose encryption keys must be destroyed.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantErasedV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its keyed id.
+    /// Keyed id of the tenant.
     pub id: KeyedId,
     /// Keyed ids of the agents.
     pub agents: Vec<KeyedId>,
-    /// True if all agents with records are known now.
+    /// Whether this is the last batch, which means that all agents with records have been found.
     pub is_last: bool,
 }
 
-/// State of a tenant that has ended.
+/// The state of a deleted tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedTenant {
-    /// Revision that ended it.
+    /// Revision that deleted the tenant.
     pub revision: ControlRevision,
-    /// The end.
+    /// The deletion event.
     pub event: TenantDeletedV1,
-    /// Revision with the last of its agents. `None` while more may be found.
+    /// Revision that recorded the last batch of the tenant's agents, or `None` while more agents
+    /// may still be found.
     pub last: Option<ControlRevision>,
 }
 
-/// Tenants that have ended, by name.
+/// The deleted tenants, keyed by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeletedTenants(BTreeMap<String, DeletedTenant>);
 
@@ -61,7 +65,7 @@ impl DeletedTenants {
         ended
     }
 
-    /// Applies one more event.
+    /// Applies an event to the set of deleted tenants. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         let revision = event.revision;
         match &event.event {
@@ -78,12 +82,12 @@ impl DeletedTenants {
         }
     }
 
-    /// The end of the tenant with this name.
+    /// Returns the deleted tenant with this name.
     pub fn get(&self, tenant: &str) -> Option<&DeletedTenant> {
         self.0.get(tenant)
     }
 
-    /// All ends in order of name.
+    /// Returns all deleted tenants, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = &DeletedTenant> {
         self.0.values()
     }

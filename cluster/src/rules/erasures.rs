@@ -1,8 +1,10 @@
-//! Erasures in the control group. One is *open* until the leader has seen that every partition of its
-//! tenant has completed it, and has closed it ([`crate::erasure::close`]).
+//! Tracks erasures in the control group. An erasure is *open* until the leader has confirmed that
+//! every partition of the tenant has completed it, and has closed it (see
+//! [`crate::erasure::close`]).
 //!
-//! Only open erasures are bounded, and compaction drops the closed ones. They enforce nothing: the
-//! keys are destroyed, and each partition's own state says which.
+//! Only the number of open erasures is limited, and compaction drops closed erasures. They are no
+//! longer needed for enforcement, because the keys are destroyed and each partition records which
+//! keys those were.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +14,10 @@ use nethical_protocol::limits::ERASURES_OPEN_MAX;
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, invalid, legal_holds, tenants};
 
-/// Open erasures, by the revision that ordered them.
+/// The open erasures, keyed by the revision that requested them.
 pub type OpenErasures = BTreeMap<ControlRevision, ErasureV1>;
 
-/// Applies an event. Ignores events about other things.
+/// Applies an event to the open erasures. Unrelated events are ignored.
 pub(super) fn fold(open: &mut OpenErasures, event: &RevisedEventV1) {
     match &event.event {
         EventV1::SubjectErased(erasure) => drop(open.insert(event.revision, erasure.clone())),
@@ -24,12 +26,13 @@ pub(super) fn fold(open: &mut OpenErasures, event: &RevisedEventV1) {
     }
 }
 
-/// Every erasure gets its own event, because it also covers everything recorded since the last one.
+/// Returns the event that opens an erasure. A repeated erasure of the same subject gets a new
+/// event, because it also covers the records written since the previous erasure.
 pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &erasure.reason)?;
     if state.erasures_open >= ERASURES_OPEN_MAX as u64 {
-        let next = "bring back the nodes that they await";
-        return Err(invalid(format!("{ERASURES_OPEN_MAX} erasures are not complete yet; {next}")));
+        let next = "restore the unavailable nodes that they are waiting for";
+        return Err(invalid(format!("too many erasures are in progress ({ERASURES_OPEN_MAX}); {next}")));
     }
     legal_holds::check_erasure(state, erasure)?;
     match tenants(state).contains_key(erasure.tenant.as_str()) {
@@ -38,7 +41,7 @@ pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<E
     }
 }
 
-/// Event that closes those of these erasures that are open. `None` if none is.
+/// Returns the event that closes the open erasures among `ids`, or `None` if none of them is open.
 pub(super) fn close(state: &ControlState, ids: &[ControlRevision]) -> Option<EventV1> {
     let mut open = OpenErasures::new();
     state.events().iter().for_each(|event| fold(&mut open, event));
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_bound_each_closed_erasure_makes_space_for_one() {
+    fn at_the_maximum_closing_an_erasure_makes_room_for_one_more() {
         let mut state = with_tenant();
         state.erasures_open = ERASURES_OPEN_MAX as u64 - 1;
         let last = erase(&mut state).expect("there is capacity");

@@ -1,4 +1,5 @@
-//! Limits and holds as partitions know them: keyed ids and numbers in place of names.
+//! Converts limits and holds to the control updates that partitions apply, which contain keyed ids
+//! and numbers instead of names.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,11 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 
 use super::tools;
 
-/// A tenant's keyed id, with the keys for its names.
+/// A tenant's keyed id, and the keys that derive keyed ids from names within the tenant.
 pub(super) type KeyedTenant<'a> = (KeyedId, &'a TenantKeys);
 
-/// Fact of a limit. A limit for all tenants has no tenant, and names nothing.
+/// Returns the control update for a limit. For a limit on all tenants, `tenant` is `None` and the
+/// update contains no keyed ids.
 pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<KeyedTenant<'_>>) -> LimitFact {
     let named = |purpose: &str, name: &String| tenant.map_or(KeyedId::NONE, |(_, keys)| keys.keyed_id(purpose, name));
     let except: BTreeSet<KeyedId> = spec.except.iter().map(|agent| named("agent", agent)).collect();
@@ -35,8 +37,9 @@ pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<K
     }
 }
 
-/// Fact of a hold on more than one agent. `tenant` is that of its scope. `None` if the scope
-/// is one agent, or names a tenant that does not exist.
+/// Returns the control update for a hold on more than one agent. `tenant` is the tenant in the
+/// hold's scope. Returns `None` if the scope is a single agent or names a tenant that does not
+/// exist.
 pub(super) fn hold_fact(
     id: ControlRevision,
     spec: &HoldSpec,

@@ -1,8 +1,9 @@
-//! Checks the homes of a tenant and of its agents. An agent's home never changes, because its
-//! holds and counters are there.
+//! Validates the home of a tenant and the home assignment rules for its agents. An agent's home
+//! never changes, because its holds and counters are stored there.
 //!
-//! Rules that are added to an existing tenant are therefore *pending* at first. They are settled
-//! once the partitions have said whether they know such an agent ([`crate::agents::homes`]).
+//! Rules that are added to an existing tenant are therefore *pending* at first. They are activated
+//! or discarded once the partitions have reported whether they would move an existing agent (see
+//! [`crate::agents::homes`]).
 
 use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -13,26 +14,26 @@ use nethical_protocol::wildcard;
 
 use super::{ControlState, EventV1, RevisedEventV1, check_name, check_tenant, invalid, last_tenant_event, tenants};
 
-/// Maximum number of a tenant's rules for the homes of its agents. Each costs a comparison for
-/// every action.
+/// Maximum number of home assignment rules per tenant. Each rule costs one comparison per action.
 const AGENT_HOMES_MAX: usize = 64;
 
-/// Result of the check of a tenant's pending rules.
+/// The result of checking a tenant's pending home assignment rules against its existing agents.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HomeRulesResultV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Revision whose rules and partitions were checked.
+    /// The control revision whose rules and partitions the check was based on.
     pub checked: ControlRevision,
-    /// True to put the rules in force, false to drop them.
+    /// `true` to activate the pending rules, or `false` to discard them.
     pub is_accepted: bool,
 }
 
-/// Gives a new tenant the home near the node that `asked`, unless it names one, and that home's
-/// privacy mode. The control group's leader does this before it proposes the tenant.
+/// Fills in a new tenant's default home and privacy mode. Unless the request specifies them, the
+/// tenant gets the home near `asked`, the node that received the request, and that home's privacy
+/// mode. The control group's leader calls this before it proposes the tenant.
 ///
 /// # Errors
-/// A home does not exist, or has no partition yet.
+/// Fails if a home does not exist or has no partition yet.
 pub fn complete(
     spec: &mut TenantSpec,
     state: &ControlState,
@@ -40,7 +41,7 @@ pub fn complete(
     asked: NodeId,
 ) -> Result<(), Problem> {
     if !tenants(state).contains_key(spec.tenant.as_str()) {
-        let near = || topology.default_home(asked).ok_or_else(|| "this node's region has no home: name one".to_owned());
+        let near = || topology.default_home(asked).ok_or_else(|| "this node's region has no home; name one".to_owned());
         let home = spec.home.as_deref().map_or_else(near, |name| topology.expect_home(name)).map_err(invalid)?;
         spec.home = Some(home.spec.name.clone());
         let privacy_mode = Some(home.spec.privacy_mode).filter(|mode| *mode != PrivacyMode::default());
@@ -54,17 +55,19 @@ pub fn complete(
     Ok(())
 }
 
-/// Checks the homes in a tenant's settings against the `old` ones, which all stay. New rules are in
-/// force at once for a new tenant, and pending for any other.
+/// Merges the home settings in `spec` with the tenant's `old` settings. Existing rules are always
+/// kept. New rules take effect immediately for a new tenant, and become pending for an existing
+/// tenant.
 ///
 /// # Errors
-/// `invalid-change`; `not-ready` if other rules are pending.
+/// Returns `invalid-change` if the settings are invalid or would change an assigned home, and
+/// `not-ready` if different rules are already pending.
 pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
     let in_force = old.and_then(|old| old.agent_homes.as_deref()).unwrap_or_default();
     let mut rules = in_force.to_vec();
     spec.agent_homes.iter().flatten().try_for_each(|rule| insert(&mut rules, rule))?;
     if !rules.is_empty() && spec.placement == Placement::Single {
-        return Err(invalid("all agents of a tenant with the placement `single` have the same home"));
+        return Err(invalid("a tenant with the placement `single` cannot have home assignment rules"));
     }
     let changed = Some(rules).filter(|rules| rules != in_force);
     let Some(old) = old else {
@@ -74,13 +77,13 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     };
     if spec.home.is_some() && spec.home != old.home {
         return Err(invalid(format!(
-            "tenant {} is at home in {}, which never changes",
+            "tenant {} already has the home {}, which cannot be changed",
             spec.tenant,
             old.default_home_name()
         )));
     }
     if changed.is_some() && old.pending_agent_homes.is_some() && changed != old.pending_agent_homes {
-        let detail = format!("other rules for the homes of the agents of {} are being checked", spec.tenant);
+        let detail = format!("other home assignment rules of tenant {} are still being checked", spec.tenant);
         return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
     spec.home = old.home.clone();
@@ -89,19 +92,20 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     Ok(())
 }
 
-/// Adds a rule before the first one that includes it, or else last. No rule is thus hidden by a
-/// wider one.
+/// Inserts a rule before the first rule whose pattern covers it, or at the end if there is none.
+/// This ensures that a broader rule never shadows a narrower rule.
 fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
     check_name("a pattern of agents", &new.agents)?;
-    // A pattern includes another one if it fits that one's text, because only a `*` fits a `*`.
+    // Pattern A covers pattern B if A matches B's text, because only a `*` can match a `*`. For
+    // example, `jp-*` covers `jp-osaka-*`.
     let wider = rules.iter().position(|rule| wildcard::matches(&rule.agents, &new.agents));
     match wider.map(|at| &rules[at]).filter(|rule| wildcard::matches(&new.agents, &rule.agents)) {
         Some(same) if same.home == new.home => Ok(()),
         Some(same) => {
-            Err(invalid(format!("agents {:?} are at home in {}, which never changes", same.agents, same.home)))
+            Err(invalid(format!("agents {:?} already have the home {}, which cannot change", same.agents, same.home)))
         }
         None if rules.len() >= AGENT_HOMES_MAX => {
-            Err(invalid(format!("a tenant has at most {AGENT_HOMES_MAX} rules for the homes of its agents")))
+            Err(invalid(format!("a tenant can have at most {AGENT_HOMES_MAX} home assignment rules")))
         }
         None => {
             rules.insert(wider.unwrap_or(rules.len()), new.clone());
@@ -110,14 +114,15 @@ fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
     }
 }
 
-/// Puts a tenant's pending rules in force, or drops them. Does nothing if the check is outdated:
-/// the tenant has changed since, or agents may have passed it by in a handoff of slots.
+/// Returns the event that activates or discards a tenant's pending rules. Returns `None` if the
+/// check is outdated, either because the tenant has changed since, or because the check may have
+/// missed agents that moved in a slot handoff.
 pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Result<Option<EventV1>, Problem> {
     let HomeRulesResultV1 { tenant, checked, is_accepted } = settlement;
     check_tenant(state, tenant)?;
     let outdates = |later: &RevisedEventV1| match &later.event {
         EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
-        // Compaction may have folded a handoff into it.
+        // Compaction may have merged a handoff into this event.
         EventV1::Topology(_) if later.revision <= state.compacted => *is_accepted,
         EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
         _ => false,
@@ -175,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_narrower_of_two_patterns_counts_in_whichever_order_they_come() {
+    fn the_narrower_pattern_takes_precedence_regardless_of_order() {
         let mut rules = [("*", "eu"), ("jp-*", "tokyo"), ("jp-osaka-*", "osaka")];
         for _ in 0..2 {
             let state = created(&rules);
@@ -193,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_added_rule_stops_only_its_own_agents_until_it_is_settled() {
+    fn a_pending_rule_delays_only_the_agents_that_it_matches() {
         for (is_accepted, expected) in [(true, "eu"), (false, "us")] {
             let mut state = created(&[("jp-*", "tokyo")]);
             assert_eq!(put(&mut state, &[("*-1", "eu")]), Ok(()));
@@ -205,9 +210,10 @@ mod tests {
         }
     }
 
-    /// The agent may have acted between the two attempts.
+    /// The first check is outdated, because a matching agent may have acted between the two
+    /// attempts.
     #[test]
-    fn the_check_of_an_earlier_attempt_counts_for_nothing() {
+    fn the_check_of_an_earlier_attempt_is_ignored() {
         let mut state = created(&[]);
         assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
         report(&mut state, 2, false);
@@ -217,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_a_handoff_overtook_counts_for_nothing() {
+    fn a_check_is_ignored_if_a_handoff_started_after_it() {
         let mut state = created(&[]);
         assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
         let change = Change::HandoffBegun(Handoff { id: 1, from: GroupId(2), to: GroupId(3), slots: Vec::new() });

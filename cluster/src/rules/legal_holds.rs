@@ -1,7 +1,8 @@
-//! Legal holds in the control group: records them and checks erasures against them.
+//! Records legal holds in the control state and checks erasures against them.
 //!
-//! The order of the control group's log decides between an erasure and a hold. Data erased before a
-//! hold stays erased. During a hold, nothing is erased that it may cover.
+//! If an erasure and a legal hold race, their order in the control group's log decides the outcome.
+//! Data that was erased before the hold stays erased. While a hold is active, any erasure that
+//! could affect the covered records is refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,33 +14,36 @@ use nethical_protocol::settings::retention::LegalScope;
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_tenant, invalid};
 
-/// A legal hold as recorded in the cluster. Contains no name of an agent or person.
+/// A legal hold, as stored in the control state. It does not contain the name of the covered agent
+/// or person.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHoldV1 {
-    /// Tenant of the records.
+    /// The tenant that owns the covered records.
     pub tenant: String,
-    /// Covered part of the tenant's records, as keyed ids.
+    /// Which of the tenant's records are covered. Agents and people are identified by keyed id.
     pub scope: LegalScope,
-    /// Start of the covered log time, inclusive.
+    /// Start of the covered period in log time, inclusive.
     pub from_ns: u64,
-    /// End of the covered log time, exclusive. 0 means no end.
+    /// End of the covered period in log time, exclusive, or 0 if the period is open-ended.
     pub to_ns: u64,
     /// Reason for the hold.
     pub reason: String,
-    /// Name of the person who requested it, as given.
+    /// Name of the person who set the hold, as supplied in the request.
     pub by: String,
-    /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+    /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's wall
+    /// clock.
     pub at_ns: u64,
 }
 
 impl LegalHoldV1 {
-    /// True if both holds cover the same with the same reason and person.
+    /// Returns `true` if both holds cover the same records and have the same reason and requester.
     pub fn is_same(&self, other: &Self) -> bool {
         *self == Self { at_ns: self.at_ns, ..other.clone() }
     }
 
-    /// True if the erasure could remove records covered by this hold. An agent's records may
-    /// concern any person, and the control group does not know which.
+    /// Returns `true` if the erasure could remove records that this hold covers. An agent's records
+    /// can be about any person, and the control group does not know which. A hold on an agent
+    /// therefore conflicts with the erasure of any person, and vice versa.
     fn is_touched_by(&self, erasure: &ErasureV1) -> bool {
         let is_in_scope = match self.scope {
             LegalScope::Tenant => true,
@@ -50,23 +54,25 @@ impl LegalHoldV1 {
     }
 }
 
-/// End of a legal hold.
+/// The lifting of a legal hold.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHoldLiftedV1 {
     /// Revision that set the hold.
     pub id: ControlRevision,
-    /// The hold, because compaction drops the event that set it.
+    /// A copy of the hold, which is needed because compaction drops the event that set it.
     pub hold: LegalHoldV1,
-    /// Name of the person who requested it, as given.
+    /// Name of the person who lifted the hold, as supplied in the request.
     pub by: String,
-    /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+    /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's wall
+    /// clock.
     pub at_ns: u64,
 }
 
-/// Legal holds by the revision that set them, with the revision that lifted them.
+/// Legal holds, keyed by the revision that set them. A lifted hold also has the revision and the
+/// event that lifted it.
 pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
-/// Applies an event. Ignores events about other things.
+/// Applies an event to the legal holds. Unrelated events are ignored.
 pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
     if let EventV1::LegalHold(hold) = &event.event {
         holds.insert(event.revision, (hold.clone(), None));
@@ -75,7 +81,7 @@ pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
     }
 }
 
-/// Forgets the holds that were lifted at or before the horizon, as compaction does.
+/// Discards the holds that were lifted at or before the compaction horizon, as compaction does.
 pub(super) fn forget_lifted(holds: &mut Arc<LegalHolds>, horizon: ControlRevision) {
     let is_old = |end: &Option<(ControlRevision, _)>| end.as_ref().is_some_and(|(lifted, _)| *lifted <= horizon);
     if holds.values().any(|(_, end)| is_old(end)) {
@@ -96,7 +102,7 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
         return Ok(None);
     }
     if standing.count() >= LEGAL_HOLDS_ACTIVE_MAX {
-        return Err(invalid(format!("{LEGAL_HOLDS_ACTIVE_MAX} legal holds stand; lift one that nobody needs first")));
+        return Err(invalid(format!("at most {LEGAL_HOLDS_ACTIVE_MAX} legal holds can be active; lift one first")));
     }
     check_tenant(state, &asked.tenant)?;
     Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..asked.clone() })))
@@ -114,7 +120,7 @@ pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Resul
     }
 }
 
-/// Refuses an erasure that an active hold forbids. Names the oldest such hold.
+/// Fails if an active legal hold forbids the erasure. The error identifies the oldest such hold.
 pub(super) fn check_erasure(state: &ControlState, erasure: &ErasureV1) -> Result<(), Problem> {
     let held = all(state);
     let Some((id, (hold, _))) = held.iter().find(|(_, (hold, end))| end.is_none() && hold.is_touched_by(erasure))
@@ -125,24 +131,24 @@ pub(super) fn check_erasure(state: &ControlState, erasure: &ErasureV1) -> Result
         "" => String::new(),
         reason => format!(" ({reason})"),
     };
-    let what = format!("legal hold {id} on {} of tenant {} stands{why}", words(hold.scope), hold.tenant);
-    let next = format!("nothing that it may cover is erased before `nethical audit legal-hold lift {id}`");
+    let what = format!("legal hold {id} on {} of tenant {} is active{why}", words(hold.scope), hold.tenant);
+    let next = format!("to erase records that it may cover, first run `nethical audit legal-hold lift {id}`");
     Err(Problem::new(Code::LegalHold, format!("{what}; {next}")))
 }
 
-/// Refuses the end of a tenant while a hold on any of its records stands.
+/// Fails if the tenant cannot be deleted because a legal hold on any of its records is active.
 pub(super) fn check_end(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     let held = all(state);
     let mut standing = held.iter().filter(|(_, (hold, end))| end.is_none() && hold.tenant == tenant);
     let Some((id, (hold, _))) = standing.next() else { return Ok(()) };
-    let what = format!("legal hold {id} on {} of tenant {tenant} stands", words(hold.scope));
-    let next = format!("the tenant cannot be deleted before `nethical audit legal-hold lift {id}`");
+    let what = format!("legal hold {id} on {} of tenant {tenant} is active", words(hold.scope));
+    let next = format!("to delete the tenant, first run `nethical audit legal-hold lift {id}`");
     Err(Problem::new(Code::LegalHold, format!("{what}; {next}")))
 }
 
 fn words(scope: LegalScope) -> String {
     match scope {
-        LegalScope::Tenant => "everything".to_owned(),
+        LegalScope::Tenant => "all records".to_owned(),
         LegalScope::Agent(id) => format!("agent {id}"),
         LegalScope::Person(id) => format!("person {id}"),
     }

@@ -1,4 +1,5 @@
-//! Tests legal holds as changes of the cluster: forbidden erasures, bounds and repeats.
+//! Tests legal holds in the control state: refused erasures, the maximum number of holds and
+//! repeated requests.
 
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::KeyedId;
@@ -50,7 +51,7 @@ fn erase(number: u8, is_person: bool) -> ControlCommandV1 {
 }
 
 #[test]
-fn an_erasure_that_a_standing_hold_may_cover_is_refused_and_the_hold_is_named() {
+fn an_erasure_that_an_active_hold_may_cover_is_refused_and_the_error_names_the_hold() {
     let mut state = control();
     let id = submit(&mut state, hold(LegalScope::Agent(subject(1)))).expect("it stands");
     let refused = submit(&mut state, erase(1, false)).expect_err("it is held");
@@ -71,7 +72,7 @@ fn an_erasure_that_a_standing_hold_may_cover_is_refused_and_the_hold_is_named() 
 }
 
 #[test]
-fn the_same_hold_twice_is_one_and_a_lifted_one_stays_lifted() {
+fn setting_and_lifting_a_legal_hold_are_idempotent() {
     let mut state = control();
     let id = submit(&mut state, hold(LegalScope::Tenant)).expect("it stands");
     assert_eq!(submit(&mut state, hold(LegalScope::Tenant)), Ok(id));
@@ -82,7 +83,7 @@ fn the_same_hold_twice_is_one_and_a_lifted_one_stays_lifted() {
 }
 
 #[test]
-fn standing_holds_are_bounded() {
+fn the_number_of_active_legal_holds_is_limited() {
     let mut state = control();
     for number in 0..LEGAL_HOLDS_ACTIVE_MAX {
         let scope = LegalScope::Agent(KeyedId((number as u128).to_be_bytes()));
@@ -93,7 +94,7 @@ fn standing_holds_are_bounded() {
 }
 
 #[test]
-fn a_lifted_hold_is_listed_until_the_horizon_and_a_standing_one_for_ever() {
+fn lifted_holds_are_listed_until_the_horizon_and_active_holds_indefinitely() {
     let mut state = control();
     let standing = submit(&mut state, hold(LegalScope::Person(subject(1)))).expect("it stands");
     let mut last = 0;

@@ -1,4 +1,5 @@
-//! State machine of the control group: applies its log to the cluster's rules and the cluster log.
+//! The control group's Raft state machine, which applies log entries to the control state and the
+//! cluster log.
 
 use bytes::Bytes;
 use rkyv::rancor::Error;
@@ -12,7 +13,7 @@ use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
 use crate::rules::signing_keys::{EventPosition, Signing};
 
-/// Content of a snapshot. Frozen per version.
+/// The contents of a snapshot. The encoding of this version must not change.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct ControlSnapshotV1 {
     state: ControlState,
@@ -21,7 +22,7 @@ struct ControlSnapshotV1 {
 
 /// State machine of the control group.
 pub struct ControlMachine {
-    /// The cluster's rules. Readers lock the machine only briefly.
+    /// The control state. Readers hold the state machine's lock only briefly.
     pub state: ControlState,
     /// The cluster log.
     pub log: ClusterLog,
@@ -30,7 +31,7 @@ pub struct ControlMachine {
 }
 
 impl ControlMachine {
-    /// Creates a cluster without rules, with an empty cluster log.
+    /// Creates a state machine with an empty control state and the given empty cluster log.
     pub fn new(log: ClusterLog) -> Self {
         Self { state: ControlState::default(), log, position: (0, 0) }
     }
@@ -39,7 +40,7 @@ impl ControlMachine {
 impl Machine for ControlMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let entry = rkyv::from_bytes::<ControlEntryV1, Error>(payload)
-            .map_err(|error| Fault(format!("a committed control entry does not read: {error}")))?;
+            .map_err(|error| Fault(format!("cannot decode a committed control entry: {error}")))?;
         self.position = (term, index);
         match entry {
             ControlEntryV1::Change(change) => {
@@ -65,7 +66,7 @@ impl Machine for ControlMachine {
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
-            .map_err(|error| Fault(format!("a control snapshot does not read: {error}")))?;
+            .map_err(|error| Fault(format!("cannot decode a control snapshot: {error}")))?;
         self.state = snapshot.state;
         self.log.restore(snapshot.log)
     }

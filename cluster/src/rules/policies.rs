@@ -1,8 +1,9 @@
-//! Policy bundles of the cluster by digest: the stored ones, the active one, and the order in which
-//! old ones are removed.
+//! The cluster's policy bundles, identified by digest. This module tracks which bundles are stored,
+//! which bundle is active, and the order in which old bundles are evicted.
 //!
-//! The control group and every node's view build this state from the same events. Removing a bundle
-//! is an event of its own, so the result never depends on texts that are gone.
+//! The control group and every node's view build this state from the same events. Each removal is
+//! recorded as a separate event, so the result never depends on bundle texts that have since been
+//! cleared.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +18,18 @@ use super::{EventV1, RevisedEventV1};
 /// Number of policy revisions whose bundles a node keeps for explaining older decisions.
 pub(super) const POLICY_REVISIONS_KEPT: usize = 16;
 
-/// SHA-256 of a bundle's text.
+/// The SHA-256 digest of a bundle's text.
 pub type BundleDigest = [u8; 32];
 
 /// A stored bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredBundle {
-    /// Text of the bundle. Empty if a later event in the same history removed the bundle.
+    /// The bundle's text. It is empty if a later event in the same history removed the bundle.
     pub text: Arc<str>,
-    /// Revision that stored it.
+    /// Revision that stored the bundle.
     pub stored: ControlRevision,
-    /// True if the bundle was ever active. Such bundles are removed to make space for new ones.
+    /// Whether the bundle has ever been active. Only such bundles are evicted to make room for new
+    /// bundles.
     pub was_active: bool,
 }
 
@@ -42,14 +44,14 @@ pub struct Bundles {
 }
 
 impl Bundles {
-    /// State after a history of events.
+    /// Builds the state from a history of events.
     pub fn of(events: &[RevisedEventV1]) -> Self {
         let mut bundles = Self::default();
         events.iter().for_each(|event| bundles.fold(event));
         bundles
     }
 
-    /// Applies one more event.
+    /// Applies an event to the bundles. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Policy { digest, text } => {
@@ -74,8 +76,8 @@ impl Bundles {
         self.kept.insert(digest, StoredBundle { text: text.into(), stored, was_active: false });
     }
 
-    /// Activates a bundle for all agents. This ends any canary, and also the shadow if it is the
-    /// same bundle.
+    /// Activates a bundle for all agents. This ends any canary rollout, and turns off the shadow
+    /// policy if it is the same bundle.
     fn activate(&mut self, digest: BundleDigest, revision: ControlRevision) {
         self.previous = self.active().filter(|active| *active != digest).or(self.previous);
         self.active = Some((digest, revision));
@@ -86,38 +88,39 @@ impl Bundles {
         }
     }
 
-    /// Active bundle.
+    /// Returns the digest of the active bundle.
     pub fn active(&self) -> Option<BundleDigest> {
         self.active.map(|(digest, _)| digest)
     }
 
-    /// Previously active bundle.
+    /// Returns the digest of the previously active bundle.
     pub fn previous(&self) -> Option<BundleDigest> {
         self.previous
     }
 
-    /// Candidate in the shadow of the active bundle.
+    /// Returns the digest of the shadow bundle, which is evaluated but not enforced.
     pub fn shadow(&self) -> Option<BundleDigest> {
         self.shadow.map(|(digest, _)| digest)
     }
 
-    /// The canary with its share of agents, and the revision that set it.
+    /// Returns the canary bundle with its percentage of agents, and the revision that set it.
     pub fn canary(&self) -> Option<(Canary, ControlRevision)> {
         self.canary
     }
 
-    /// A stored bundle.
+    /// Returns the stored bundle with this digest.
     pub fn get(&self, digest: &BundleDigest) -> Option<&StoredBundle> {
         self.kept.get(digest)
     }
 
-    /// All stored bundles, ordered by digest.
+    /// Returns all stored bundles, sorted by digest.
     pub fn all(&self) -> impl Iterator<Item = (&BundleDigest, &StoredBundle)> {
         self.kept.iter()
     }
 
-    /// State of a bundle (`active`, `canary`, `shadow`, `previous` or `stored`) and the revision
-    /// that set it. For `previous`, the revision that stored the bundle.
+    /// Returns a bundle's status (`active`, `canary`, `shadow`, `previous` or `stored`) and the
+    /// revision that set the status. For `previous`, the revision is the one that stored the
+    /// bundle.
     pub fn status(&self, digest: &BundleDigest) -> (&'static str, ControlRevision) {
         let stored = self.kept.get(digest).map_or(ControlRevision(0), |kept| kept.stored);
         match (self.active, self.canary, self.shadow) {
@@ -134,12 +137,12 @@ impl Bundles {
         [self.active(), self.previous, self.shadow(), canary].contains(&Some(*digest))
     }
 
-    /// Bundles to remove before storing a new one of `bytes`, oldest first. Only formerly active
-    /// ones that are no longer needed.
+    /// Returns the bundles to evict, oldest first, before a new bundle of `bytes` bytes can be
+    /// stored. Only bundles that were once active and are no longer in use are evicted.
     ///
     /// # Errors
-    /// `policy-store-full` if removing these is not enough. Candidates are never removed
-    /// automatically.
+    /// Returns `policy-store-full` if evicting those bundles does not free enough space. Bundles
+    /// that were never active are not evicted automatically.
     pub fn capacity_for(&self, bytes: usize) -> Result<Vec<BundleDigest>, Problem> {
         let superseded = |(digest, kept): &(&BundleDigest, &StoredBundle)| kept.was_active && !self.is_needed(digest);
         let mut superseded: Vec<_> = self.kept.iter().filter(superseded).collect();
@@ -164,31 +167,32 @@ impl Bundles {
         let count = self.kept.len();
         let bytes = self.bytes();
         let detail = format!(
-            "{count} bundles of {bytes} bytes are kept; at most {POLICY_BUNDLES_MAX} of {POLICY_STORE_BYTES_MAX} bytes are"
+            "no room for the bundle: {count} bundles with {bytes} bytes are stored, and the maximum is \
+             {POLICY_BUNDLES_MAX} bundles with {POLICY_STORE_BYTES_MAX} bytes; remove an unused bundle"
         );
         Problem::new(Code::PolicyStoreFull, detail)
     }
 
-    /// Checks that a bundle may be removed. The problem gives the reason if not.
+    /// Fails if the bundle cannot be removed, because it is not stored or is still in use.
     pub fn check_removal(&self, digest: &BundleDigest) -> Result<(), Problem> {
         self.check_kept(digest)?;
         match self.is_needed(digest) {
-            true => Err(super::invalid(format!(
-                "the bundle is needed ({}); only others are removed",
-                self.status(digest).0
-            ))),
+            true => {
+                Err(super::invalid(format!("the bundle is in use ({}) and cannot be removed", self.status(digest).0)))
+            }
             false => Ok(()),
         }
     }
 
     /// Returns `not-found` if the bundle is not stored.
     pub fn check_kept(&self, digest: &BundleDigest) -> Result<(), Problem> {
-        let missing = || Problem::new(Code::NotFound, format!("no bundle {} is kept", hex::encode(digest)));
+        let missing = || Problem::new(Code::NotFound, format!("there is no stored bundle {}", hex::encode(digest)));
         self.kept.get(digest).map(|_| ()).ok_or_else(missing)
     }
 }
 
-/// Events for requests about bundles. `None` if nothing has to change.
+/// Functions that turn bundle commands into events. Each returns `None` if the command would change
+/// nothing.
 pub(super) mod commands {
     use super::*;
     use nethical_protocol::limits::POLICY_BYTES_MAX;
@@ -224,16 +228,17 @@ pub(super) mod commands {
         Ok((!is_so).then_some(EventV1::PolicyActivated { digest: *digest }))
     }
 
-    /// Lets a stored bundle decide for this percentage of agents, beside the active one.
+    /// Makes a stored bundle the canary, which replaces the active bundle for `percent` percent of
+    /// agents.
     pub fn canary(bundles: &Bundles, digest: &BundleDigest, percent: u8) -> Result<Option<EventV1>, Problem> {
         bundles.check_kept(digest)?;
         if !(1..=100).contains(&percent) {
-            return Err(super::super::invalid(format!("a canary takes 1 to 100 percent of agents, not {percent}")));
+            return Err(super::super::invalid(format!("the canary percentage must be 1 to 100, not {percent}")));
         }
         match bundles.active() {
-            None => return Err(super::super::invalid("no bundle is in force that a canary could stand beside")),
+            None => return Err(super::super::invalid("a canary requires an active bundle; activate one first")),
             Some(active) if active == *digest => {
-                return Err(super::super::invalid("the bundle is in force; a canary is another one"));
+                return Err(super::super::invalid("the active bundle cannot also be the canary"));
             }
             Some(_) => {}
         }
@@ -241,12 +246,12 @@ pub(super) mod commands {
         Ok((!is_so).then_some(EventV1::CanarySet { digest: *digest, percent }))
     }
 
-    /// Ends the canary if there is one. Otherwise activates the previous bundle again.
+    /// Ends the canary rollout if there is one, and otherwise reactivates the previous bundle.
     pub fn rollback(bundles: &Bundles) -> Result<Option<EventV1>, Problem> {
         if bundles.canary().is_some() {
             return Ok(Some(EventV1::CanaryEnded));
         }
-        let missing = || super::super::invalid("no other bundle was in force before this one");
+        let missing = || super::super::invalid("there is no previous bundle to roll back to");
         activate(bundles, &bundles.previous().ok_or_else(missing)?)
     }
 
@@ -255,12 +260,13 @@ pub(super) mod commands {
         bundles.check_removal(digest).map(|()| Some(EventV1::BundleRemoved { digest: *digest }))
     }
 
-    /// Evaluates a stored bundle in the shadow of the active one. `None` stops this.
+    /// Makes a stored bundle the shadow policy, or turns off the shadow policy if `digest` is
+    /// `None`.
     pub fn shadow(bundles: &Bundles, digest: &Option<BundleDigest>) -> Result<Option<EventV1>, Problem> {
         if let Some(digest) = digest {
             bundles.check_kept(digest)?;
             if bundles.active() == Some(*digest) {
-                return Err(super::super::invalid("the bundle is in force; a shadow is another one"));
+                return Err(super::super::invalid("the active bundle cannot also be the shadow policy"));
             }
         }
         Ok((bundles.shadow() != *digest).then_some(EventV1::PolicyShadowed { digest: *digest }))

@@ -1,4 +1,5 @@
-//! Tests the life cycle of policy bundles: stored, active, rolled back, in the shadow, removed.
+//! Tests the lifecycle of policy bundles: storing, activation, rollback, shadow and canary modes,
+//! and removal.
 
 use proptest::prelude::*;
 
@@ -47,7 +48,7 @@ fn revision(changed: ChangeResult) -> u64 {
 }
 
 #[test]
-fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
+fn storing_does_not_activate_and_activation_takes_one_revision() {
     let mut state = ControlState::default();
     assert_eq!(revision(submit(&mut state, put(1, 10))), 1);
     assert_eq!(revision(submit(&mut state, store(2, 10))), 2);
@@ -63,13 +64,13 @@ fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
         ChangeResult::Unchanged(ControlRevision(3))
     );
     assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(9) })), Some(Code::NotFound));
-    // The event for a stored bundle contains only its digest.
+    // The bundle is already stored, so the event contains only its digest.
     assert_eq!(revision(submit(&mut state, put(1, 10))), 4);
     assert!(matches!(state.events()[3].event, EventV1::PolicyActivated { .. }));
 }
 
 #[test]
-fn rollback_goes_to_the_bundle_before_and_back_again() {
+fn rollback_alternates_between_the_last_two_bundles() {
     let mut state = ControlState::default();
     assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
     submit(&mut state, put(1, 10));
@@ -83,7 +84,7 @@ fn rollback_goes_to_the_bundle_before_and_back_again() {
 }
 
 #[test]
-fn the_store_is_bounded_in_number_and_candidates_never_give_way() {
+fn the_number_of_bundles_is_limited_and_candidates_are_never_evicted() {
     let mut state = ControlState::default();
     submit(&mut state, put(200, 10));
     for number in 1..POLICY_BUNDLES_MAX as u8 {
@@ -103,7 +104,7 @@ fn the_store_is_bounded_in_number_and_candidates_never_give_way() {
 }
 
 #[test]
-fn bundles_that_were_in_force_give_way_to_newer_ones_and_their_texts_go_with_them() {
+fn formerly_active_bundles_are_evicted_together_with_their_texts() {
     let mut state = ControlState::default();
     let bytes = nethical_protocol::limits::POLICY_BYTES_MAX;
     for number in 1..=100 {
@@ -123,7 +124,7 @@ fn bundles_that_were_in_force_give_way_to_newer_ones_and_their_texts_go_with_the
 }
 
 #[test]
-fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
+fn the_shadow_bundle_must_be_inactive_and_activating_it_ends_the_shadow() {
     let mut state = ControlState::default();
     submit(&mut state, put(1, 10));
     let shadow = |digest| ControlCommandV1::ShadowPolicy { digest };
@@ -147,10 +148,10 @@ fn canary(number: u8, percent: u8) -> ControlCommandV1 {
 }
 
 #[test]
-fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_passed_over() {
+fn a_canary_lasts_until_it_is_promoted_rolled_back_or_superseded() {
     let mut state = ControlState::default();
     submit(&mut state, store(1, 10));
-    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidChange), "beside nothing there is none");
+    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidChange), "no bundle is active yet");
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) });
     submit(&mut state, store(2, 10));
     for (number, percent, refused) in [(1, 10, Code::InvalidChange), (9, 10, Code::NotFound)] {
@@ -169,13 +170,14 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
         Some(Code::InvalidChange)
     );
 
-    // After a rollback the active bundle stays, and a second rollback has no earlier bundle to
-    // activate.
+    // Rolling back a canary leaves the active bundle unchanged. A second rollback fails, because no
+    // bundle was active earlier.
     assert_eq!(revision(submit(&mut state, ControlCommandV1::RollbackPolicy)), 6);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(1)), None));
     assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
 
-    // After promoting the canary, a rollback activates the bundle that was active beside it.
+    // After the canary is promoted, the rollback target is the bundle that was active during the
+    // canary rollout.
     submit(&mut state, canary(2, 100));
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
     let now = bundles(&state);
@@ -192,7 +194,7 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
 }
 
 #[test]
-fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_each() {
+fn a_node_keeps_both_bundles_of_each_canary_revision_and_updates_partitions() {
     let mut state = ControlState::default();
     let (first, first_text) = real(1);
     let (second, second_text) = real(2);
@@ -212,7 +214,7 @@ fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_ea
     let set = |percent| ControlFact::PolicyCanary { digest: second, percent };
     assert_eq!(facts, [set(10), set(90), ControlFact::PolicyCanaryEnded]);
 
-    // The canary's bundle was removed. A node that joins later still finds the active bundle.
+    // A node that joins after the canary bundle was removed still finds the active bundle.
     submit(&mut state, ControlCommandV1::RemoveBundle { digest: second });
     let late = view(&state);
     assert_eq!(late.bundle_at(ControlRevision(5), false).map(|bundle| bundle.digest()), Some(first));
@@ -225,7 +227,7 @@ fn real(number: usize) -> (BundleDigest, String) {
     (nethical_policy::digest_of(&text), text)
 }
 
-/// View of a node that applies the whole history, like one with an empty disk.
+/// Returns the view of a node that applies the whole history, as a node with an empty disk does.
 fn view(state: &ControlState) -> crate::rules::view::ControlView {
     let ring = nethical_audit::keys::Keyring::default();
     let prepared = crate::rules::compiled::Prepared::default();
@@ -237,7 +239,7 @@ fn view(state: &ControlState) -> crate::rules::view::ControlView {
 }
 
 #[test]
-fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_older_texts_are_gone() {
+fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared() {
     let mut state = ControlState::default();
     for number in 0..=POLICY_BUNDLES_MAX + 3 {
         let (digest, text) = real(number);
@@ -259,7 +261,7 @@ fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_ol
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
 }
 
-/// The active bundle and the canary at each of the newest policy revisions.
+/// Returns the active bundle and the canary at each of the newest policy revisions.
 fn newest_revisions(state: &ControlState) -> Vec<(ControlRevision, Option<BundleDigest>, Option<Canary>)> {
     let mut bundles = Bundles::default();
     let mut found = Vec::new();
@@ -286,7 +288,8 @@ proptest! {
         let mut lagging = Bundles::default();
         let mut known = ControlRevision(0);
         for (kind, number, lag, reads) in steps {
-            // Two bundles are activated seldom, so that their last activations are old.
+            // Two of the bundles are rarely activated, so that their last activations are far back
+            // in the history.
             let often = number % 4;
             let digest = digest(number);
             let change = match kind {

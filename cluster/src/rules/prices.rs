@@ -1,7 +1,7 @@
-//! The table of prices for models.
+//! The model price table.
 //!
-//! An event has only the prices that changed. Compaction keeps it while it is the newest one for any
-//! of its models.
+//! An event contains only the prices that changed. Compaction retains the event as long as it is
+//! the newest event for at least one of its models.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +11,39 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::{ControlState, EventV1, check_name, invalid};
 
-/// Most models in the table. LiteLLM's list has about 5,000 with prices.
+/// Maximum number of models in the table. For comparison, LiteLLM lists prices for about 5,000
+/// models.
 const MODELS_MAX: usize = 32_768;
-/// Most models that the description of a change names.
+/// Maximum number of models that the description of a change lists by name.
 const NAMED_MAX: usize = 3;
-/// Prefixes by which gateways name the models of providers that have no prefix in the table.
+/// Provider prefixes that gateways add to model names but that the table omits. For example,
+/// `openai/gpt-4o` is also looked up as `gpt-4o`.
 const OWN_PROVIDERS: [&str; 2] = ["openai/", "anthropic/"];
 
-/// The prices in force.
+/// The current model prices.
 #[derive(Debug, Clone, Default)]
 pub struct Prices {
-    /// Prices by the name of the model.
+    /// Prices, keyed by model name.
     pub table: BTreeMap<String, Price>,
 }
 
 impl Prices {
-    /// Applies one more event.
+    /// Applies an event to the table. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         let EventV1::Prices(change) = event else { return };
         change.remove.iter().for_each(|model| drop(self.table.remove(model)));
         self.table.extend(change.set.clone());
     }
 
-    /// The price of a model.
+    /// Returns the price of a model. If the exact name is not in the table, it is looked up again
+    /// without an `openai/` or `anthropic/` prefix.
     pub fn of(&self, model: &str) -> Option<&Price> {
         let without_provider = || OWN_PROVIDERS.iter().find_map(|prefix| model.strip_prefix(prefix));
         self.table.get(model).or_else(|| self.table.get(without_provider()?))
     }
 }
 
-/// Checks a change. Returns `None` if the table stays as it is.
+/// Validates a price change and returns its event, or `None` if the table would be unchanged.
 pub(super) fn event_of(state: &ControlState, asked: &PriceChange) -> Result<Option<EventV1>, Problem> {
     let mut prices = Prices::default();
     let mut change = asked.clone();
@@ -54,7 +57,7 @@ pub(super) fn event_of(state: &ControlState, asked: &PriceChange) -> Result<Opti
     }
     change.set.retain(|model, price| prices.table.insert(model.clone(), price.clone()).as_ref() != Some(price));
     if prices.table.len() > MODELS_MAX {
-        return Err(invalid(format!("the table of prices has at most {MODELS_MAX} models; remove some")));
+        return Err(invalid(format!("the price table can contain at most {MODELS_MAX} models; remove some")));
     }
     Ok((change != PriceChange::default()).then_some(EventV1::Prices(change)))
 }

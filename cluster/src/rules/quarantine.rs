@@ -1,5 +1,5 @@
-//! Rules for automatic quarantine: validates a set, keeps the current sets, and creates the facts
-//! for partitions.
+//! Automatic quarantine rules. This module validates rule sets, tracks the current sets and
+//! converts them to control updates for partitions.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use super::{ControlState, EventV1, check_tenant, invalid};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Event for a set of rules. `None` if it is already active.
+/// Returns the event that sets a quarantine rule set, or `None` if the same set is already active.
 ///
 /// # Errors
-/// Lists all problems of the set, rule by rule. Nothing is changed then.
+/// If the set is invalid, nothing is changed and the error lists every problem in each rule.
 pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Option<EventV1>, Problem> {
     if !spec.tenant.is_empty() {
         check_tenant(state, &spec.tenant)?;
@@ -37,7 +37,7 @@ pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Op
 fn problems(spec: &QuarantineSpec) -> Vec<String> {
     let mut wrong = Vec::new();
     if spec.rules.len() > QUARANTINE_RULES_MAX {
-        wrong.push(format!("a set has at most {QUARANTINE_RULES_MAX} rules; this one has {}", spec.rules.len()));
+        wrong.push(format!("at most {QUARANTINE_RULES_MAX} rules are allowed, but there are {}", spec.rules.len()));
     }
     for (position, rule) in (1..).zip(&spec.rules) {
         wrong.extend(problems_of(rule).into_iter().map(|what| format!("rule {position}: {what}")));
@@ -48,7 +48,7 @@ fn problems(spec: &QuarantineSpec) -> Vec<String> {
 fn problems_of(rule: &QuarantineRule) -> Vec<String> {
     let within = |what: &str, value: u64, least: u64, most: u64| {
         let fits = (least..=most).contains(&value);
-        (!fits).then(|| format!("{what} must be {least} to {most}; it is {value}"))
+        (!fits).then(|| format!("{what} must be between {least} and {most}, but is {value}"))
     };
     let ttl = within("ttl_s", rule.ttl_s, 0, QUARANTINE_SECONDS_MAX);
     let when = match &rule.when {
@@ -63,19 +63,19 @@ fn problems_of(rule: &QuarantineRule) -> Vec<String> {
         QuarantineWhen::Finding { finding, severity } => {
             let unknown = detect::number(finding).is_none();
             let shown: String = finding.chars().take(40).collect();
-            let named = unknown.then(|| format!("no detector is called {shown:?}"));
+            let named = unknown.then(|| format!("there is no detector {shown:?}"));
             vec![named, within("severity", u64::from(*severity), 1, 1_000)]
         }
     };
     when.into_iter().flatten().chain(ttl).collect()
 }
 
-/// Current sets by tenant. An empty name stands for the cluster.
+/// The current rule sets, keyed by tenant. The cluster-wide set has an empty tenant name.
 #[derive(Debug, Clone, Default)]
 pub struct QuarantineRuleSets(BTreeMap<String, QuarantineSpec>);
 
 impl QuarantineRuleSets {
-    /// Applies one more event.
+    /// Applies an event to the rule sets. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         let EventV1::Quarantine(spec) = event else { return };
         match spec.rules.is_empty() {
@@ -84,13 +84,14 @@ impl QuarantineRuleSets {
         }
     }
 
-    /// All sets, with the cluster's first.
+    /// Returns all rule sets, starting with the cluster-wide set.
     pub fn iter(&self) -> impl Iterator<Item = &QuarantineSpec> {
         self.0.values()
     }
 }
 
-/// Fact for partitions. A detector that this release does not know never matches.
+/// Converts a rule set to a control update for partitions. A rule that names a detector unknown to
+/// this release never matches.
 pub(super) fn fact_of(tenant: KeyedId, spec: &QuarantineSpec) -> QuarantineFact {
     let when = |when: &QuarantineWhen| match when {
         QuarantineWhen::Elevated { actions } => QuarantineWhenFact::Elevated { actions: *actions },
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_put_replaced_and_ended_by_an_empty_one() {
+    fn a_rule_set_is_created_replaced_and_removed_by_an_empty_set() {
         let mut state = ControlState::default();
         let spec = TenantSpec::named("t");
         state.apply(
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_with_a_set_is_told_at_once_and_nothing_is_set() {
+    fn an_invalid_rule_set_reports_all_errors_and_changes_nothing() {
         let mut state = ControlState::default();
         let ChangeResult::Refused(problem) = put(&mut state, "nobody", "[]") else { panic!("accepted") };
         assert_eq!(problem.code, Code::UnknownTenant);

@@ -1,4 +1,4 @@
-//! The control events with which a restored cluster begins.
+//! The control events that a cluster records immediately after it is restored from a backup.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,15 @@ use super::topology::TopologyChangeV1;
 use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1};
 
 impl ControlState {
-    /// Records the new topology, retires all signing keys and asks for a new one, and holds all
-    /// agents until a person lifts the hold. `leaves` is the size of the cluster log, and `now_ns` the
-    /// time. Log time is set back if the topology's last restore says so.
+    /// Starts a new era after a restore. This records the new topology, retires all signing keys,
+    /// requests a new signing key, and places a hold on all agents that lasts until an operator
+    /// lifts it.
+    ///
+    /// `leaves` is the size of the cluster log, and `now_ns` is the current time. Log time is
+    /// rewound if the topology's last restore requests it.
     ///
     /// # Errors
-    /// The reason why the hold was refused.
+    /// Fails if the hold is refused.
     pub fn open_era(&mut self, topology: &Topology, leaves: u64, now_ns: u64) -> Result<(), Problem> {
         let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
         self.now_ns = if wrong_ns.is_some() { now_ns } else { now_ns.max(self.now_ns) };
@@ -28,7 +31,7 @@ impl ControlState {
         let change = Change::Restored(Box::new(topology.clone()));
         self.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
         self.push(EventV1::Signing(SigningEventV1::Restored { leaf: leaves, at_ns: self.now_ns }), "");
-        let reason = format!("restored from the backup in era {}: read the report of the restore", topology.era());
+        let reason = format!("restored from the backup in era {}: review the restore report", topology.era());
         let mut hold = HoldSpec { reason, ..HoldSpec::new(HoldScope::All) };
         hold.authority.is_cluster_wide = true;
         let change = ChangeV1 { now_ns, by: String::new(), change: ControlCommandV1::PlaceHold(hold) };
@@ -38,8 +41,9 @@ impl ControlState {
         }
     }
 
-    /// Events that end what an earlier log time would bring back: the holds that partitions have
-    /// let expire by the wrong time, and the credentials that were replaced.
+    /// Returns the events that stop a rewind of log time from reactivating expired items. They lift
+    /// the holds that partitions had already expired at the incorrect time `wrong_ns`, and expire
+    /// the credentials that were replaced in a key rotation.
     fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
         let mut holds = BTreeMap::new();
         let mut replaced = BTreeMap::new();

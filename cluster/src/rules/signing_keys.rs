@@ -1,9 +1,11 @@
-//! History of signing keys: the generations of the cluster's key with their ranges of leaves in the
-//! cluster log, and each node's own keys for vouching. Contains only public keys.
+//! The history of the signing keys, which contains only public keys. It covers each generation of
+//! the cluster's key, with the range of cluster log leaves for which it is valid, and each node's
+//! cosigning keys.
 //!
-//! Built from events and equal on every node. A rotation is requested, prepared by the leader and
-//! then committed. The first key needs no request. The end of an overlap and the destruction of a
-//! seed are separate events. Seeds are stored elsewhere ([`crate::audit::signing::signing_seeds`]).
+//! The history is built from events and is identical on every node. A key rotation is first
+//! requested, then prepared by the leader, and finally committed. The first key is generated
+//! without a request. Retiring the old key after the overlap and destroying its seed (the private
+//! key) are separate events. Seeds are stored by [`crate::audit::signing::signing_seeds`].
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use super::{ControlState, EventV1, RevisedEventV1, check_length, invalid};
 
 const NANOS: u64 = 1_000_000_000;
 
-/// Events about signing keys. Frozen per version.
+/// An event about signing keys. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SigningEventV1 {
     /// A rotation of the cluster's key was requested.
@@ -27,7 +29,8 @@ pub enum SigningEventV1 {
         /// Log time of the request.
         at_ns: u64,
     },
-    /// The cluster has a new key. From now on, it signs beside the previous one, if there is any.
+    /// A new cluster key took effect. It signs in addition to the previous key, if there is one,
+    /// until that key is retired.
     Turned {
         /// Generation of the new key.
         generation: u32,
@@ -38,7 +41,7 @@ pub enum SigningEventV1 {
         /// Log time of the rotation.
         at_ns: u64,
     },
-    /// The old key was retired and signs nothing any more.
+    /// The old key was retired and is no longer used for signing.
     Retired {
         /// Generation of the retired key.
         generation: u32,
@@ -47,16 +50,16 @@ pub enum SigningEventV1 {
         /// Log time of the retirement.
         at_ns: u64,
     },
-    /// No node has the seed any more.
+    /// The seed of a retired key has been deleted from all nodes.
     Destroyed {
         /// Generation of the destroyed seed.
         generation: u32,
         /// Log time of the event.
         at_ns: u64,
     },
-    /// A node vouches with a new key of its own.
+    /// A node rotated its cosigning key.
     Cosigner {
-        /// The node.
+        /// Id of the node.
         node: u64,
         /// Previous public key.
         before: [u8; 32],
@@ -67,48 +70,51 @@ pub enum SigningEventV1 {
         /// Log time of the event.
         at_ns: u64,
     },
-    /// The cluster was restored. Backups have no seeds, so all keys end, and a new one is needed.
+    /// The cluster was restored from a backup. Backups contain no seeds, so all keys are retired
+    /// and a new key is required.
     Restored {
-        /// Number of leaves that the cluster log has kept.
+        /// Number of leaves in the restored cluster log.
         leaf: u64,
         /// Time of the restore.
         at_ns: u64,
     },
 }
 
-/// Requests about signing keys. Frozen per version.
+/// A command about signing keys. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SigningCommandV1 {
-    /// Rotate the cluster's key. During an overlap, `overlap_s` 0 ends the overlap.
+    /// Requests a rotation of the cluster's key. If a previous rotation is still in its overlap
+    /// period, an `overlap_s` of 0 ends that period instead.
     Rotate {
         /// Reason for the rotation.
         reason: String,
         /// Time in seconds during which both the old and the new key sign.
         overlap_s: u64,
     },
-    /// Use a new key, which is already stored on enough nodes.
+    /// Activates a new key whose seed is already stored on enough nodes.
     Turn {
         /// Generation of the new key.
         generation: u32,
         /// New public key.
         public: [u8; 32],
-        /// Term in which the key was created. In another term, a different leader may have created
-        /// another key.
+        /// The Raft term in which the key was generated. The command is ignored in any other term,
+        /// because a different leader may have generated a different key.
         term: u64,
     },
-    /// End the overlap, if it is over by the group's own time.
+    /// Retires the old key if its overlap period has elapsed according to the control group's log
+    /// time.
     Retire {
         /// Generation of the old key.
         generation: u32,
     },
-    /// Record that no node has the seed any more.
+    /// Records that a retired key's seed has been deleted from all nodes.
     Destroyed {
         /// Generation of the destroyed seed.
         generation: u32,
     },
-    /// Record a new key with which a node vouches.
+    /// Records a node's new cosigning key.
     Cosigner {
-        /// The node.
+        /// Id of the node.
         node: u64,
         /// Previous public key.
         before: [u8; 32],
@@ -131,41 +137,41 @@ pub struct EventPosition {
 /// One generation of the cluster's key with its history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterKey {
-    /// Number, public key and range of leaves in the cluster log.
+    /// The generation's number, public key and range of leaves in the cluster log.
     pub generation: Generation,
-    /// Reason for the key. Empty for the first one.
+    /// Reason for the rotation that created this key. It is empty for the first key.
     pub reason: String,
     /// Time of first use.
     pub since_ns: u64,
-    /// Planned time of retirement, while a newer key signs beside this one.
+    /// When this key is scheduled to be retired. It is set once a newer key has taken effect.
     pub retires_ns: Option<u64>,
     /// Time of retirement.
     pub retired_ns: Option<u64>,
-    /// True if no node has the seed any more.
+    /// Whether the seed has been deleted from all nodes.
     pub is_destroyed: bool,
 }
 
-/// A requested rotation.
+/// A key rotation that has been requested but not yet carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingRotation {
     /// Reason for the rotation.
     pub reason: String,
-    /// Overlap in nanoseconds.
+    /// Time in nanoseconds during which both the old and the new key will sign.
     pub overlap_ns: u64,
     /// Log time of the request.
     pub at_ns: u64,
 }
 
-/// A current or earlier key with which a node vouches.
+/// A node's current or former cosigning key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CosignerKey {
     /// Public key.
     pub public: [u8; 32],
-    /// Reason for the key. Empty for the first one.
+    /// Reason for the rotation that created this key. It is empty for the first key.
     pub reason: String,
-    /// Time of first use. 0 for the first key.
+    /// Time of first use, or 0 for the node's first key.
     pub since_ns: u64,
-    /// Time of replacement by a newer key.
+    /// When a newer key replaced this key, or `None` if this key is current.
     pub until_ns: Option<u64>,
 }
 
@@ -178,14 +184,14 @@ pub struct Signing {
 }
 
 impl Signing {
-    /// State after a history of events.
+    /// Builds the state from a history of events.
     pub fn of(events: &[RevisedEventV1]) -> Self {
         let mut signing = Self::default();
         events.iter().for_each(|event| signing.fold(&event.event));
         signing
     }
 
-    /// Applies one more event.
+    /// Applies an event to the key history. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         let EventV1::Signing(event) = event else { return };
         match event {
@@ -215,14 +221,16 @@ impl Signing {
                 }
                 let asked = PendingRotation { reason: "restore".to_owned(), overlap_ns: 0, at_ns: *at_ns };
                 self.asked = Some(asked).filter(|_| !self.keys.is_empty());
-                // The new nodes have the old ones' ids, and keys of their own.
+                // The nodes of the restored cluster reuse the old node ids but have new cosigning
+                // keys.
                 self.cosigners.clear();
             }
         }
     }
 
     fn apply_rotation(&mut self, number: u32, public: [u8; 32], leaf: u64, at_ns: u64) {
-        // A request from before the first key is for the second one.
+        // A rotation that was requested before the first key existed stays pending, and produces
+        // the second key.
         let asked = self.asked.take_if(|_| !self.keys.is_empty());
         let retires_ns = at_ns.saturating_add(asked.as_ref().map_or(0, |asked| asked.overlap_ns));
         self.keys.last_mut().into_iter().for_each(|old| old.retires_ns = Some(retires_ns));
@@ -240,55 +248,57 @@ impl Signing {
         self.keys.iter_mut().find(|key| key.generation.number == generation)
     }
 
-    /// All generations of the cluster's key, oldest first. Empty until the control group's first
-    /// leader has made one.
+    /// Returns all generations of the cluster's key, oldest first. The list is empty until the
+    /// control group's first leader has generated a key.
     pub fn keys(&self) -> &[ClusterKey] {
         &self.keys
     }
 
-    /// The generations in the form for verifiers.
+    /// Returns the key generations in the format that verifiers use.
     pub fn generations(&self) -> Generations {
         Generations(self.keys.iter().map(|key| key.generation).collect())
     }
 
-    /// Requested rotation that is not complete yet.
+    /// Returns the pending key rotation, if any.
     pub fn asked(&self) -> Option<&PendingRotation> {
         self.asked.as_ref()
     }
 
-    /// True if the leader must make a key: the cluster has none yet, or a rotation was requested.
+    /// Returns `true` if the leader must generate a key, because the cluster has no key yet or a
+    /// rotation was requested.
     pub fn needs_key(&self) -> bool {
         self.keys.is_empty() || self.asked.is_some()
     }
 
-    /// Number of the newest generation. 0 before the first one.
+    /// Returns the number of the newest generation, or 0 if there is no key yet.
     pub fn newest(&self) -> u32 {
         self.keys.last().map_or(0, |key| key.generation.number)
     }
 
-    /// Older generation that still signs beside the newest one.
+    /// Returns the older key that still signs alongside the newest key during the overlap period.
     pub fn overlapping(&self) -> Option<&ClusterKey> {
         let (_, older) = self.keys.split_last()?;
         older.iter().find(|key| key.generation.is_currently_active())
     }
 
-    /// Retired generations whose seeds may still exist.
+    /// Returns the retired keys whose seeds may not have been destroyed yet.
     pub fn retiring(&self) -> impl Iterator<Item = &ClusterKey> {
         self.keys.iter().filter(|key| !key.generation.is_currently_active() && !key.is_destroyed)
     }
 
-    /// Current and earlier keys of each node that ever rotated its own key, oldest first.
+    /// Returns the current and former cosigning keys, oldest first, of each node that has rotated
+    /// its key.
     pub fn cosigners(&self) -> &BTreeMap<u64, Vec<CosignerKey>> {
         &self.cosigners
     }
 
-    /// Current key of a node, if it ever rotated its own key.
+    /// Returns a node's current cosigning key, or `None` if the node has never rotated its key.
     pub fn cosigner(&self, node: u64) -> Option<&CosignerKey> {
         self.cosigners.get(&node)?.last()
     }
 }
 
-/// Event for a request. `None` if nothing has to change.
+/// Returns the event for a signing key command, or `None` if the command would change nothing.
 pub(super) fn event_of(
     state: &ControlState,
     command: &SigningCommandV1,
@@ -339,7 +349,7 @@ fn rotate(
 ) -> Result<Option<SigningEventV1>, Problem> {
     check_length("the reason", reason)?;
     if overlap_s > OVERLAP_S_MAX {
-        return Err(invalid(format!("the overlap is {overlap_s} s; {OVERLAP_S_MAX} are possible")));
+        return Err(invalid(format!("the overlap can be at most {OVERLAP_S_MAX} s, but is {overlap_s} s")));
     }
     if signing.asked.is_some() {
         return Ok(None);
@@ -349,14 +359,15 @@ fn rotate(
         return match overlap_s {
             0 => Ok(Some(retired(generation, position, at_ns))),
             _ => Err(invalid(format!(
-                "generation {generation} of the cluster's key still signs beside generation {}; an overlap of 0 (--now) ends that",
+                "generation {generation} of the cluster's key still signs alongside generation {}; \
+                 wait for the overlap to end, or end it with an overlap of 0 (--now)",
                 signing.newest()
             ))),
         };
     }
     if signing.keys.len() >= GENERATIONS_MAX {
         return Err(invalid(format!(
-            "the cluster has had {GENERATIONS_MAX} signing keys, and has no capacity for another one"
+            "cannot rotate: the cluster has reached the maximum of {GENERATIONS_MAX} signing key generations"
         )));
     }
     let overlap_ns = overlap_s.saturating_mul(NANOS);
@@ -377,11 +388,11 @@ fn cosigner(
         return Ok(None);
     }
     if keys.iter().any(|key| key.public == public) || keys.last().is_some_and(|key| key.public != before) {
-        return Err(invalid(format!("node {node} vouches by another key than it says; ask it again")));
+        return Err(invalid(format!("the cosigning key of node {node} does not match its key history; try again")));
     }
     if keys.len().max(1) >= GENERATIONS_MAX {
         return Err(invalid(format!(
-            "node {node} has had {GENERATIONS_MAX} keys, and there is no capacity for another one"
+            "cannot rotate: node {node} has reached the maximum of {GENERATIONS_MAX} cosigning keys"
         )));
     }
     Ok(Some(SigningEventV1::Cosigner { node, before, public, reason: reason.to_owned(), at_ns }))

@@ -1,4 +1,4 @@
-//! Tests the rotation of signing keys, event by event, and its refusals.
+//! Tests each step of signing key rotation, and the requests that are refused.
 
 use nethical_protocol::limits::NAME_BYTES_MAX;
 
@@ -32,7 +32,7 @@ fn signing(state: &ControlState) -> Signing {
     Signing::of(state.events())
 }
 
-/// Known generations as (number, first leaf, last leaf).
+/// Returns each known generation as (number, first leaf, last leaf).
 fn known(state: &ControlState) -> Vec<(u32, u64, Option<u64>)> {
     let generations = signing(state).generations().0.into_iter();
     generations.map(|known| (known.number, known.since_leaf, known.until_leaf)).collect()
@@ -58,7 +58,7 @@ fn the_first_key_needs_no_request_and_is_made_once() {
 }
 
 #[test]
-fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
+fn a_key_is_requested_activated_retired_and_destroyed_in_that_order() {
     let mut state = with_first_key();
     assert_eq!(
         submit(&mut state, 1, at(3, 4), rotation(2, 3)),
@@ -84,7 +84,7 @@ fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
 }
 
 #[test]
-fn a_seed_of_another_term_or_for_another_generation_never_comes_into_force() {
+fn a_key_with_the_wrong_term_or_generation_is_never_activated() {
     let mut state = with_first_key();
     submit(&mut state, 1, at(3, 0), rotate(60));
     for (term, turned) in [(4, rotation(2, 3)), (3, rotation(3, 3)), (3, rotation(1, 3))] {
@@ -96,7 +96,7 @@ fn a_seed_of_another_term_or_for_another_generation_never_comes_into_force() {
 }
 
 #[test]
-fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
+fn a_leaked_key_is_retired_immediately_and_an_overlap_can_be_ended_early() {
     let mut state = with_first_key();
     submit(&mut state, 1, at(1, 0), rotate(0));
     submit(&mut state, 2, at(1, 0), rotation(2, 1));
@@ -112,7 +112,7 @@ fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
 }
 
 #[test]
-fn all_keys_of_a_node_stay_known_and_only_the_newest_can_be_followed() {
+fn all_cosigning_keys_are_retained_and_only_the_newest_can_be_rotated() {
     let mut state = with_first_key();
     let cosigner = |before: u8, public: u8| SigningCommandV1::Cosigner {
         node: 2,
@@ -136,7 +136,7 @@ fn all_keys_of_a_node_stay_known_and_only_the_newest_can_be_followed() {
 
 /// A larger variant would change the layout of all stored events.
 #[test]
-fn events_and_asks_about_keys_are_no_larger_than_others() {
+fn signing_events_and_commands_are_no_larger_than_other_variants() {
     use nethical_protocol::control::LimitSpec;
     use rkyv::Archived;
     assert!(size_of::<Archived<SigningEventV1>>() <= size_of::<Archived<LimitSpec>>());

@@ -1,11 +1,13 @@
-//! Policy bundles of tenants: the stored ones, the active one and the one before it.
+//! Tenants' own policy bundles: the stored bundles, the active bundle and the previously active
+//! bundle.
 //!
-//! A tenant's administrators cause these events, so each replaces one rule as a whole, and
-//! compaction drops the superseded ones.
+//! Tenant administrators can generate these events, so the history must not grow with their number.
+//! Each event therefore fully replaces one item, and compaction drops the superseded events.
 //!
-//! The bundle that decides about an action is the one that was active at the control revision that
-//! its partition had applied. A leaf has that revision, and so names the bundle. An actor passes
-//! [`ActiveTenantBundle::until`] in its command, and apply refuses the command as stale after a later change.
+//! An action is evaluated with the bundle that was active at the control revision that its
+//! partition had applied. The audit leaf records that revision, which identifies the bundle. The
+//! agent's actor includes [`ActiveTenantBundle::until`] in its command, and the ledger refuses the
+//! command as stale if the bundle has changed since.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -19,76 +21,79 @@ use nethical_protocol::limits::{TENANT_BUNDLES_MAX, TENANT_POLICY_BYTES_MAX};
 use super::policies::BundleDigest;
 use super::{ControlState, EventV1, check_tenant, invalid};
 
-/// Activations of one tenant that a node keeps for explaining older decisions.
+/// Number of activations per tenant that a node retains in order to explain older decisions.
 const ACTIVATIONS_KEPT_MAX: usize = 16;
 
-/// A requested change of a tenant's bundles.
+/// A requested change to a tenant's bundles.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum BundleChangeV1 {
-    /// Store and activate a bundle with this text.
+    /// Stores and activates a bundle with this text.
     Put(String),
-    /// Store a bundle with this text.
+    /// Stores a bundle with this text.
     Store(String),
-    /// Activate a stored bundle.
+    /// Activates a stored bundle.
     Activate(BundleDigest),
-    /// Return to the state before the latest activation, which may be one without a bundle.
+    /// Reverts the latest activation. If no bundle was active before it, the tenant is left without
+    /// an active bundle.
     Rollback,
-    /// Remove a stored bundle.
+    /// Removes a stored bundle.
     Remove(BundleDigest),
-    /// Leave the tenant without a bundle in force.
+    /// Deactivates the tenant's active bundle.
     Deactivate,
 }
 
-/// A change of a tenant's bundles, as the leader of the control group has validated it.
+/// A change to a tenant's bundles that the control group's leader has validated.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantPolicyCommandV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its keyed id.
+    /// Keyed id of the tenant.
     pub id: KeyedId,
     /// The change.
     pub change: BundleChangeV1,
 }
 
-/// An event about a tenant's bundles. Frozen per version.
+/// An event about a tenant's bundles. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its keyed id. After a compaction, the event that sets the tenant may come later.
+    /// Keyed id of the tenant. It is stored here because, after compaction, the event that contains
+    /// the tenant's key may come later in the history.
     pub id: KeyedId,
-    /// What happened.
+    /// The change to the tenant's bundles.
     pub what: BundleEventV1,
 }
 
-/// What happened to a tenant's bundles.
+/// A committed change to a tenant's bundles.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum BundleEventV1 {
     /// A bundle was stored under this digest, with this text.
     Stored(BundleDigest, String),
     /// A bundle was removed.
     Removed(BundleDigest),
-    /// Another bundle came into force, or none.
+    /// A different bundle was activated, or the active bundle was deactivated.
     Activated {
-        /// The bundle in force from now on.
+        /// The bundle that is now active, if any.
         active: Option<BundleDigest>,
-        /// The bundle to which a rollback returns.
+        /// The bundle that a rollback would activate.
         previous: Option<BundleDigest>,
-        /// Revision of the activation before this one; 0 if there was none. It shows a node that
-        /// compaction has dropped an activation.
+        /// Revision of the preceding activation, or 0 if there was none. A node uses it to detect
+        /// that compaction has dropped an activation.
         follows: ControlRevision,
     },
 }
 
 impl TenantPolicyEventV1 {
-    /// Describes the event for readers of the audit trail. The text must never change.
+    /// Describes the event for the audit trail. Audit leaves contain a digest of this text, so its
+    /// wording must never change.
     pub(super) fn describe(&self) -> String {
-        let policy = |digest: &BundleDigest| format!("policy {} of {}", hex::encode(&digest[..6]), self.tenant);
+        let policy = |digest: &BundleDigest| format!("policy {} of tenant {}", hex::encode(&digest[..6]), self.tenant);
         match &self.what {
             BundleEventV1::Stored(digest, _) => format!("{} stored", policy(digest)),
             BundleEventV1::Removed(digest) => format!("{} removed", policy(digest)),
             BundleEventV1::Activated { active: Some(digest), .. } => format!("{} activated", policy(digest)),
-            BundleEventV1::Activated { active: None, .. } => format!("policy of {} ended", self.tenant),
+            BundleEventV1::Activated { active: None, .. } => format!("policy of tenant {} deactivated", self.tenant),
         }
     }
 }
@@ -98,17 +103,18 @@ impl TenantPolicyEventV1 {
 pub struct TenantBundle {
     /// Text of the bundle.
     pub text: String,
-    /// Revision that stored it.
+    /// Revision that stored the bundle.
     pub stored: ControlRevision,
     parsed: OnceLock<Result<Arc<Bundle>, String>>,
 }
 
 impl TenantBundle {
-    /// The bundle, ready for evaluation. It is parsed at its first use, so that a node spends
-    /// neither time nor memory on tenants that do not act there.
+    /// Returns the parsed bundle, ready for evaluation. The bundle is parsed on first use, so a
+    /// node spends no time or memory on tenants whose actions it never evaluates.
     ///
     /// # Errors
-    /// `invalid-policy` if this release cannot read what an older one accepted.
+    /// Returns `invalid-policy` if this release cannot parse a bundle that an older release
+    /// accepted.
     pub fn parsed(&self) -> Result<Arc<Bundle>, Problem> {
         let parse = || Bundle::compile(&self.text).map(|bundle| Arc::new(bundle.for_tenant()));
         let parsed = match self.parsed.get() {
@@ -137,17 +143,17 @@ pub struct TenantBundles {
     previous: Option<BundleDigest>,
 }
 
-/// A tenant's bundle at one control revision.
+/// The bundle that a tenant had active at a given control revision.
 #[derive(Debug)]
 pub struct ActiveTenantBundle {
-    /// The bundle. `None` if the tenant had none.
+    /// The bundle, or `None` if the tenant had no active bundle.
     pub bundle: Option<Arc<TenantBundle>>,
-    /// Last known revision at which this holds.
+    /// The last revision at which `bundle` is known to be current.
     pub until: ControlRevision,
 }
 
 impl ActiveTenantBundle {
-    /// [`TenantBundle::parsed`], if there is a bundle.
+    /// Returns the result of [`TenantBundle::parsed`], or `None` if there is no active bundle.
     pub fn parsed(&self) -> Result<Option<Arc<Bundle>>, Problem> {
         self.bundle.as_ref().map(|bundle| bundle.parsed()).transpose()
     }
@@ -166,7 +172,7 @@ impl TenantBundles {
         bundles
     }
 
-    /// Applies one more event of this tenant.
+    /// Applies an event that belongs to this tenant.
     pub(super) fn fold(&mut self, revision: ControlRevision, event: &BundleEventV1) {
         match event {
             BundleEventV1::Stored(digest, text) => {
@@ -187,8 +193,9 @@ impl TenantBundles {
         }
     }
 
-    /// The bundle in force at a revision, for a node that has all events through `known`. `None` if
-    /// it cannot tell.
+    /// Returns the bundle that was active at `revision`, given that this node has applied all
+    /// events up to `known`. Returns `None` if the retained history is not sufficient to determine
+    /// the bundle.
     pub(super) fn at(&self, revision: ControlRevision, known: ControlRevision) -> Option<ActiveTenantBundle> {
         let (before, after) = self.history.split_at(self.history.partition_point(|one| one.revision <= revision));
         let last = before.last();
@@ -201,27 +208,27 @@ impl TenantBundles {
         (revision <= known && !has_gap && !lacks_text).then_some(ActiveTenantBundle { bundle, until })
     }
 
-    /// The active bundle, and the revision that activated it.
+    /// Returns the digest of the active bundle and the revision that activated it.
     pub fn active(&self) -> Option<(BundleDigest, ControlRevision)> {
         self.history.last().and_then(|last| Some((last.digest?, last.revision)))
     }
 
-    /// The bundle to which a rollback returns.
+    /// Returns the digest of the bundle that a rollback would activate.
     pub fn previous(&self) -> Option<BundleDigest> {
         self.previous
     }
 
-    /// All stored bundles, ordered by digest.
+    /// Returns all stored bundles, sorted by digest.
     pub fn all(&self) -> impl Iterator<Item = (&BundleDigest, &Arc<TenantBundle>)> {
         self.kept.iter()
     }
 
-    /// A stored bundle.
+    /// Returns the stored bundle with this digest.
     ///
     /// # Errors
-    /// `not-found`.
+    /// Returns `not-found` if the tenant has no such bundle.
     pub fn get(&self, digest: &BundleDigest) -> Result<&Arc<TenantBundle>, Problem> {
-        let missing = || Problem::new(Code::NotFound, format!("the tenant keeps no bundle {}", hex::encode(digest)));
+        let missing = || Problem::new(Code::NotFound, format!("the tenant has no bundle {}", hex::encode(digest)));
         self.kept.get(digest).ok_or_else(missing)
     }
 
@@ -229,7 +236,8 @@ impl TenantBundles {
         [self.active().map(|(active, _)| active), self.previous].contains(&Some(*digest))
     }
 
-    /// Events that store a text, and evict the oldest bundle that is not needed if there are too many.
+    /// Returns the events that store a bundle. If the tenant has reached its maximum number of
+    /// bundles, the oldest unused bundle is evicted.
     fn store(&self, text: &str) -> Result<Vec<BundleEventV1>, Problem> {
         check_size(text)?;
         let digest = digest_of(text);
@@ -243,7 +251,8 @@ impl TenantBundles {
         Ok(events)
     }
 
-    /// The event that puts a bundle in force, or none. There is no event if that is so already.
+    /// Returns the event that activates the given bundle, or that deactivates the current bundle if
+    /// `active` is `None`. Returns `None` if this would change nothing.
     fn activate(&self, active: Option<BundleDigest>) -> Option<BundleEventV1> {
         let previous = self.active().map(|(digest, _)| digest);
         let follows = self.history.last().map_or(ControlRevision(0), |last| last.revision);
@@ -262,10 +271,10 @@ impl TenantBundles {
             }
             BundleChangeV1::Deactivate => self.activate(None).into_iter().collect(),
             BundleChangeV1::Rollback => {
-                vec![self.activate(self.previous).ok_or_else(|| invalid("the tenant never had a bundle in force"))?]
+                vec![self.activate(self.previous).ok_or_else(|| invalid("the tenant has no activation to roll back"))?]
             }
             BundleChangeV1::Remove(digest) if self.is_needed(digest) => {
-                return Err(invalid("the bundle is needed (active or previous); only others are removed"));
+                return Err(invalid("the bundle is in use (active or previous) and cannot be removed"));
             }
             BundleChangeV1::Remove(digest) => {
                 self.get(digest)?;
@@ -275,22 +284,22 @@ impl TenantBundles {
     }
 }
 
-/// Refuses a text that is too long for a tenant's bundle.
+/// Checks the size of a tenant's bundle.
 ///
 /// # Errors
-/// `too-large`.
+/// Returns `too-large` if the text is longer than `TENANT_POLICY_BYTES_MAX` bytes.
 pub fn check_size(text: &str) -> Result<(), Problem> {
     nethical_protocol::api::check_bytes("a tenant's bundle", text, TENANT_POLICY_BYTES_MAX)
 }
 
-/// Events for a change, in order. Empty if nothing has to change.
+/// Returns the events for a change, in order. The list is empty if the change would have no effect.
 pub(super) fn events(state: &ControlState, command: &TenantPolicyCommandV1) -> Result<Vec<EventV1>, Problem> {
     check_tenant(state, &command.tenant)?;
     let events = TenantBundles::of(state, &command.tenant).events(&command.change)?;
     Ok(events.into_iter().map(|what| event(&command.tenant, command.id, what)).collect())
 }
 
-/// Events that follow the end of a tenant: its bundles go.
+/// Returns the events that deactivate and remove a deleted tenant's bundles.
 pub(super) fn cleanup_events(state: &ControlState, tenant: &str, id: KeyedId) -> Vec<EventV1> {
     let bundles = TenantBundles::of(state, tenant);
     let removed = bundles.kept.keys().map(|digest| BundleEventV1::Removed(*digest));
@@ -313,14 +322,14 @@ mod tests {
         state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
     }
 
-    /// A state with tenant `t` at revision 1.
+    /// Returns a control state at revision 1 that contains the tenant `t`.
     fn with_tenant() -> ControlState {
         let mut state = ControlState::default();
         submit(&mut state, ControlCommandV1::PutTenant { spec: TenantSpec::named("t"), wrapped_key: vec![1] });
         state
     }
 
-    /// Makes a change for tenant `t`. Returns the code of its refusal.
+    /// Applies a change to tenant `t`. Returns the error code if the change is refused.
     fn change(state: &mut ControlState, change: BundleChangeV1) -> Option<Code> {
         let command = TenantPolicyCommandV1 { tenant: "t".into(), id: KeyedId([1; 16]), change };
         match submit(state, ControlCommandV1::TenantPolicy(command)) {
@@ -329,7 +338,8 @@ mod tests {
         }
     }
 
-    /// The text in force at a revision, and until when; `None` if that is not known.
+    /// Returns the bundle text that was active at `revision` and the last revision at which it was
+    /// still active, or `None` if this is unknown.
     fn text_at(state: &ControlState, revision: u64) -> Option<(String, u64)> {
         let found = TenantBundles::of(state, "t").at(ControlRevision(revision), state.revision())?;
         Some((found.bundle.map(|bundle| bundle.text.clone()).unwrap_or_default(), found.until.0))
@@ -351,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_keeps_a_bounded_history_and_what_is_dropped_is_not_guessed() {
+    fn a_tenants_history_is_bounded_and_dropped_revisions_are_reported_as_unknown() {
         let mut state = with_tenant();
         let large = "x".repeat(TENANT_POLICY_BYTES_MAX + 1);
         assert_eq!(change(&mut state, BundleChangeV1::Store(large)), Some(Code::TooLarge));

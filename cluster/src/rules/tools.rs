@@ -1,8 +1,8 @@
-//! Names of tools in limits and holds, and the actions that they mean.
+//! Matches the tool names and patterns in limits and holds against the tool that an action calls.
 //!
-//! Partitions compare keyed ids only. A limit or hold has one id for each tool that it names,
-//! and a command has the ids of everything that its tool is called: its canonical name, its name
-//! with the server, and each pattern in force that matches it.
+//! Partitions compare only keyed ids. A limit or hold contains one id for each tool name or pattern
+//! that it lists. A ledger command contains the ids of all names that can refer to its tool: the
+//! canonical name, the server-qualified name and each active pattern that matches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use nethical_audit::keys::TenantKeys;
 use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, ToolsFact};
 use nethical_protocol::ids::KeyedId;
 
-/// Maximum number of aliases of a tenant's tools.
+/// Maximum number of tool aliases per tenant.
 pub(super) const TOOL_ALIASES_MAX: usize = 256;
 
-/// The tool that a name means, if it is an alias in any spelling.
+/// Returns the tool that `name` refers to, if `name` is any spelling of an alias.
 pub(super) fn alias_target<'a>(aliases: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
     aliases.get(&names::with_server(name)).or_else(|| aliases.get(&names::canonical(name)))
 }
 
-/// True if the name stands for several tools.
+/// Returns `true` if the name is a wildcard pattern, which can match several tools.
 pub fn is_pattern(named: &str) -> bool {
     named.contains('*')
 }
 
-/// Keyed id of a tool that a limit or hold names.
+/// Returns the keyed id of a tool name or pattern in a limit or hold.
 pub(super) fn id_of(keys: &TenantKeys, named: &str) -> KeyedId {
     match is_pattern(named) {
         true => keys.keyed_id("tools", named),
@@ -33,18 +33,18 @@ pub(super) fn id_of(keys: &TenantKeys, named: &str) -> KeyedId {
     }
 }
 
-/// Keyed ids of the tools that a limit names.
+/// Returns the keyed ids of the tool names and patterns in a limit.
 pub(super) fn fact_of(keys: &TenantKeys, spec: &LimitSpec) -> ToolsFact {
     let ids: BTreeSet<KeyedId> = spec.tools_named().map(|named| id_of(keys, named)).collect();
     ToolsFact { ids: ids.into_iter().collect(), has_pattern: patterns_of(spec).next().is_some() }
 }
 
-/// Patterns of tools that a limit names.
+/// Returns the tool patterns in a limit.
 pub(super) fn patterns_of(spec: &LimitSpec) -> impl Iterator<Item = &str> {
     spec.tools_named().map(String::as_str).filter(|named| is_pattern(named))
 }
 
-/// Pattern of tools that a hold names.
+/// Returns the tool pattern in a hold's scope, if there is one.
 pub(super) fn pattern_of(spec: &HoldSpec) -> Option<&str> {
     match &spec.scope {
         HoldScope::Tool { tool, .. } => Some(tool.as_str()).filter(|tool| is_pattern(tool)),
@@ -52,34 +52,34 @@ pub(super) fn pattern_of(spec: &HoldSpec) -> Option<&str> {
     }
 }
 
-/// Keyed id of an action's tool, the same for all its spellings.
+/// Returns the keyed id of an action's tool. All spellings of the tool's name have the same id.
 pub fn canonical_id(keys: &TenantKeys, name: &str) -> KeyedId {
     keys.keyed_id("tool", names::canonical(name))
 }
 
-/// An action's tool as limits and holds know it.
+/// The keyed ids by which limits and holds can match an action's tool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ToolMatcher {
-    /// Id of its canonical name.
+    /// Keyed id of the tool's canonical name.
     pub id: KeyedId,
-    /// Ids of its other names, sorted.
+    /// Keyed ids of the tool's other names and of the patterns that match it, sorted.
     pub also: Vec<KeyedId>,
 }
 
 impl ToolMatcher {
-    /// Adds the names of an alias, so that a limit or hold on either binds both.
+    /// Adds the ids of an alias, so that a limit or hold on either name applies to both.
     pub(super) fn with(self, alias: Self) -> Self {
         let also: BTreeSet<KeyedId> = self.also.into_iter().chain(alias.also).chain([alias.id]).collect();
         Self { id: self.id, also: also.into_iter().filter(|other| *other != self.id).collect() }
     }
 }
 
-/// Patterns of tools in force, by tenant.
+/// The tool patterns used by current limits and holds, keyed by tenant.
 #[derive(Clone, Default)]
 pub struct Patterns(BTreeMap<String, Arc<BTreeSet<String>>>);
 
 impl Patterns {
-    /// True if the tenant has any.
+    /// Returns `true` if the tenant has any patterns.
     pub(super) fn has(&self, tenant: &str) -> bool {
         self.0.contains_key(tenant)
     }
@@ -92,7 +92,7 @@ impl Patterns {
         }
     }
 
-    /// Everything that limits and holds of a tenant call a tool.
+    /// Returns all keyed ids by which the tenant's limits and holds can match the tool `name`.
     pub fn tool(&self, tenant: &str, keys: &TenantKeys, name: &str) -> ToolMatcher {
         let id = canonical_id(keys, name);
         let matching = self.0.get(tenant).into_iter().flat_map(|patterns| patterns.iter());
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_administrator_names_is_among_the_names_of_the_tools_that_it_means() {
+    fn configured_names_and_patterns_match_only_the_intended_tools() {
         let keys = TenantKeys::new(&[1; 32]);
         let mut patterns = Patterns::default();
         patterns.set("t", ["write_*", "mcp__books__*"].map(str::to_owned).into());

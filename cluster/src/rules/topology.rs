@@ -1,8 +1,9 @@
-//! Changes of the cluster's topology as control events.
+//! Records changes to the cluster's topology as control events.
 //!
-//! The first event also records the topology from before it. All replicas of the control group and
-//! all nodes therefore get the same result, whatever this release would compute for the initial
-//! members. Compaction does the same for the last event, and drops the earlier ones.
+//! The first topology event also contains the topology that existed before it. All control group
+//! replicas and all nodes therefore derive the same result, even if their releases would compute
+//! different initial topologies. Compaction stores the preceding topology in the last event in the
+//! same way, and drops the earlier events.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -12,10 +13,10 @@ use nethical_protocol::topology::{Change, Topology};
 
 use super::{ControlState, EventV1, RevisedEventV1, invalid};
 
-/// A change of the topology. Frozen per version.
+/// A change to the topology. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TopologyChangeV1 {
-    /// Topology before the change, in the first event that the history has. `None` in later ones.
+    /// The topology before this change. It is set only in the first topology event of the history.
     pub bootstrapped: Option<Topology>,
     /// The change.
     pub change: Change,
@@ -26,50 +27,50 @@ impl TopologyChangeV1 {
     pub(super) fn describe(&self) -> String {
         let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         let residency = |spec: &HomeSpec| match spec.residency.is_empty() {
-            true => "without a residency".to_owned(),
-            false => format!("with the residency {}", spec.residency.join(", ")),
+            true => "with no residency restriction".to_owned(),
+            false => format!("with residency {}", spec.residency.join(", ")),
         };
         match &self.change {
-            Change::Invited(member) => format!("node {} invited to {}", member.node, member.region),
-            Change::Announced { node, .. } => format!("addresses of node {node} set"),
+            Change::Invited(member) => format!("node {} invited to region {}", member.node, member.region),
+            Change::Announced { node, .. } => format!("addresses of node {node} updated"),
             Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
-            Change::Placed { group, wanted } => format!("partition {group} placed on nodes {}", list(wanted)),
-            Change::Settled { group, nodes } => format!("partition {group} settled on nodes {}", list(nodes)),
-            Change::Wiped { group, node } => format!("partition {group} deleted on node {node}"),
+            Change::Placed { group, wanted } => format!("partition {group} assigned to nodes {}", list(wanted)),
+            Change::Settled { group, nodes } => format!("partition {group} confirmed on nodes {}", list(nodes)),
+            Change::Wiped { group, node } => format!("replica of partition {group} deleted from node {node}"),
             Change::Pinned { group, wanted } => format!("partition {group} pinned to nodes {}", list(wanted)),
             Change::Unpinned { group } => format!("partition {group} unpinned"),
-            Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
-            Change::PresumedDead { node, presumed_dead: true } => format!("node {node} fell silent"),
-            Change::PresumedDead { node, presumed_dead: false } => format!("node {node} answers again"),
-            Change::Measured { node, .. } => format!("round trips from node {node} measured"),
+            Change::Replaced { node, with } => format!("replacement of node {node} with node {with} started"),
+            Change::PresumedDead { node, presumed_dead: true } => format!("node {node} presumed dead"),
+            Change::PresumedDead { node, presumed_dead: false } => format!("node {node} reachable again"),
+            Change::Measured { node, .. } => format!("round-trip times from node {node} measured"),
             Change::HomeCreated(spec) => format!("home {} created in {} {}", spec.name, spec.region, residency(spec)),
-            Change::HomeChanged { spec, .. } => format!("home {} changed {}", spec.name, residency(spec)),
+            Change::HomeChanged { spec, .. } => format!("home {} updated {}", spec.name, residency(spec)),
             Change::PartitionAdded { group, home, wanted } => {
                 format!("partition {group} added to home {home} on nodes {}", list(wanted))
             }
             Change::PartitionOpened { group } => format!("partition {group} opened"),
-            Change::PartitionDropped { group } => format!("partition {group} given up before it opened"),
+            Change::PartitionDropped { group } => format!("partition {group} abandoned before it opened"),
             Change::HandoffBegun(Handoff { id, from, to, slots }) => {
-                format!("handoff {id} of {} slots from partition {from} to partition {to} begun", slots.len())
+                format!("handoff {id} of {} slots from partition {from} to partition {to} started", slots.len())
             }
-            Change::HandoffEnded { id, moved } => format!("handoff {id} ended with {} slots moved", moved.len()),
+            Change::HandoffEnded { id, moved } => format!("handoff {id} completed, {} slots moved", moved.len()),
             Change::Restored(topology) => {
                 let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
                 let remark = wrong_ns.map(|at_ns| format!(", with log time set back from {}", rfc3339(at_ns)));
-                format!("cluster restored from its backup, in era {}{}", topology.era(), remark.unwrap_or_default())
+                format!("cluster restored from backup, starting era {}{}", topology.era(), remark.unwrap_or_default())
             }
         }
     }
 }
 
-/// Topology after these events. `None` if it has never changed.
+/// Returns the topology after these events, or `None` if it has not changed since bootstrap.
 pub fn of(events: &[RevisedEventV1]) -> Option<Topology> {
     let mut topology = None;
     events.iter().for_each(|event| fold(&mut topology, &event.event));
     topology
 }
 
-/// Applies an event. Ignores events about other things.
+/// Applies an event to the topology. Unrelated events are ignored.
 pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
     if let EventV1::Topology(TopologyChangeV1 { bootstrapped, change }) = event {
         if bootstrapped.is_some() {
@@ -79,7 +80,8 @@ pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
     }
 }
 
-/// Writes the result of all earlier changes into the last one, which then supersedes them.
+/// Stores the result of all earlier topology changes in the last topology event, which then
+/// supersedes them.
 pub(super) fn fold_into_last(events: &mut [RevisedEventV1]) {
     let last = events.iter().rposition(|revised| matches!(revised.event, EventV1::Topology(_))).unwrap_or(0);
     if let Some(before) = of(&events[..last])
@@ -89,10 +91,10 @@ pub(super) fn fold_into_last(events: &mut [RevisedEventV1]) {
     }
 }
 
-/// Event for a requested change. `None` if nothing has to change.
+/// Returns the event for a requested topology change, or `None` if it would change nothing.
 ///
 /// # Errors
-/// Says why the change contradicts the topology.
+/// Returns `invalid-change` with the reason if the change conflicts with the current topology.
 pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Result<Option<EventV1>, Problem> {
     let known = of(state.events());
     let bootstrapped = if known.is_some() { None } else { request.bootstrapped.clone() };
@@ -112,7 +114,7 @@ mod tests {
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     #[test]
-    fn the_first_change_records_what_was_bootstrapped_and_later_ones_build_on_it() {
+    fn the_first_change_records_the_bootstrap_topology_and_later_changes_build_on_it() {
         let nodes: Vec<RingNode> = (1..=3).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
         let bootstrapped = Topology::initial(&nodes, 3);
         let mut state = ControlState::default();

@@ -1,4 +1,4 @@
-//! Checks a requested limit against the cluster's current rules.
+//! Validates a requested limit against the current control state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use nethical_protocol::limits::{LIMIT_NAMES_MAX, LIMITS_PER_TENANT_MAX};
 use super::{check_name, check_patterns};
 use crate::rules::{ControlState, EventV1, tenants, tools};
 
-/// Current limits, by (tenant, id).
+/// Returns the current limits, keyed by tenant and limit id.
 pub(super) fn limits(state: &ControlState) -> BTreeMap<(&str, &str), (LimitNumber, &LimitSpec)> {
     let mut found = BTreeMap::new();
     for event in state.events() {
@@ -36,7 +36,7 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Op
     check_names(state, spec)?;
     check_leased(spec, placement_for(state, spec)?)?;
     if spec.reserve >= Meter::of(&spec.kind).cap() {
-        return Err(bad(format!("a reserve of {} leaves nothing for actions that are not critical", spec.reserve)));
+        return Err(bad(format!("a reserve of {} leaves no capacity for non-critical actions", spec.reserve)));
     }
     let mut spec = spec.clone();
     spec.key.sort();
@@ -49,12 +49,12 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Op
     };
     let others = in_force.keys().filter(|(tenant, id)| *tenant == spec.tenant && *id != spec.id).count();
     if others >= LIMITS_PER_TENANT_MAX {
-        return Err(bad(format!("a tenant has at most {LIMITS_PER_TENANT_MAX} limits")));
+        return Err(bad(format!("a tenant can have at most {LIMITS_PER_TENANT_MAX} limits")));
     }
     Ok(Some(EventV1::Limit { number, spec }))
 }
 
-/// Checks the lists of names, and the time zone.
+/// Validates the limit's `tools` and `except` lists, its time zone and its tool patterns.
 fn check_names(state: &ControlState, spec: &LimitSpec) -> Result<(), Problem> {
     let bad = |detail: String| Err(Problem::new(Code::InvalidLimit, detail));
     for (what, names) in [("tools", &spec.tools), ("except", &spec.except)] {
@@ -67,7 +67,7 @@ fn check_names(state: &ControlState, spec: &LimitSpec) -> Result<(), Problem> {
     match spec.timezone.as_str() {
         "" => {}
         zone if !is_calendar => {
-            return bad(format!("timezone {zone:?} has no meaning without a window of the calendar"));
+            return bad(format!("timezone {zone:?} can be used only with a calendar window"));
         }
         zone if spec.offsets.is_empty() => return bad(format!("there is no time zone {zone:?}")),
         _ => {}
@@ -76,7 +76,8 @@ fn check_names(state: &ControlState, spec: &LimitSpec) -> Result<(), Problem> {
     check_patterns(state, &spec.tenant, &new)
 }
 
-/// Placement of the agents that a limit counts. A limit for all tenants counts as spread.
+/// Returns the placement of the agents that a limit applies to. A limit on all tenants is treated
+/// as `Spread`.
 fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Problem> {
     if spec.tenant == EVERY_TENANT {
         let names_agents = [&spec.agent, &spec.cohort].iter().any(|part| !part.is_empty()) || !spec.except.is_empty();
@@ -86,7 +87,8 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
             true => Ok(Placement::Spread),
             false => Err(Problem::new(
                 Code::InvalidLimit,
-                "a limit over every tenant counts requests, by nothing or by tenant: names mean nothing across tenants",
+                "a limit on all tenants must count requests, in total or per tenant, and cannot name agents, \
+                 cohorts or tools",
             )),
         };
     }
@@ -94,32 +96,33 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
     tenants(state).get(spec.tenant.as_str()).copied().ok_or_else(|| Problem::new(Code::UnknownTenant, unknown()))
 }
 
-/// Checks a limit that agents of several partitions share, in every mode. Such a limit is leased,
-/// so a rate's burst must leave something after subtracting the possible difference of clocks.
+/// Validates a limit that is shared by agents in several partitions, regardless of the limit's
+/// mode. A shared limit is divided into leases, and part of a rate limit's burst is set aside to
+/// allow for clock skew between partitions. The burst must be larger than that part.
 fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
     let is_leased = placement == Placement::Spread && !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty();
     if !is_leased {
         return Ok(());
     }
-    let whose = format!("limit {} of tenant {} counts agents of several partitions together", spec.id, spec.tenant);
+    let whose = format!("limit {} of tenant {} is shared by several partitions", spec.id, spec.tenant);
     let refuse = |why: String| Err(Problem::new(Code::BurstTooSmall, format!("{whose}; {why}")));
     match spec.kind {
         LimitKind::Rate { amount, period_s, burst } if Meter::leased(&spec.kind).cap() == 0 => {
             let spacious = Meter::leased(&LimitKind::Rate { amount, period_s, burst: u64::MAX });
             let least = u64::MAX - spacious.cap() + 1;
-            refuse(format!("its burst of {burst} must be more than what comes in a second: at least {least}"))
+            refuse(format!("its burst of {burst} must exceed one second of refill; use at least {least}"))
         }
         _ => Ok(()),
     }
 }
 
-/// Checks the bounds that keep the arithmetic of quotas exact in 128 bits.
+/// Checks that amounts and durations are small enough for quota arithmetic to be exact in 128 bits.
 fn check_kind(kind: &LimitKind) -> Result<(), String> {
     const AMOUNT_MAX: u64 = 1 << 48;
     const SECONDS_MAX: u64 = 100 * 366 * 86_400;
     let within = |what: &str, value: u64, most: u64| match (1..=most).contains(&value) {
         true => Ok(()),
-        false => Err(format!("{what} must be 1 to {most}; it is {value}")),
+        false => Err(format!("{what} must be between 1 and {most}, but is {value}")),
     };
     match kind {
         LimitKind::Rate { amount, period_s, burst } => {

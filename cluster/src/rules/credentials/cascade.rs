@@ -1,10 +1,13 @@
-//! Cascading revocation: credentials form a tree by who created whom, and a revocation takes the
-//! whole subtree, as HashiCorp Vault does with child tokens.
+//! Cascading revocation. Credentials form a tree in which each credential is a child of the
+//! credential that created it. Revoking a credential revokes its whole subtree, as HashiCorp Vault
+//! does with child tokens.
 //!
-//! - A rotated key is a child of whoever rotated it, because that caller has seen its secret.
-//! - A key also stands for the keys that it replaced. Revoking it revokes them and their subtrees.
-//! - `keep_children` spares the subtree, like Vault's `revoke-orphan`. Only a caller outside of the
-//!   subtree may ask for it. Whatever is made with a stolen key therefore stays below that key.
+//! - The new API key from a rotation is a child of the caller that rotated it, because that caller
+//!   has seen the secret.
+//! - Revoking an API key also revokes the keys that it replaced, together with their subtrees.
+//! - `keep_children` keeps the subtree, like Vault's `revoke-orphan`. Only a caller outside the
+//!   subtree may use this option, so credentials created with a stolen key always remain
+//!   descendants of that key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +18,19 @@ use nethical_protocol::error::Problem;
 use super::Credentials;
 use crate::rules::{ChangeV1, ControlCommandV1, ControlState, EventV1, invalid};
 
-/// Returns the text with which the ids of an issuer's callers begin.
+/// Returns the prefix of the credential ids of all callers that authenticate with this issuer's
+/// tokens.
 pub fn issuer_prefix(name: &str) -> String {
     format!("{name}:")
 }
 
-/// Returns the revocations that follow from a change. Empty for other changes than the revocation
-/// of a credential and the removal of an issuer.
+/// Returns the additional revocations that a change cascades to. The list is empty unless the
+/// change revokes a credential or removes an issuer.
 ///
 /// # Errors
-/// `forbidden` if the caller would keep the subtree that it belongs to. `invalid-change` if it
-/// would lose its own key by revoking the one that it has rotated.
+/// Returns `forbidden` if the caller sets `keep_children` for a subtree that contains the caller.
+/// Returns `invalid-change` if the caller revokes the predecessor of its own key and the cascade
+/// would revoke its own key too.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
         ControlCommandV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
@@ -40,20 +45,21 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
     let subtree = with_descendants(&credentials, &roots);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
-        let detail = "a credential cannot keep itself or its relatives: use an unrelated one, or the admin token";
+        let detail = "the caller cannot keep child credentials in a revocation that covers its own credential; \
+                      use an unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));
     if is_successor && subtree.contains(by) {
-        return Err(invalid(format!("this would revoke your own key too; {cause} ends by itself after its overlap")));
+        return Err(invalid(format!("this would revoke your own key too; {cause} will expire after the overlap")));
     }
     let taken = if keep_children { roots } else { subtree };
     let taken = taken.into_iter().filter(|id| *id != cause.as_str() && credentials.get(id).is_some());
     Ok(taken.map(|id| EventV1::CredentialRevoked { id: id.to_owned(), cause: Some(cause.clone()) }).collect())
 }
 
-/// Returns the ids of a key and of the keys that it replaced. A key that was rotated twice stays
-/// with its other successor.
+/// Returns the ids of an API key and of the chain of keys that it replaced. The chain stops before
+/// a key that has more than one successor, because that key still belongs to its other successor.
 fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> {
     let mut successors: BTreeMap<&str, usize> = BTreeMap::new();
     for old in credentials.all().filter_map(|held| held.lineage.replaces.as_deref()) {
@@ -69,7 +75,7 @@ fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> 
     ids
 }
 
-/// Returns some ids together with those of all their descendants.
+/// Returns `roots` together with the ids of all their descendants.
 fn with_descendants<'a>(credentials: &'a Credentials, roots: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
     let mut children: BTreeMap<&'a str, Vec<&'a str>> = BTreeMap::new();
     for held in credentials.all() {

@@ -1,5 +1,5 @@
-//! Issuers of tokens in force, and the rules for declaring and removing them. Listeners ask their
-//! node's view, as for credentials.
+//! The registered OIDC issuers (identity providers), and the validation of their registration and
+//! removal. As with credentials, listeners look up issuers in the local node's view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,16 +23,16 @@ const NAME_MAX: usize = 32;
 /// Maximum number of audiences, of authorized parties, and of conditions in one grant.
 const PARTS_MAX: usize = 16;
 
-/// A declared issuer.
+/// A registered OIDC issuer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisteredIssuer {
-    /// Revision that declared it in this form.
+    /// Revision that registered the issuer or last updated it.
     pub revision: ControlRevision,
-    /// Specification as requested.
+    /// The issuer's configuration, as requested.
     pub spec: IssuerSpec,
 }
 
-/// Issuers in force, by name.
+/// The registered issuers, keyed by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Issuers(BTreeMap<String, Arc<RegisteredIssuer>>);
 
@@ -43,7 +43,7 @@ impl Issuers {
         issuers
     }
 
-    /// Applies one more event.
+    /// Applies an event to the set of issuers. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Issuer(spec) => {
@@ -57,37 +57,38 @@ impl Issuers {
         }
     }
 
-    /// The issuer with this name.
+    /// Returns the issuer with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<RegisteredIssuer>> {
         self.0.get(name)
     }
 
-    /// The issuer whose tokens have this address in `iss`.
+    /// Returns the issuer whose tokens have this URL in their `iss` claim.
     pub fn of_url(&self, url: &str) -> Option<&Arc<RegisteredIssuer>> {
         self.all().find(|declared| declared.spec.url == url)
     }
 
-    /// All issuers in order of name.
+    /// Returns all issuers, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<RegisteredIssuer>> {
         self.0.values()
     }
 }
 
-/// Event for a new or changed issuer. `None` if it is in force in this form.
+/// Returns the event that registers or updates an issuer, or `None` if its configuration is
+/// unchanged.
 pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<Option<EventV1>, Problem> {
     check(state, spec)?;
     let held = Issuers::of(state);
     if let Some(other) = held.of_url(&spec.url).filter(|other| other.spec.name != spec.name) {
-        return Err(invalid(format!("issuer {} has the address {:?} already", other.spec.name, spec.url)));
+        return Err(invalid(format!("issuer {} already uses the URL {:?}", other.spec.name, spec.url)));
     }
     match held.get(&spec.name) {
         Some(declared) if declared.spec == *spec => Ok(None),
-        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!("a cluster has at most {ISSUERS_MAX} issuers"))),
+        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!("at most {ISSUERS_MAX} issuers are allowed"))),
         _ => Ok(Some(EventV1::Issuer(spec.clone()))),
     }
 }
 
-/// Event for the end of an issuer. `None` if it was removed before.
+/// Returns the event that removes an issuer, or `None` if it was already removed.
 pub(in crate::rules) fn remove(state: &ControlState, name: &str) -> Result<Option<EventV1>, Problem> {
     if Issuers::of(state).get(name).is_some() {
         return Ok(Some(EventV1::IssuerRemoved { name: name.to_owned() }));
@@ -97,7 +98,7 @@ pub(in crate::rules) fn remove(state: &ControlState, name: &str) -> Result<Optio
         true => Ok(None),
         false => {
             let shown: String = name.chars().take(NAME_MAX).collect();
-            let detail = format!("there is no issuer {shown:?}; `nethical auth issuer list` shows them");
+            let detail = format!("there is no issuer {shown:?}; see `nethical auth issuer list`");
             Err(Problem::new(Code::NotFound, detail))
         }
     }
@@ -106,14 +107,14 @@ pub(in crate::rules) fn remove(state: &ControlState, name: &str) -> Result<Optio
 fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if spec.name.is_empty() || spec.name.len() > NAME_MAX || !spec.name.chars().all(fits) {
-        return Err(invalid(format!("an issuer's name has 1 to {NAME_MAX} of the characters a-z, 0-9 and -")));
+        return Err(invalid(format!("an issuer's name must be 1 to {NAME_MAX} characters from a-z, 0-9 and -")));
     }
     check_address("url", &spec.url)?;
     if !spec.jwks_url.is_empty() {
         check_address("jwks_url", &spec.jwks_url)?;
     }
     if spec.audience.is_empty() || spec.audience.len() > PARTS_MAX {
-        return Err(invalid(format!("audience: 1 to {PARTS_MAX} are needed; tokens for others must not count here")));
+        return Err(invalid(format!("audience: list 1 to {PARTS_MAX} values, to reject tokens for other services")));
     }
     spec.audience.iter().try_for_each(|audience| check_name("an audience", audience))?;
     for (what, text) in [("name_claim", &spec.name_claim), ("client_id", &spec.client_id)] {
@@ -122,15 +123,15 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
         }
     }
     if spec.authorized_parties.len() > PARTS_MAX {
-        return Err(invalid(format!("authorized_parties: at most {PARTS_MAX}")));
+        return Err(invalid(format!("authorized_parties: at most {PARTS_MAX} values are allowed")));
     }
     spec.authorized_parties.iter().try_for_each(|party| check_name("an authorized party", party))?;
     if spec.lifetime_s_max == Some(0) {
-        return Err(invalid("lifetime_s_max: with 0, no token would count"));
+        return Err(invalid("lifetime_s_max: must not be 0, which would reject every token"));
     }
     check_keys(spec)?;
     if spec.grants.len() > ISSUER_GRANTS_MAX {
-        return Err(invalid(format!("an issuer has at most {ISSUER_GRANTS_MAX} grants")));
+        return Err(invalid(format!("an issuer can have at most {ISSUER_GRANTS_MAX} grants")));
     }
     let known = tenants(state);
     let numbered = spec.grants.iter().zip(1..);
@@ -139,21 +140,23 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
     })
 }
 
-/// Refuses addresses that anybody on the way could answer for.
+/// Rejects URLs that a man-in-the-middle could impersonate. HTTPS is required except for loopback
+/// addresses.
 fn check_address(what: &str, url: &str) -> Result<(), Problem> {
     check_name(what, url)?;
-    // Tokens are matched against the text, so it must be the plain spelling of what is fetched.
+    // Tokens are matched against the URL as a string, so the string must show unambiguously which
+    // host is contacted.
     let is_plain = url.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/'))
         && !url.contains(|letter: char| letter.is_whitespace() || "?#@\\".contains(letter));
     let parsed = Url::parse(url).ok().filter(|_| is_plain);
     match parsed.as_ref().and_then(Url::host) {
         Some(_) if url.starts_with("https://") => Ok(()),
         Some(host) if url.starts_with("http://") && is_loopback(&host) => Ok(()),
-        _ => Err(invalid(format!("{what}: write https://HOST/…; http:// is for issuers on this machine alone"))),
+        _ => Err(invalid(format!("{what}: use https://HOST/…; http:// is allowed only for loopback addresses"))),
     }
 }
 
-/// True if a host is the same machine.
+/// Returns `true` if the host is `localhost` or a loopback address.
 fn is_loopback(host: &Host<&str>) -> bool {
     match host {
         Host::Domain(name) => *name == "localhost",
@@ -162,30 +165,30 @@ fn is_loopback(host: &Host<&str>) -> bool {
     }
 }
 
-/// Refuses key sets that are none, and those with secrets: everything in the control group is read
-/// by all nodes and kept.
+/// Validates an inline JSON Web Key Set (JWKS). Malformed and empty sets are rejected. So are sets
+/// that contain secret keys, because every node reads and stores the control state.
 fn check_keys(spec: &IssuerSpec) -> Result<(), Problem> {
     if spec.jwks.is_empty() {
         return Ok(());
     }
     if !spec.jwks_url.is_empty() {
-        return Err(invalid("jwks, jwks_url: one of both says where the keys are"));
+        return Err(invalid("set either jwks or jwks_url, but not both"));
     }
     if spec.jwks.len() > JWKS_BYTES_MAX {
-        return Err(invalid(format!("jwks: at most {JWKS_BYTES_MAX} bytes")));
+        return Err(invalid(format!("jwks: the key set must not exceed {JWKS_BYTES_MAX} bytes")));
     }
     let set: Value = serde_json::from_str(&spec.jwks).map_err(|error| invalid(format!("jwks: {error}")))?;
     let keys = set["keys"].as_array().filter(|keys| !keys.is_empty());
-    let keys = keys.ok_or_else(|| invalid("jwks: it must be an object with a list `keys`"))?;
+    let keys = keys.ok_or_else(|| invalid("jwks: expected a JSON object with a non-empty `keys` array"))?;
     match keys.iter().any(|key| key.get("d").is_some() || key.get("k").is_some()) {
-        true => Err(invalid("jwks: it holds a private key, which only the issuer may have; give its public keys")),
+        true => Err(invalid("jwks: the key set contains a private key; provide only the issuer's public keys")),
         false => Ok(()),
     }
 }
 
 fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), Problem> {
     if grant.claims.is_empty() || grant.claims.len() > PARTS_MAX {
-        return Err(invalid(format!("`if` needs 1 to {PARTS_MAX} claims; {{\"sub\": \"*\"}} is everybody")));
+        return Err(invalid(format!("`if` needs 1 to {PARTS_MAX} claims; {{\"sub\": \"*\"}} matches every token")));
     }
     for (claim, value) in &grant.claims {
         check_name("a claim's name", claim)?;
@@ -193,16 +196,16 @@ fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), P
     }
     let Some(role) = grant.role else {
         let is_plain = grant.tenant.is_empty() && grant.agents.is_empty();
-        return if is_plain { Ok(()) } else { Err(invalid("a grant without a role refuses, and has no tenant")) };
+        return if is_plain { Ok(()) } else { Err(invalid("a grant that has a tenant or agents needs a role")) };
     };
     if grant.agents.len() > CREDENTIAL_AGENTS_MAX {
-        return Err(invalid(format!("a grant names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
+        return Err(invalid(format!("a grant can list at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
     grant.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))?;
     super::check_groups(Some(role), &grant.groups)?;
     match claim_of(&grant.tenant) {
         Some(claim) if role == Role::ClusterAdmin => {
-            Err(invalid(format!("a cluster_admin is of all tenants, not of {claim}")))
+            Err(invalid(format!("a cluster_admin cannot be restricted to the tenant in claim {claim}")))
         }
         Some(claim) => {
             check_name("a claim's name", claim)?;

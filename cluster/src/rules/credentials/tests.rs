@@ -1,4 +1,4 @@
-//! Tests credentials: who may have which, when they end, and what revoking leaves.
+//! Tests the validation, expiry, rotation and revocation of credentials.
 
 use nethical_protocol::control::{IssuerSpec, TenantSpec};
 use nethical_protocol::ids::ControlRevision;
@@ -42,7 +42,7 @@ fn put(state: &mut ControlState, credential: Credential) -> ChangeResult {
 }
 
 #[test]
-fn a_key_proves_its_credential_until_it_is_revoked() {
+fn an_api_key_authenticates_until_it_is_revoked() {
     let mut state = initial_state();
     assert_eq!(put(&mut state, credential("a1", Role::Gateway, "bank")), ChangeResult::Revision(ControlRevision(2)));
     let held = Credentials::of(&state);
@@ -60,7 +60,7 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
 }
 
 #[test]
-fn credentials_that_fit_no_role_are_refused() {
+fn credentials_that_are_invalid_for_their_role_are_refused() {
     let mut state = initial_state();
     let nameless = Credential { name: String::new(), ..credential("a", Role::Gateway, "bank") };
     let agentless = Credential { agents: vec![], ..credential("a", Role::Agent, "bank") };
@@ -81,7 +81,7 @@ fn credentials_that_fit_no_role_are_refused() {
 }
 
 #[test]
-fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
+fn a_rotated_key_stays_valid_for_the_overlap_but_not_past_its_expiry() {
     let mut state = initial_state();
     put(&mut state, credential("a1", Role::Gateway, "bank"));
     let newer = Credential { mark: mark_of("nth_a2_11"), ..credential("a2", Role::Gateway, "bank") };
@@ -101,7 +101,7 @@ fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
 }
 
 #[test]
-fn a_certificate_stands_for_one_credential() {
+fn a_certificate_maps_to_only_one_credential() {
     let mut state = initial_state();
     let named = |id: &str| Credential {
         mark: CredentialMatch::Certificate("spiffe://bank/gateway".into()),
@@ -116,7 +116,7 @@ fn a_certificate_stands_for_one_credential() {
 }
 
 #[test]
-fn a_certificate_is_free_again_once_its_credential_has_ended() {
+fn a_certificate_can_be_reused_after_its_credential_expires() {
     let mut state = initial_state();
     for (id, now_s) in [("c1", 1), ("c2", 99)] {
         let credential =
@@ -127,7 +127,7 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
 }
 
 #[test]
-fn no_name_stands_for_somebody_else() {
+fn reserved_names_are_refused() {
     let mut state = initial_state();
     let name = "corp".into();
     let url = "https://a.example".into();
@@ -144,7 +144,8 @@ fn no_name_stands_for_somebody_else() {
     );
 }
 
-/// Has the credential `by` create a key, in place of `old` if that is given.
+/// Creates the API key `id` on behalf of the credential `by`. If `old` is given, the new key
+/// replaces it.
 fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> ChangeResult {
     let credential = Credential { by: by.into(), ..credential(id, Role::TenantAdmin, "bank") };
     submit(
@@ -154,7 +155,8 @@ fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Ch
     )
 }
 
-/// A cluster with the issuer `corp` and these keys, each after its creator.
+/// Returns a control state with the issuer `corp` and the given API keys. Each pair contains the
+/// creator's id and the new key's id.
 fn family(keys: &[(&str, &str)]) -> ControlState {
     let mut state = initial_state();
     let name = "corp".into();
@@ -185,7 +187,7 @@ fn revoked_with(state: &ControlState, cause: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_revocation_takes_all_descendants_and_names_them_also_when_it_is_repeated() {
+fn a_revocation_cascades_to_all_descendants_and_lists_them_even_when_repeated() {
     let mut state = family(&[("admin-token", "a"), ("a", "b"), ("b", "c"), ("admin-token", "z")]);
     for _ in 0..2 {
         assert!(is_accepted(&mut state, "z", revocation("a", false)));
@@ -196,7 +198,7 @@ fn a_revocation_takes_all_descendants_and_names_them_also_when_it_is_repeated() 
 }
 
 #[test]
-fn an_issuer_takes_the_keys_that_its_tokens_created() {
+fn removing_an_issuer_revokes_the_keys_that_its_tokens_created() {
     let keys = [("corp:1f", "a"), ("a", "b"), ("admin-token", "z")];
     let removal = |keep_children| ControlCommandV1::RemoveIssuer { name: "corp".into(), keep_children };
     let mut state = family(&keys);
@@ -248,7 +250,7 @@ fn no_rotation_escapes_a_revocation() {
 }
 
 #[test]
-fn a_caller_tells_when_its_tenant_chose_its_name() {
+fn a_caller_records_the_revision_at_which_its_tenant_chose_its_name() {
     let mut state = family(&[("admin-token", "a"), ("a", "b"), ("corp:1f", "c"), ("admin-token", "z")]);
     create(&mut state, "a", "a2", Some("a"));
     create(&mut state, "a", "z2", Some("z"));
@@ -274,7 +276,7 @@ fn children_that_are_kept_stay_below_their_other_ancestors_after_compaction() {
 }
 
 #[test]
-fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
+fn an_expired_key_with_descendants_is_never_evicted() {
     let mut state = family(&[("admin-token", "a"), ("a", "b")]);
     create(&mut state, "a", "a2", Some("a"));
     for turn in 0..CREDENTIALS_PER_TENANT_MAX as u64 {
@@ -305,7 +307,7 @@ fn expired_keys_that_have_descendants_are_bounded() {
 }
 
 #[test]
-fn a_name_that_a_tenant_chose_stays_so_when_an_operator_rotates_the_key() {
+fn a_tenant_chosen_name_stays_marked_as_such_after_an_operator_rotates_the_key() {
     let mut state = family(&[("admin-token", "a"), ("a", "b")]);
     create(&mut state, "admin-token", "a2", Some("a"));
     create(&mut state, "admin-token", "b2", Some("b"));

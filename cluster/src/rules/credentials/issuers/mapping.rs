@@ -1,4 +1,4 @@
-//! Turns the claims of a checked token into a caller, as its issuer's grants say.
+//! Maps the claims of a verified OIDC token to a caller identity, according to the issuer's grants.
 
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
@@ -14,25 +14,26 @@ use crate::rules::check_name;
 /// Claims of a token.
 pub type Claims = Map<String, Value>;
 
-/// Returns the caller that a token stands for, still without the token's own data.
+/// Returns the caller identity for a token's claims, using the first grant that matches. The
+/// caller's `token` field is left unset.
 ///
 /// # Errors
-/// Returns the reason if nothing is granted.
+/// Returns a human-readable reason if the token is granted no access.
 pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String> {
     let subject = one(claims, "sub")?;
     let fitting = issuer.grants.iter().find(|grant| grant.claims.iter().all(|(name, value)| has(claims, name, value)));
-    let none = || format!("issuer {} grants nothing to {subject:?}: no grant fits the token's claims", issuer.name);
+    let none = || format!("issuer {} grants nothing to {subject:?}: no grant matches the token", issuer.name);
     let Grant { claims: conditions, role, tenant, agents, groups } = fitting.ok_or_else(none)?;
-    let Some(role) = *role else { return Err(format!("issuer {} refuses {subject:?}", issuer.name)) };
+    let Some(role) = *role else { return Err(format!("issuer {} denies access to {subject:?}", issuer.name)) };
     conditions.keys().try_for_each(|name| check_verified(claims, name))?;
     let tenant = match claim_of(tenant) {
         Some(claim) => Some(one(claims, claim)?),
         None => Some(tenant.clone()).filter(|tenant| !tenant.is_empty()),
     };
     let agents = agents.iter().map(|agent| match claim_of(agent) {
-        // A star would stand for all agents.
+        // A `*` in the claim would be treated as a wildcard and could match all agents.
         Some(claim) => one(claims, claim).and_then(|name| match name.contains('*') {
-            true => Err(format!("claim {claim} has a `*` in it, and names no single agent")),
+            true => Err(format!("claim {claim} contains `*`, so it does not identify a single agent")),
             false => Ok(name),
         }),
         None => Ok(agent.clone()),
@@ -45,20 +46,23 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     Ok(Caller { credential, name, role, tenant, agents, groups, token: None, minted_at: ControlRevision(0) })
 }
 
-/// Returns the id under which changes are recorded. The record is kept for ever and replicated in
-/// the clear, so it has no name.
+/// Returns the credential id under which the caller's changes are recorded. Those records are
+/// permanent and replicated in plaintext, so the id contains a hash of the subject instead of a
+/// name.
 fn id_of(issuer: &IssuerSpec, subject: &str) -> String {
     format!("{}:{}", issuer.name, hex::encode(&Sha256::digest(subject)[..8]))
 }
 
-/// Returns the name under which a person's word counts. Names of two issuers never meet.
+/// Returns the name that identifies the person, for example as an approver. The name is prefixed
+/// with the issuer's name, so names from different issuers never collide.
 fn name_of(issuer: &IssuerSpec, claims: &Claims) -> Result<String, String> {
     let claim = if issuer.name_claim.is_empty() { "sub" } else { &issuer.name_claim };
     let name = format!("{}:{}", issuer.name, one(claims, claim)?);
     if name.len() <= NAME_BYTES_MAX { Ok(name) } else { Err(format!("claim {claim} is too long")) }
 }
 
-/// Refuses a claim that its issuer calls unverified, as by `email_verified`: the bearer typed it.
+/// Rejects a claim that the issuer marks as unverified, for example with `email_verified: false`.
+/// The user could have entered any value for such a claim.
 fn check_verified(claims: &Claims, name: &str) -> Result<(), String> {
     match has(claims, &format!("{name}_verified"), "false") {
         true => Err(format!("the issuer has not verified the claim {name}")),
@@ -66,12 +70,12 @@ fn check_verified(claims: &Claims, name: &str) -> Result<(), String> {
     }
 }
 
-/// Returns the only text of a claim.
+/// Returns the value of a claim that must have exactly one value.
 fn one(claims: &Claims, name: &str) -> Result<String, String> {
     check_verified(claims, name)?;
     let texts = texts_of(claims, name);
     let [text] = texts.as_slice() else {
-        return Err(format!("the token must have one text in the claim {name}, and has {}", texts.len()));
+        return Err(format!("the token's claim {name} must have exactly one value, but has {}", texts.len()));
     };
     check_name(&format!("claim {name}"), text).map_err(|problem| problem.detail)?;
     Ok(text.clone())
@@ -81,7 +85,8 @@ fn has(claims: &Claims, name: &str, value: &str) -> bool {
     texts_of(claims, name).iter().any(|text| wildcard::matches(value, text))
 }
 
-/// Returns the texts of a claim: one, those of a list, or the words of a scope.
+/// Returns the values of a claim as strings: a single value, the elements of an array, or the
+/// space-separated scopes in `scope` or `scp`.
 fn texts_of(claims: &Claims, name: &str) -> Vec<String> {
     let found = match name.strip_prefix('/') {
         Some(rest) => {

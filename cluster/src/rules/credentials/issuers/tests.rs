@@ -1,4 +1,4 @@
-//! Tests which issuers may be declared.
+//! Tests the validation of issuer configurations.
 
 use nethical_protocol::control::TenantSpec;
 
@@ -38,7 +38,7 @@ fn an_issuer_is_declared_changed_and_removed() {
     assert_eq!(put(&mut state, spec("corp", "https://a.example")), ChangeResult::Unchanged(ControlRevision(2)));
     assert!(
         matches!(put(&mut state, spec("twin", "https://a.example")), ChangeResult::Refused(_)),
-        "whose tokens are they?"
+        "two issuers cannot share a URL"
     );
     assert_eq!(put(&mut state, spec("corp", "https://b.example")), ChangeResult::Revision(ControlRevision(3)));
     assert!(Issuers::of(&state).of_url("https://a.example").is_none());
@@ -51,7 +51,7 @@ fn an_issuer_is_declared_changed_and_removed() {
 }
 
 #[test]
-fn declarations_that_would_admit_the_wrong_ones_are_refused() {
+fn unsafe_issuer_configurations_are_refused() {
     let jwks = |text: &str| IssuerSpec { jwks: text.to_owned(), ..spec("corp", "https://a.example") };
     let refused = [
         spec("", "https://a.example"),
