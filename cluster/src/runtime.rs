@@ -1,4 +1,5 @@
-//! What every feature runs on: options, topology, log time, RPC and supervised tasks.
+//! Infrastructure shared by all features: node options, topology, log time, RPC and supervised
+//! tasks.
 
 pub mod backup_state;
 pub mod bootstrap;

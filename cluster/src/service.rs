@@ -1,4 +1,5 @@
-//! Implements [`Service`], the interface for listeners, by passing each call to its feature.
+//! Implements [`Service`], the interface for listeners, by delegating each call to the feature that
+//! handles it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::stats::Stats;
 
 pub mod peers;
 
-/// The service of a node. Cheap to clone.
+/// A node's implementation of [`Service`]. It is cheap to clone.
 #[derive(Clone)]
 pub struct ClusterService {
     pub(crate) decider: Decider,

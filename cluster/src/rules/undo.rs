@@ -1,12 +1,13 @@
-//! The undo log: the earlier values of policies, limits and tenants' settings.
+//! The undo log, which stores earlier values of policies, limits and tenant settings.
 //!
-//! Compaction drops a superseded event within seconds. So each change also records the value that
-//! it replaces (its before image), with its time. A rule's value at a time is the before image of
-//! its first change after that time. Only the control group keeps this log, and only
-//! [`crate::revert`] reads it.
+//! Compaction drops a superseded event within seconds, so each change also records its time and the
+//! value that it replaces (its before image). The value of an item at a past time is the before
+//! image of the item's first change after that time. Only the control group stores this log, and
+//! only [`crate::revert`] reads it.
 //!
-//! Records expire after [`UNDO_AGE_S`]. Beyond [`UNDO_BYTES_MAX`], the tenant with the most bytes
-//! loses its oldest ones, so that no tenant can push out the records of a quieter one.
+//! Records expire after [`UNDO_AGE_S`] seconds. If the log exceeds [`UNDO_BYTES_MAX`], the oldest
+//! records of the tenant that uses the most space are evicted, so a busy tenant cannot evict the
+//! records of a quieter tenant.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,46 +22,49 @@ use super::tenant_policies::BundleEventV1;
 use super::{ControlState, EventV1, last_tenant_event};
 
 const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
-/// The latest time of a change without a reliable clock, until a later change has one.
+/// Placeholder for the `until_ns` of a change that was made without a reliable clock. It is
+/// replaced when a later change has a reliable timestamp.
 const OPEN_END: u64 = u64::MAX;
 
-/// A rule with the value that a change has replaced.
+/// A before image: identifies a configuration item and contains its value before a change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum PreviousValueV1 {
     /// The tenant did not exist.
     Created,
-    /// The tenant existed, and the change has deleted it.
+    /// The change deleted the tenant.
     Deleted,
-    /// The tenant's records up to this one's time were dropped for lack of space.
+    /// The tenant's records up to this record's time were evicted because the log was full.
     Dropped,
     /// The tenant's settings.
     Settings(Box<TenantSpec>),
-    /// The limit with this id, if there was one.
+    /// A limit's id and its previous definition, or `None` if the limit did not exist.
     Limit(String, Option<Box<LimitSpec>>),
-    /// The rules for automatic quarantine.
+    /// The automatic quarantine rules.
     Quarantine(Vec<QuarantineRule>),
-    /// The tenant's own bundle in force.
+    /// The tenant's active bundle, if it had one.
     TenantPolicy(Option<BundleDigest>),
-    /// The roles of the cluster's bundles.
+    /// The cluster's active, canary and shadow bundles.
     ClusterPolicy {
-        /// The bundle in force.
+        /// The active bundle.
         active: BundleDigest,
-        /// The canary.
+        /// The canary bundle and its percentage of agents.
         canary: Option<Canary>,
-        /// The bundle in the shadow.
+        /// The shadow bundle.
         shadow: Option<BundleDigest>,
     },
 }
 
 impl PreviousValueV1 {
-    /// What an event replaces, before it is appended. `None` for events that are never reverted.
+    /// Returns the value that `event` replaces. This must be called before the event is appended.
+    /// Returns `None` for events that cannot be reverted.
     pub(super) fn of(state: &ControlState, event: &EventV1) -> Option<Self> {
         let mut earlier = state.events().iter().rev().map(|revised| &revised.event);
         Some(match event {
             EventV1::Tenant { spec, .. } => last_tenant_event(state, &spec.tenant)
                 .map_or(Self::Created, |(old, _)| Self::Settings(Box::new(old.clone()))),
             EventV1::TenantEnded(_) => Self::Deleted,
-            // A limit that is removed and set again gets another number.
+            // A limit that is removed and then recreated gets a new number, so this never finds the
+            // removed limit.
             EventV1::Limit { number, spec: LimitSpec { id, .. } } | EventV1::LimitRemoved { number, id, .. } => {
                 let old = earlier.find_map(|old| match old {
                     EventV1::Limit { number: own, spec } if own == number => Some(spec),
@@ -92,7 +96,8 @@ impl PreviousValueV1 {
         })
     }
 
-    /// Names the rule within its tenant. Empty if it concerns all of the tenant's rules.
+    /// Returns a key that identifies the item within its tenant. The key is empty if the record
+    /// applies to the tenant as a whole.
     fn key(&self) -> String {
         match self {
             Self::Created | Self::Deleted | Self::Dropped => String::new(),
@@ -104,23 +109,24 @@ impl PreviousValueV1 {
     }
 }
 
-/// The record of one change.
+/// The undo record of one change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct UndoV1 {
-    /// Tenant of the rule. Empty for the cluster.
+    /// The tenant that owns the changed item, or empty for a cluster-wide item.
     pub tenant: String,
-    /// Earliest time of the change, in nanoseconds since 1970.
+    /// Earliest possible time of the change, in nanoseconds since the Unix epoch.
     pub from_ns: u64,
-    /// Its latest time. The two differ only if the control group's leader had no reliable clock.
+    /// Latest possible time of the change. It differs from `from_ns` only if the control group's
+    /// leader had no reliable clock.
     pub until_ns: u64,
-    /// What the change has replaced.
+    /// The value that the change replaced.
     pub before: PreviousValueV1,
 }
 
 impl UndoV1 {
-    /// The cursor after this record in [`UndoLog::since`].
+    /// Returns the cursor that makes [`UndoLog::since`] resume after this record.
     pub fn cursor(&self) -> String {
-        // Names have no control characters.
+        // A newline is a safe separator, because names cannot contain control characters.
         format!("{}\n{}", self.tenant, self.before.key())
     }
 }
@@ -129,7 +135,7 @@ impl UndoV1 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct TenantLog {
     records: VecDeque<UndoV1>,
-    /// Encoded bytes of the records.
+    /// Total encoded size of the records in bytes.
     bytes: u64,
     /// Time of the newest record that was dropped.
     dropped_ns: u64,
@@ -144,14 +150,16 @@ impl TenantLog {
         }
     }
 
-    /// The first change of each rule after a time, by key. A single record stands for all if the
-    /// tenant's rules cannot go back.
+    /// Returns the first change to each item after `at_ns`, sorted by key. If the tenant cannot be
+    /// reverted to that time, returns a single `Created`, `Deleted` or `Dropped` record that gives
+    /// the reason.
     fn since(&self, tenant: &str, at_ns: u64) -> Vec<UndoV1> {
         let later = self.records.iter().filter(|record| record.until_ns > at_ns);
         let mut first = BTreeMap::new();
         for record in later {
             match record.before {
-                // The tenant may have existed by then, and had no other rules before.
+                // The tenant may already have existed at `at_ns`, and it had no earlier
+                // configuration to revert to.
                 PreviousValueV1::Created if record.from_ns <= at_ns => {}
                 PreviousValueV1::Created | PreviousValueV1::Deleted => return vec![record.clone()],
                 _ => drop(first.entry(record.before.key()).or_insert(record)),
@@ -170,16 +178,17 @@ impl TenantLog {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct UndoLog {
     tenants: BTreeMap<String, TenantLog>,
-    /// Time of the last change that had one.
+    /// Time of the last change that had a reliable timestamp.
     dated_ns: u64,
-    /// True if the changes since then had none.
+    /// Whether the changes since `dated_ns` were made without a reliable clock.
     is_undated: bool,
-    /// Time of the newest record of the tenants that have none left.
+    /// Time of the newest expired record among the tenants whose records have all expired.
     expired_ns: u64,
 }
 
 impl UndoLog {
-    /// Sets the time of the next records. 0 if the leader had no reliable clock.
+    /// Sets the timestamp for subsequent records. `now_ns` is 0 if the leader had no reliable
+    /// clock.
     pub(super) fn set_time(&mut self, now_ns: u64) {
         if now_ns == 0 {
             self.is_undated = true;
@@ -192,7 +201,7 @@ impl UndoLog {
         self.dated_ns = now_ns;
     }
 
-    /// Dates everything that is later than `now_ns` to that time, after log time was set back.
+    /// Clamps all timestamps to `now_ns` after log time has been rewound.
     pub(super) fn rewind(&mut self, now_ns: u64) {
         let logs = self.tenants.values_mut().flat_map(|log| {
             let records = log.records.iter_mut().flat_map(|record| [&mut record.from_ns, &mut record.until_ns]);
@@ -203,7 +212,8 @@ impl UndoLog {
         }
     }
 
-    /// Records a change. A tenant's records go with the tenant, because limits name its agents.
+    /// Records a change. Deleting a tenant also deletes its earlier records, because limits can
+    /// contain the names of its agents.
     pub(super) fn record(&mut self, tenant: &str, before: PreviousValueV1) {
         self.expire();
         let log = self.tenants.entry(tenant.to_owned()).or_default();
@@ -236,18 +246,19 @@ impl UndoLog {
         });
     }
 
-    /// The earliest time to which any rule goes back.
+    /// Returns the earliest time to which any item can be reverted.
     pub fn start_ns(&self, now_ns: u64) -> u64 {
         self.expired_ns.max(now_ns.saturating_sub(AGE_NS))
     }
 
-    /// The earliest time to which all rules of a tenant go back, or for `None` those of all.
+    /// Returns the earliest time to which all of a tenant's items can be reverted. If `tenant` is
+    /// `None`, the result covers all tenants.
     pub fn complete_since_ns(&self, tenant: Option<&str>, now_ns: u64) -> u64 {
         self.logs(tenant).map(|(_, log)| log.dropped_ns).fold(self.start_ns(now_ns), u64::max)
     }
 
-    /// The first change of each rule after a time that is not before [`Self::start_ns`]. The order
-    /// is that of [`UndoV1::cursor`], and begins after `cursor`.
+    /// Returns the first change to each item after `at_ns`, which must not be earlier than
+    /// [`Self::start_ns`]. Records are sorted by [`UndoV1::cursor`] and start after `cursor`.
     pub fn since(&self, at_ns: u64, tenant: Option<&str>, cursor: &str) -> impl Iterator<Item = UndoV1> {
         let first = cursor.split('\n').next().unwrap_or_default();
         let logs = self.logs(tenant).filter(move |(name, _)| name.as_str() >= first);
@@ -279,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn records_expire_after_thirty_days_and_the_log_says_where_it_starts() {
+    fn records_expire_after_thirty_days_and_the_log_reports_its_start_time() {
         let mut log = UndoLog::default();
         record(&mut log, 10, "bank", policy(1));
         record(&mut log, 9 + AGE_NS, "shop", policy(2));
@@ -303,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_without_a_clock_lies_between_its_neighbours() {
+    fn a_change_without_a_timestamp_is_dated_between_its_neighbours() {
         let mut log = UndoLog::default();
         for (now_ns, number) in [(10, 1), (0, 2), (30, 3)] {
             record(&mut log, now_ns, "bank", policy(number));

@@ -1,9 +1,10 @@
-//! Validates untrusted policy text in the sandbox, before this process parses or proposes it.
+//! Validates untrusted policy text in a sandbox before this process parses or proposes it.
 //!
-//! Only [`Validator`] creates a [`ValidBundle`], and handlers compile only through it. The node that
-//! receives a request validates it, so that a bad bundle never reaches the control group's leader.
-//! The leader validates again, because a `ValidBundle` cannot be sent. Committed bundles have passed
-//! here, and every node compiles them in its own process.
+//! Only [`Validator`] can create a [`ValidBundle`], and handlers need a `ValidBundle` to compile a
+//! bundle. The node that receives a request validates the bundle, so an invalid bundle never
+//! reaches the control group's leader. The leader validates it again, because a `ValidBundle`
+//! cannot be sent over the network. Committed bundles have already passed validation, so every node
+//! compiles them in its own process without the sandbox.
 
 use std::sync::Arc;
 
@@ -30,12 +31,13 @@ pub struct ValidBundle {
 }
 
 impl ValidBundle {
-    /// The bundle's text.
+    /// Returns the bundle's text.
     pub fn into_text(self) -> String {
         self.text
     }
 
-    /// Compiles the bundle. A large one takes too long for an async worker.
+    /// Compiles the bundle. Compiling a large bundle takes too long to run on an async worker
+    /// thread.
     pub fn compile(&self, prepared: &Prepared) -> Result<Arc<Bundle>, Problem> {
         let compiled = match self.owner {
             Owner::Cluster => prepared.bundle(&self.text),
@@ -45,12 +47,13 @@ impl ValidBundle {
     }
 }
 
-/// The result of a validation that has finished.
+/// The result of a completed validation.
 #[derive(Debug)]
 pub enum Validated {
     /// The bundle is valid.
     Valid(ValidBundle),
-    /// The bundle has these problems, at least one. An exceeded limit is a problem.
+    /// The bundle has one or more errors. Exceeding a resource limit of the sandbox is also
+    /// reported as an error here.
     Invalid(Vec<PolicyError>),
 }
 
@@ -64,9 +67,9 @@ struct ValidationRequest {
 
 /// Validates bundles.
 pub struct Validator<'a> {
-    /// Runs [`serve`].
+    /// The sandbox, which runs [`serve`].
     pub sandbox: &'a dyn Sandbox,
-    /// Remembers the latest valid bundles.
+    /// Caches the digests of recently validated bundles.
     pub prepared: &'a Prepared,
 }
 
@@ -74,7 +77,8 @@ impl Validator<'_> {
     /// Validates a bundle.
     ///
     /// # Errors
-    /// `invalid-policy` with the first problem, or an error of [`Validator::check`].
+    /// Returns `invalid-policy` with the bundle's first error, or any error from
+    /// [`Validator::check`].
     pub async fn validate(&self, owner: Owner, text: &str) -> Result<ValidBundle, Problem> {
         let problems = match self.check(owner, text, None).await? {
             Validated::Valid(bundle) => return Ok(bundle),
@@ -86,11 +90,15 @@ impl Validator<'_> {
         Err(Problem::new(Code::InvalidPolicy, format!("{first}{more}")))
     }
 
-    /// Finds all problems of a bundle. `trial` is an action that the caller wants to evaluate with
-    /// it. The sandbox tries that first, because no static limit bounds the bundle's own regexes.
+    /// Validates a bundle and returns all of its errors.
+    ///
+    /// `trial` is an action that the caller intends to evaluate with the bundle. The sandbox
+    /// evaluates it first, because the cost of the bundle's custom regular expressions has no
+    /// static limit.
     ///
     /// # Errors
-    /// `too-large`; `overloaded` or `internal` if the sandbox has no result.
+    /// Returns `too-large` if the text exceeds the size limit, `overloaded` if the sandbox times
+    /// out, and `internal` if the sandbox fails.
     pub async fn check(&self, owner: Owner, text: &str, trial: Option<Action>) -> Result<Validated, Problem> {
         match owner {
             Owner::Cluster => check_bytes("the bundle", text, POLICY_BYTES_MAX)?,
@@ -130,15 +138,17 @@ impl Validator<'_> {
                 Err(Problem::new(Code::Overloaded, message).retry_after_ms(1_000))
             }
             SandboxError::Failed(_) => {
-                // The child's output may name files of the node, so only the log gets it.
+                // The child process's output may contain paths on this node, so it is logged but
+                // not returned to the client.
                 tracing::error!("{message}");
-                Err(Problem::new(Code::Internal, "validation of the bundle failed; the node's log has the reason"))
+                Err(Problem::new(Code::Internal, "validation of the bundle failed; see the node's log for details"))
             }
         }
     }
 }
 
-/// The function that runs in the sandbox. Its output is empty if the input is not a request.
+/// The entry point that runs inside the sandbox. Returns empty output if the input is not a valid
+/// request.
 pub fn serve(input: &[u8]) -> Vec<u8> {
     let mut aligned = AlignedVec::<16>::new();
     aligned.extend_from_slice(input);
@@ -182,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_valid_bundle_is_remembered_for_its_owner_and_an_exceeded_limit_is_named() {
+    async fn validation_is_cached_per_owner_and_the_error_names_an_exceeded_limit() {
         let prepared = Prepared::default();
         let text = default_bundle_text();
         let working = Validator { sandbox: &InlineSandbox(serve), prepared: &prepared };

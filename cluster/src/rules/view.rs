@@ -1,8 +1,8 @@
-//! The cluster's rules as known to a node, with names: tenants with their keys, limits, holds and
-//! bundles. Built from control events.
+//! A node's view of the control state, built from control events. It contains the tenants with
+//! their keys, limits, holds and bundles, all with plaintext names.
 //!
-//! A view never goes back to an older revision. Listeners and actors share it in an `Arc`.
-//! Partitions' apply never reads it.
+//! The view in use never returns to an older revision. Listeners and actors share it through an
+//! `Arc`. Partition state machines never read it when they apply commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,20 +45,20 @@ mod tenant;
 
 pub use tenant::Tenant;
 
-/// Rules of the cluster at one revision.
+/// The control state at one revision.
 #[derive(Clone, Default)]
 pub struct ControlView {
     revision: ControlRevision,
-    /// Lowest compacted revision of all applied pages. This view has no rule that was removed by
-    /// then, so it needs no tombstones from before.
+    /// The lowest compacted revision among the applied pages. This view contains no item that was
+    /// removed at or before that revision, so it needs no earlier tombstones.
     base: ControlRevision,
-    /// Highest compacted revision of all applied pages.
+    /// The highest compacted revision among the applied pages.
     compacted: ControlRevision,
     tenants: BTreeMap<String, Arc<Tenant>>,
     ended: Arc<DeletedTenants>,
     limits: BTreeMap<LimitNumber, Arc<LimitSpec>>,
     names: BTreeMap<LimitNumber, String>,
-    /// Numbers of current limits, by tenant and id.
+    /// The number of each current limit, keyed by tenant and limit id.
     numbers: BTreeMap<String, BTreeMap<String, LimitNumber>>,
     holds: BTreeMap<ControlRevision, HeldScope>,
     patterns: Patterns,
@@ -67,11 +67,11 @@ pub struct ControlView {
     /// Formerly and currently active bundles, by the revision that activated them.
     bundles: BTreeMap<ControlRevision, ActiveBundles>,
     store: Bundles,
-    /// Stored bundles that were parsed, by digest. Each is parsed once, however often it is
-    /// activated.
+    /// Cache of parsed bundles, keyed by digest. A bundle is parsed only once, even if it is
+    /// activated repeatedly.
     parsed_bundles: BTreeMap<[u8; 32], Arc<Bundle>>,
     shadow: Option<Arc<Bundle>>,
-    /// Bundles of the tenants that ever stored one, by keyed id.
+    /// The bundles of each tenant that has ever stored a bundle, keyed by the tenant's keyed id.
     tenant_bundles: Arc<BTreeMap<KeyedId, Arc<TenantBundles>>>,
     erasures: Arc<OpenErasures>,
     legal_holds: Arc<LegalHolds>,
@@ -82,42 +82,45 @@ pub struct ControlView {
     prices: Arc<Prices>,
     channels: Arc<Channels>,
     topology: Option<Topology>,
-    /// Facts after the compacted revision, which partitions may still need.
+    /// Control updates after the compacted revision, which partitions may still need.
     facts: Arc<Vec<RevisedFact>>,
-    /// Summary of each revision after the horizon. Summaries never change, so clones share them.
+    /// The summary of each revision after the compaction horizon. Summaries are immutable, so
+    /// clones of the view share them.
     summaries: Arc<RwLock<BTreeMap<u64, Arc<ChangeSummaryV1>>>>,
 }
 
 /// A hold on more than one agent.
 #[derive(Debug, Clone)]
 pub struct HeldScope {
-    /// Specification as requested.
+    /// The hold as requested.
     pub spec: HoldSpec,
-    /// Time of the order in nanoseconds since 1970.
+    /// When the hold was placed, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// Log time at which the order ends. 0 means never.
+    /// Log time at which the hold expires, or 0 if it never expires.
     pub until_ns: u64,
-    /// Persons who have requested the release.
+    /// The people who have approved the release so far.
     approved_by: BTreeSet<String>,
 }
 
 impl HeldScope {
-    /// Number of further persons needed for the release. 1 if any single person can release it.
+    /// Returns how many more approvals are needed to lift the hold. The result is 1 if any one
+    /// person can lift it.
     pub fn missing(&self) -> u8 {
         usize::from(self.spec.approvers.max(1)).saturating_sub(self.approved_by.len()) as u8
     }
 }
 
-/// Bundles that decide under one policy revision.
+/// The bundles that are enforced at one policy revision.
 #[derive(Clone)]
 struct ActiveBundles {
     active: Arc<Bundle>,
     canary: Option<Arc<Bundle>>,
 }
 
-/// An event that this node cannot apply: a key is missing, or this release cannot parse a bundle.
+/// The error for an event that this node cannot apply, because a key is missing or because this
+/// release cannot parse a bundle.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("control revision {revision} cannot be taken in: {why}")]
+#[error("cannot apply control revision {revision}: {why}")]
 pub struct ViewError {
     /// Revision of the event.
     pub revision: ControlRevision,
@@ -126,11 +129,12 @@ pub struct ViewError {
 }
 
 impl ControlView {
-    /// Applies a page of the control group's history. Ignores a page that does not continue this
-    /// view. A view that may have missed removals starts again at revision 0.
+    /// Applies a page of the control history. A page that does not continue from this view's
+    /// revision is ignored. If the view is so old that it may have missed removals, it is reset to
+    /// revision 0.
     ///
     /// # Errors
-    /// An event cannot be applied. The view must then be discarded.
+    /// Fails if an event cannot be applied. The view must then be discarded.
     pub fn apply_page(&mut self, page: &RulesPageV1, ring: &Keyring, prepared: &Prepared) -> Result<(), ViewError> {
         if self.revision.max(self.base) < page.horizon {
             *self = Self::default();
@@ -154,20 +158,21 @@ impl ControlView {
         Ok(())
     }
 
-    /// True if this view has exactly the rules of its revision. Before the compacted revision it
-    /// lacks those that were superseded later, and nobody may use it.
+    /// Returns `true` if this view contains exactly the control state at its revision. A view that
+    /// has not yet reached the compacted revision is missing the items that were superseded later,
+    /// and must not be used.
     pub fn is_complete(&self) -> bool {
         self.revision >= self.compacted
     }
 
-    /// Applies an event, unless this view has passed its revision.
+    /// Applies an event, unless this view has already reached the event's revision.
     pub fn fold(&mut self, event: &RevisedEventV1, ring: &Keyring, prepared: &Prepared) -> Result<(), ViewError> {
         if event.revision <= self.revision {
             return Ok(());
         }
         let refuse = |why: String| ViewError { revision: event.revision, why };
         match &event.event {
-            // The key of a tenant that has ended, and whose records are gone.
+            // An empty key belongs to a tenant that was deleted and whose records were erased.
             EventV1::Tenant { wrapped_key, .. } if wrapped_key.is_empty() => {}
             EventV1::Tenant { spec, wrapped_key } => {
                 let keys = TenantKeys::new(&unwrap_with(ring, wrapped_key).map_err(refuse)?);
@@ -287,8 +292,8 @@ impl ControlView {
         }
     }
 
-    /// Activates a stored bundle, beside the current canary. A bundle without text was removed
-    /// later, so a later revision replaces it anyway.
+    /// Activates a stored bundle together with the current canary. A bundle without text is
+    /// skipped, because it was removed later and a later revision replaces it anyway.
     fn activate_bundle(&mut self, at: ControlRevision, digest: &[u8; 32], prepared: &Prepared) -> Result<(), String> {
         self.policy_rev = at;
         let canary = self.store.canary().map(|(canary, _)| canary.digest);
@@ -303,8 +308,8 @@ impl ControlView {
         Ok(())
     }
 
-    /// Sets the shadow policy. If this release cannot parse the candidate, it is not evaluated
-    /// here, but the view still accepts further events.
+    /// Updates the shadow policy. If this release cannot parse the shadow bundle, this node does
+    /// not evaluate it, but the view continues to apply events.
     fn set_shadow(&mut self, prepared: &Prepared) {
         let digest = self.store.shadow();
         self.shadow = digest.and_then(|digest| self.parsed(&digest, prepared).ok().flatten());
@@ -320,59 +325,64 @@ impl ControlView {
         Ok(Some(bundle))
     }
 
-    /// Newest applied revision.
+    /// Returns the newest applied revision.
     pub fn revision(&self) -> ControlRevision {
         self.revision
     }
 
-    /// A tenant by name.
+    /// Looks up a tenant by name.
     pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
         self.tenants.get(name)
     }
 
-    /// Checks that an agent still has the home to which the settings `routed` have sent its action.
+    /// Checks that the agent's home has not changed since its action was routed. `routed` contains
+    /// the tenant settings that were used for routing.
     ///
     /// # Errors
-    /// `not-ready`, so that the action is routed again.
+    /// Returns `not-ready` if the home has changed or is about to change, so that the action is
+    /// routed again.
     pub fn check_home(&self, routed: &Tenant, agent: &str) -> Result<(), Problem> {
         let differs = |now: &TenantSpec| now.is_home_pending(agent) || now.home_of(agent) != routed.spec.home_of(agent);
         match self.tenant(&routed.spec.tenant) {
             Some(now) if !std::ptr::eq(&**now, routed) && differs(&now.spec) => {
-                Err(Problem::new(Code::NotReady, "the agent is getting another home").retry_after_ms(200))
+                Err(Problem::new(Code::NotReady, "the agent's home assignment is changing").retry_after_ms(200))
             }
             _ => Ok(()),
         }
     }
 
-    /// The tenant of a record.
+    /// Looks up the tenant of an audit record by its keyed id.
     ///
     /// # Errors
-    /// `not-found` if it was deleted. `not-ready` if this node has not heard of it.
+    /// Returns `not-found` if the tenant was deleted, and `not-ready` if this node has not received
+    /// the tenant yet.
     pub fn tenant_of(&self, id: KeyedId) -> Result<Arc<Tenant>, Problem> {
         let missing = || match self.ended.all().any(|ending| ending.event.id == id) {
             true => Problem::new(Code::NotFound, "the tenant of this record was deleted"),
-            false => Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200),
+            false => Problem::new(Code::NotReady, "this node has not received the tenant yet").retry_after_ms(200),
         };
         self.tenants().find(|tenant| tenant.id == id).cloned().ok_or_else(missing)
     }
 
-    /// All tenants in order of name.
+    /// Returns all tenants, sorted by name.
     pub fn tenants(&self) -> impl Iterator<Item = &Arc<Tenant>> {
         self.tenants.values()
     }
 
-    /// Returns a function from keyed ids to tenants' names. An unknown id is shown as it is.
+    /// Returns a function that maps a tenant's keyed id to its name. For an unknown tenant, the
+    /// function returns the id as a string.
     pub fn tenant_names(&self) -> impl Fn(KeyedId) -> String {
         let names: BTreeMap<KeyedId, &String> = self.tenants.iter().map(|(name, tenant)| (tenant.id, name)).collect();
         move |id| names.get(&id).map_or_else(|| id.to_string(), |name| (*name).clone())
     }
 
-    /// Tenants that have ended.
+    /// Returns the deleted tenants.
     pub fn ended(&self) -> &DeletedTenants {
         &self.ended
     }
 
-    /// The open partitions in which a tenant may have records, also after it has ended.
+    /// Returns the serving partitions that may store a tenant's records. This also works for a
+    /// deleted tenant.
     pub fn partitions_with_records(&self, topology: &Topology, tenant: &str) -> Vec<GroupId> {
         match (self.tenant(tenant), self.ended.get(tenant)) {
             (Some(tenant), _) => topology.partitions_of_tenant(&tenant.spec),
@@ -381,51 +391,51 @@ impl ControlView {
         }
     }
 
-    /// Tenants with text search.
+    /// Returns the keyed ids of the tenants that have text search enabled.
     pub fn text_tenants(&self) -> BTreeSet<KeyedId> {
         self.tenants().filter(|tenant| tenant.text_search()).map(|tenant| tenant.id).collect()
     }
 
-    /// A current limit.
+    /// Returns the current limit with this number.
     pub fn limit(&self, number: LimitNumber) -> Option<&Arc<LimitSpec>> {
         self.limits.get(&number)
     }
 
-    /// True if several partitions share the limit.
+    /// Returns `true` if several partitions count against the limit.
     pub fn is_shared(&self, spec: &LimitSpec) -> bool {
         let placement = self.tenant(&spec.tenant).map_or_else(Placement::default, |tenant| tenant.spec.placement);
         placement == Placement::Spread && spec.agent.is_empty() && !spec.key.contains(&KeyPart::Agent)
     }
 
-    /// All current limits with their numbers.
+    /// Returns all current limits with their numbers.
     pub fn limits(&self) -> impl Iterator<Item = (LimitNumber, &Arc<LimitSpec>)> {
         self.limits.iter().map(|(number, spec)| (*number, spec))
     }
 
-    /// Number of a tenant's current limit.
+    /// Returns the number of the tenant's current limit with this id.
     pub fn limit_number(&self, tenant: &str, id: &str) -> Option<LimitNumber> {
         self.numbers.get(tenant)?.get(id).copied()
     }
 
-    /// A tenant's current limits.
+    /// Returns a tenant's current limits with their numbers.
     pub fn limits_of(&self, tenant: &str) -> impl Iterator<Item = (LimitNumber, &Arc<LimitSpec>)> {
         let numbers = self.numbers.get(tenant).into_iter().flat_map(BTreeMap::values);
         numbers.filter_map(|number| Some((*number, self.limits.get(number)?)))
     }
 
-    /// True if a limit on calls in flight may bind a tenant's actions.
+    /// Returns `true` if a concurrency limit may apply to the tenant's actions.
     pub fn counts_calls_in_flight(&self, tenant: &str) -> bool {
         let mut limits = self.limits_of(tenant).chain(self.limits_of(EVERY_TENANT));
         limits.any(|(_, spec)| matches!(spec.kind, LimitKind::Concurrency { .. }))
     }
 
-    /// A current limit as partitions know it.
+    /// Returns a current limit in the form that partitions store.
     pub fn limit_fact(&self, number: LimitNumber) -> Option<LimitFact> {
         self.limit(number).map(|spec| facts::limit_fact(number, spec, self.named(&spec.tenant)))
     }
 
-    /// The names of the units that a tenant's records are known to have, by keyed id: those of model
-    /// calls, currencies, and those of its limits.
+    /// Maps keyed ids to names for the cost units that a tenant's records are likely to contain:
+    /// model call units, currencies and the units of the tenant's limits.
     pub fn units_of(&self, tenant: &Tenant) -> BTreeMap<KeyedId, String> {
         let of_limits = self.limits_of(&tenant.spec.tenant).map(|(_, spec)| spec.unit.clone());
         let money = money::CURRENCIES.iter().map(|code| money::counted(code).into_owned());
@@ -433,29 +443,31 @@ impl ControlView {
         names.map(|name| (tenant.keys.keyed_id("unit", &name), name)).collect()
     }
 
-    /// Id of a limit. Also works for limits that were removed after the horizon.
+    /// Returns the id of the limit with this number, or `#<number>` if it is unknown. This also
+    /// works for limits that were removed after the compaction horizon.
     pub fn limit_name(&self, number: LimitNumber) -> String {
         self.names.get(&number).cloned().unwrap_or_else(|| format!("#{number}"))
     }
 
-    /// Current rules for automatic quarantine, with the cluster's first.
+    /// Returns the current automatic quarantine rule sets, with the cluster-wide set first.
     pub fn quarantine(&self) -> &quarantine::QuarantineRuleSets {
         &self.quarantine
     }
 
-    /// Bundle that decides under a policy revision: the active one or its canary.
+    /// Returns the bundle that was active at a policy revision, or the canary bundle if `by_canary`
+    /// is set.
     pub fn bundle_at(&self, revision: ControlRevision, by_canary: bool) -> Option<Arc<Bundle>> {
         let in_force = self.bundles.get(&revision)?;
         if by_canary { in_force.canary.clone() } else { Some(in_force.active.clone()) }
     }
 
-    /// A tenant's own bundles. `None` if it never stored one.
+    /// Returns a tenant's own bundles, or `None` if it has never stored a bundle.
     pub fn tenant_bundles(&self, tenant: KeyedId) -> Option<&Arc<TenantBundles>> {
         self.tenant_bundles.get(&tenant)
     }
 
-    /// A tenant's bundle at a control revision. `None` if this node does not know it yet, or no
-    /// longer.
+    /// Returns the tenant's active bundle at a control revision. Returns `None` if this node has
+    /// not yet reached that revision or no longer retains it.
     pub fn tenant_bundle_at(&self, tenant: KeyedId, revision: ControlRevision) -> Option<ActiveTenantBundle> {
         match self.tenant_bundles(tenant) {
             Some(bundles) => bundles.at(revision, self.revision),
@@ -463,137 +475,145 @@ impl ControlView {
         }
     }
 
-    /// Both bundles of a recorded decision, if this node has them.
+    /// Returns the cluster bundle and the tenant bundle that produced a recorded decision, if this
+    /// node has them.
     pub fn bundles_of(&self, recorded: &DecisionLeaf) -> Option<DecidingBundles> {
         let cluster =
             self.bundle_at(ControlRevision(recorded.policy_rev), recorded.flags.contains(DecisionFlags::CANARY))?;
         let control_rev = ControlRevision(recorded.control_rev);
         let tenant = self.tenant_bundle_at(recorded.tenant, control_rev)?.parsed().ok()?;
         let bundles = DecidingBundles { cluster, tenant };
-        // A node that lags may not have heard of the tenant's first bundle.
+        // A lagging node may not have received the tenant's first bundle yet.
         let is_known = |rule: &[u8; 8]| bundles.describe(*rule).is_some();
         let are_all_known = control_rev <= self.revision || recorded.rules.iter().all(is_known);
         are_all_known.then_some(bundles)
     }
 
-    /// The rules behind the policy's verdict in a recorded decision, as far as this node has them.
+    /// Returns the policy rules that determined the verdict of a recorded decision. Rules that this
+    /// node does not have are omitted.
     pub fn rules_of(&self, recorded: &DecisionLeaf) -> Vec<RuleText> {
         let Some(bundles) = self.bundles_of(recorded) else { return Vec::new() };
         recorded.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
     }
 
-    /// Active bundle with its revision.
+    /// Returns the current policy revision and the active bundle.
     pub fn policy(&self) -> Option<(ControlRevision, Arc<Bundle>)> {
         self.bundle_at(self.policy_rev, false).map(|bundle| (self.policy_rev, bundle))
     }
 
-    /// The detectors with the patterns of the active bundle, for redaction.
+    /// Returns the detectors to use for redaction: the built-in detectors plus the active bundle's
+    /// custom patterns.
     pub fn detectors(&self, built_in: &Detectors) -> Detectors {
         self.policy().map_or_else(|| built_in.clone(), |(_, bundle)| bundle.detectors(built_in))
     }
 
-    /// Text of the active bundle. Empty if there is none.
+    /// Returns the text of the active bundle, or an empty string if no bundle is active.
     pub fn policy_text(&self) -> &str {
         self.store.active().and_then(|digest| self.store.get(&digest)).map_or("", |kept| &kept.text)
     }
 
-    /// All stored bundles.
+    /// Returns all stored cluster bundles.
     pub fn store(&self) -> &Bundles {
         &self.store
     }
 
-    /// Candidate in the shadow of the active bundle.
+    /// Returns the shadow bundle, which is evaluated but not enforced.
     pub fn shadow(&self) -> Option<&Arc<Bundle>> {
         self.shadow.as_ref()
     }
 
-    /// Number of further persons needed to release a scope. With several orders, the highest number
-    /// counts. Orders that any single person can release count as 1.
+    /// Returns how many more approvals are needed to release a scope. If the scope has several
+    /// holds, this is the maximum over those holds. A hold that any one person can lift needs one
+    /// approval.
     pub fn missing(&self, scope: &HoldScope, now_ns: u64) -> u8 {
         let of_scope = self.holds(now_ns).filter(|(_, held)| held.spec.scope == *scope);
         of_scope.map(|(_, held)| held.missing()).max().unwrap_or(0)
     }
 
-    /// Active holds on more than one agent, by the revision that placed them.
+    /// Returns the active holds on more than one agent, each with the revision that placed it.
     pub fn holds(&self, now_ns: u64) -> impl Iterator<Item = (ControlRevision, &HeldScope)> {
         let in_force = self.holds.iter().filter(move |(_, held)| held.until_ns == 0 || held.until_ns > now_ns);
         in_force.map(|(id, held)| (*id, held))
     }
 
-    /// The erasures that may not be complete yet.
+    /// Returns the erasures that may not be complete yet.
     pub fn open_erasures(&self) -> &OpenErasures {
         &self.erasures
     }
 
-    /// The newest `count` closed erasures after the horizon, or only that of one revision.
+    /// Returns the newest `count` closed erasures after the compaction horizon. If `only` is set,
+    /// returns only the erasure that was requested at that revision.
     pub fn closed_erasures(&self, only: Option<u64>, count: usize) -> Vec<(ControlRevision, ErasureV1)> {
         let summaries = self.summaries.read();
-        // A later view may have added summaries.
+        // Summaries are shared between views, so a newer view may have added summaries beyond this
+        // view's revision.
         let is_closed = |revision| revision <= self.revision && !self.erasures.contains_key(&revision);
         let asked = summaries.range(only.map_or(0..=u64::MAX, |only| only..=only)).rev();
         let ordered = asked.filter_map(|(_, summary)| Some((summary.revision, summary.erasure.as_deref()?)));
         ordered.filter(|(id, _)| is_closed(*id)).take(count).map(|(id, erasure)| (id, erasure.clone())).collect()
     }
 
-    /// The legal holds that stand, or were lifted after the horizon.
+    /// Returns the legal holds that are active or were lifted after the compaction horizon.
     pub fn legal_holds(&self) -> &LegalHolds {
         &self.legal_holds
     }
 
-    /// Signing keys of the cluster and of the nodes.
+    /// Returns the public signing keys of the cluster and its nodes.
     pub fn signing(&self) -> &Arc<Signing> {
         &self.signing
     }
 
-    /// Credentials of callers.
+    /// Returns the callers' credentials.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// Issuers of tokens.
+    /// Returns the registered OIDC issuers.
     pub fn issuers(&self) -> &Issuers {
         &self.issuers
     }
 
-    /// Channels for notifications.
+    /// Returns the notification channels.
     pub fn channels(&self) -> &Channels {
         &self.channels
     }
 
-    /// Prices of models.
+    /// Returns the model prices.
     pub fn prices(&self) -> &Prices {
         &self.prices
     }
 
-    /// Blocked networks.
+    /// Returns the blocked networks.
     pub fn blocklist(&self) -> &Blocklist {
         &self.blocklist
     }
 
-    /// Id of a leaf, like [`Topology::id_of`].
+    /// Returns the decision id of an audit leaf, like [`Topology::id_of`].
     pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
         let first_era = || DecisionId { log: LogId { group, era: 1 }, leaf_index };
         self.topology().map_or_else(first_era, |topology| topology.id_of(group, leaf_index))
     }
 
-    /// Topology of the cluster. `None` if it has not changed since bootstrap.
+    /// Returns the cluster's topology, or `None` if it has not changed since bootstrap.
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
     }
 
-    /// Summary of a revision. `None` if it is not known yet, or lies before the horizon.
+    /// Returns the summary of a revision, or `None` if this node has not received it yet or it is
+    /// older than the compaction horizon.
     pub fn change(&self, revision: u64) -> Option<Arc<ChangeSummaryV1>> {
         self.summaries.read().get(&revision).cloned()
     }
 
-    /// At most `count` facts for partitions after a revision. Those up to the compacted revision
-    /// are gone.
+    /// Returns up to `count` control updates after `revision`, for partitions to apply. Updates up
+    /// to the compacted revision are no longer available.
     pub fn facts_after(&self, revision: ControlRevision, count: usize) -> Vec<RevisedFact> {
         let start = self.facts.partition_point(|fact| fact.revision <= revision);
         self.facts[start..].iter().take(count).cloned().collect()
     }
 
-    /// Everything that limits and holds of a tenant call a tool.
+    /// Returns all keyed ids by which the tenant's limits and holds can match the tool `name`,
+    /// including the ids of its aliases.
     pub fn tool(&self, tenant: &Tenant, name: &str) -> ToolMatcher {
         let known = |name: &str| self.patterns.tool(&tenant.spec.tenant, &tenant.keys, name);
         tenant.aliases_of(name).fold(known(name), |tool, alias| tool.with(known(alias)))
@@ -603,7 +623,7 @@ impl ControlView {
         self.tenant(tenant).map(|tenant| (tenant.id, &tenant.keys))
     }
 
-    /// Collects the patterns of tools in a tenant's limits and holds again.
+    /// Rebuilds the set of tool patterns that a tenant's limits and holds use.
     fn collect_patterns(&mut self, tenant: &str) {
         let of_limits = self.limits_of(tenant).flat_map(|(_, spec)| tools::patterns_of(spec));
         let holds = self.holds.values().filter(|held| held.spec.scope.tenant() == Some(tenant));
@@ -612,8 +632,9 @@ impl ControlView {
         self.patterns.set(tenant, all);
     }
 
-    /// Fact of an event for partitions, as keyed ids and numbers. `None` if they need none, or if
-    /// its tenant does not exist. The event must already be applied to this view.
+    /// Converts an event to a control update for partitions, which contains keyed ids and numbers
+    /// instead of names. Returns `None` if partitions need no update or the event's tenant does not
+    /// exist. The event must already have been applied to this view.
     fn fact_of(&self, event: &RevisedEventV1) -> Option<ControlFact> {
         let id_of = |tenant: &str| self.tenant(tenant).map(|tenant| tenant.id);
         Some(match &event.event {
@@ -678,7 +699,7 @@ impl ControlView {
 }
 
 fn unwrap_with(ring: &Keyring, wrapped: &[u8]) -> Result<[u8; 32], String> {
-    let id = keys::wrapped_key_id(wrapped).ok_or("the wrapped key is cut short")?;
+    let id = keys::wrapped_key_id(wrapped).ok_or("the wrapped key is truncated")?;
     let ring_key =
         ring.ring_keys.get(&id).ok_or_else(|| format!("key-encryption key {id} is not in this node's keyring"))?;
     keys::unwrap(ring_key, wrapped).map_err(|error| error.to_string())

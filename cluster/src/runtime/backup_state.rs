@@ -1,8 +1,10 @@
-//! What this node knows of the backup, for the features that depend on it: which replicas are
-//! cleared to decide and sign, and how far the backups of the groups that it leads have come.
+//! This node's backup status, shared with the features that depend on it. It records which replicas
+//! have passed the startup check against the backup and may therefore decide and sign. It also
+//! tracks the backup progress of the groups that this node leads.
 //!
-//! A disk that is put back from a copy looks healthy. If all replicas of a group start at once,
-//! only the backup or a witness can tell that their log has lost its end (ARCHITECTURE 24).
+//! The startup check is needed because a disk that was restored from an old copy looks healthy. If
+//! all replicas of a group restart at the same time, only the backup or a witness can reveal that
+//! the end of their log is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -16,58 +18,67 @@ use nethical_protocol::ids::{ControlRevision, GroupId};
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
 
-/// Wait that callers are told while a replica is not cleared.
+/// Retry delay suggested to callers while a replica has not passed the startup check, in
+/// milliseconds.
 const RETRY_MS: u64 = 1_000;
-/// Maximum wait of a leader for its backup.
+/// Maximum time that a leader waits for the backup to catch up.
 pub const WAIT_MAX: Duration = Duration::from_secs(6);
-/// Interval between two looks meanwhile.
+/// Polling interval while waiting for the backup to catch up.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// State of the backup on this node.
+/// The backup status of this node's replicas.
 pub struct BackupState {
     is_configured: bool,
     clearances: RwLock<BTreeMap<GroupId, BackupCheck>>,
     progress: Mutex<BTreeMap<GroupId, Progress>>,
     hurried: Mutex<BTreeSet<GroupId>>,
-    /// Control revision that the backups of all partitions have, as far as the control leader knows.
+    /// The control revision that the backups of all partitions have reached, as far as the control
+    /// group's leader knows.
     pub revision_of_all: Mutex<ControlRevision>,
     /// Bootstrap record of a restored cluster, once it has been read from the backup.
     pub restored_record: OnceLock<BootstrapRecordV1>,
-    /// Set once a witness has shown that the disks are from the past. No replica is cleared then.
+    /// Set to the reason once a witness has shown that the data directories were rolled back. From
+    /// then on, no replica may decide or sign.
     pub witness_refusal: OnceLock<String>,
 }
 
-/// Whether a replica may decide and sign.
+/// The status of a replica's startup check against the backup, which determines whether the replica
+/// may decide and sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupCheck {
-    /// The comparison with the backup has failed for this reason, and is tried again.
+    /// The comparison with the backup could not be completed, for the given reason, and will be
+    /// retried.
     Pending(String),
-    /// The backup knows no more than the group. Its leader waits for the results of the other groups.
+    /// The backup is not ahead of the group, but the leader is still waiting for the results of the
+    /// other groups.
     Compared,
-    /// The backup knows no more than the group, or a replica has been running since that was so.
+    /// The check has passed. Either the backup is not ahead of the group, or a replica has been
+    /// running continuously since that was verified.
     Cleared,
-    /// The backup knows more. Only a restart ends this.
+    /// The backup is ahead of the group, so the check has failed. Only a restart resets this state.
     Refused(String),
 }
 
-/// Progress of one group's backup, on its leader.
+/// The progress of one group's backup, as tracked by the group's leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Raft index up to which the backup has the log.
+    /// Raft index up to which the log is backed up.
     pub index: u64,
-    /// Number of leaves at that index.
+    /// Number of audit leaves at that Raft index.
     pub leaves: u64,
-    /// Control revision at that index.
+    /// Control revision at that Raft index.
     pub control_revision: ControlRevision,
-    /// Time up to which the backup has everything, in nanoseconds since 1970. 0 without a backup.
+    /// Time up to which the backup is complete, in nanoseconds since the Unix epoch. It is 0 if
+    /// there is no backup.
     pub at_ns: u64,
-    /// Numbers of the key-encryption keys that the backup has. `None` if that is not known.
+    /// Ids of the key-encryption keys stored in the backup, or `None` if they are not known.
     pub rings: Option<Vec<u64>>,
-    /// Reason why the last attempt has failed.
+    /// Why the last backup attempt failed, if it did.
     pub problem: Option<String>,
-    /// True if no store is within the residency of the group's home.
+    /// Whether the group is excluded from backups because no store is within the residency of its
+    /// home.
     pub is_excluded: bool,
-    /// True if the next head must have a new base.
+    /// Whether the next backup must start from a new base instead of extending the current one.
     pub wants_base: bool,
 }
 
@@ -78,12 +89,13 @@ impl BackupState {
         Self { is_configured, clearances, progress, hurried, revision_of_all, restored_record, witness_refusal }
     }
 
-    /// True if this node has a backup in its settings.
+    /// Returns `true` if a backup is configured on this node.
     pub fn is_configured(&self) -> bool {
         self.is_configured
     }
 
-    /// Fails with `not-ready` unless this node's replica of a group may decide and sign.
+    /// Fails with `not-ready` unless this node's replica of `group` has passed the startup check
+    /// and may decide and sign.
     pub fn require_backup_checked(&self, group: GroupId) -> Result<(), Problem> {
         if let Some(why) = self.witness_refusal.get() {
             return Err(Problem::new(Code::NotReady, why.clone()).retry_after_ms(RETRY_MS));
@@ -92,17 +104,19 @@ impl BackupState {
             return Ok(());
         }
         let clearances = self.clearances.read();
-        // A disk that is from the past for one group is so for all, even if their backups know no more.
+        // If the disk was rolled back for one group, it was rolled back for all groups, even those
+        // whose backups are not ahead.
         let refusal = clearances.values().find(|clearance| matches!(clearance, BackupCheck::Refused(_)));
         let why = match refusal.or(clearances.get(&group)) {
             Some(BackupCheck::Cleared) => return Ok(()),
             Some(BackupCheck::Pending(why) | BackupCheck::Refused(why)) => why.clone(),
-            None | Some(BackupCheck::Compared) => "it is being compared with the backup".to_owned(),
+            None | Some(BackupCheck::Compared) => "the replica is being compared with the backup".to_owned(),
         };
         Err(Problem::new(Code::NotReady, why).retry_after_ms(RETRY_MS))
     }
 
-    /// The first reason for which one of some replicas waits or is refused.
+    /// Returns the first reason why a startup check is pending or has failed, considering only the
+    /// groups for which `counts` returns `true`. A refusal by a witness takes precedence.
     pub fn obstacle(&self, counts: impl Fn(GroupId) -> bool) -> Option<String> {
         let of_backup =
             self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
@@ -112,8 +126,8 @@ impl BackupState {
         self.witness_refusal.get().cloned().or(of_backup)
     }
 
-    /// Changes a replica's clearance. A refusal stays, and nothing but a refusal ends a clearance.
-    /// Returns true if it has changed.
+    /// Updates the status of a replica's startup check and returns `true` if it changed. `Refused`
+    /// is final, and `Cleared` can only change to `Refused`.
     pub fn set_backup_check(&self, group: GroupId, next: BackupCheck) -> bool {
         let mut clearances = self.clearances.write();
         match (clearances.get(&group), &next) {
@@ -123,50 +137,53 @@ impl BackupState {
         }
     }
 
-    /// Forgets the clearance of a replica that has left this node.
+    /// Discards the check status of a replica that has been removed from this node.
     pub fn remove_backup_check(&self, group: GroupId) {
         self.clearances.write().remove(&group);
     }
 
-    /// The clearances of all replicas that have one.
+    /// Returns the startup check status of every replica that has one.
     pub fn clearances(&self) -> BTreeMap<GroupId, BackupCheck> {
         self.clearances.read().clone()
     }
 
-    /// Progress of a group that this node leads.
+    /// Returns the backup progress of a group that this node leads.
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
         self.progress.lock().get(&group).cloned()
     }
 
-    /// Changes the progress of a group that this node leads.
+    /// Updates the backup progress of a group that this node leads.
     pub fn update(&self, group: GroupId, change: impl FnOnce(&mut Progress)) {
         change(self.progress.lock().entry(group).or_default());
     }
 
-    /// Forgets the progress of a group that this node no longer leads.
+    /// Discards the backup progress of a group that this node no longer leads.
     pub fn forget(&self, group: GroupId) {
         self.progress.lock().remove(&group);
     }
 
-    /// The first reason why the backup of a group that this node leads is failing.
+    /// Returns the first backup error among the groups that this node leads.
     pub fn problem(&self) -> Option<String> {
         self.progress.lock().values().find_map(|progress| progress.problem.clone())
     }
 
-    /// True if no backup has any of these key-encryption keys of a group that this node leads.
+    /// Returns `true` if the backup of `group` is known to contain none of the key-encryption keys
+    /// in `past`, or if the group is not backed up. This node must lead the group.
     pub fn has_deleted_keks(&self, group: GroupId, past: &[u64]) -> bool {
         let lacks_all = |rings: Vec<u64>| !rings.iter().any(|ring| past.contains(ring));
         !self.is_configured || self.progress(group).is_some_and(|of| of.is_excluded || of.rings.is_some_and(lacks_all))
     }
 
-    /// Asks for a backup of a group without the usual pause, as after an administrator's order.
+    /// Requests a backup of `group` without the usual delay, for example after an administrative
+    /// operation.
     pub fn request_immediate_backup(&self, group: GroupId) {
         if self.is_configured {
             self.hurried.lock().insert(group);
         }
     }
 
-    /// Asks for a new base of a group that this node leads. Only a base stores closed segments.
+    /// Requests a new base backup of a group that this node leads. Only a base backup stores closed
+    /// segments.
     pub fn request_base(&self, group: GroupId) {
         if let Some(progress) = self.progress.lock().get_mut(&group) {
             progress.wants_base = true;
@@ -174,8 +191,9 @@ impl BackupState {
         self.request_immediate_backup(group);
     }
 
-    /// Waits until the backup has a log up to this Raft index, on the group's leader. Returns false
-    /// after [`WAIT_MAX`], and true at once if the group has no backup to wait for.
+    /// Waits until the group's log is backed up to Raft index `index`. Call this on the group's
+    /// leader. Returns `false` if the wait times out after [`WAIT_MAX`]. Returns `true` immediately
+    /// if the group is not backed up.
     pub async fn catch_up(&self, group: GroupId, index: u64, clock: &dyn Clock) -> bool {
         let is_done =
             || !self.is_configured || self.progress(group).is_some_and(|of| of.is_excluded || of.index >= index);
@@ -189,7 +207,8 @@ impl BackupState {
         is_done()
     }
 
-    /// True if [`BackupState::request_immediate_backup`] was called for a group since the last call of this function.
+    /// Returns whether [`BackupState::request_immediate_backup`] has been called for `group`, and
+    /// clears the request.
     pub fn take_immediate_backup_request(&self, group: GroupId) -> bool {
         self.hurried.lock().remove(&group)
     }
@@ -202,7 +221,7 @@ mod tests {
     const GROUP: GroupId = GroupId(2);
 
     #[test]
-    fn an_outage_of_the_store_does_not_end_a_clearance_and_nothing_ends_a_refusal() {
+    fn a_passed_check_survives_a_store_outage_and_a_failed_check_is_final() {
         assert!(BackupState::new(false).require_backup_checked(GROUP).is_ok());
         let state = BackupState::new(true);
         let after = |next| {
@@ -219,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_forgotten_only_once_the_store_is_known_to_lack_it() {
+    fn a_kek_is_reported_as_deleted_only_once_the_backup_is_known_not_to_contain_it() {
         let state = BackupState::new(true);
         assert!(!state.has_deleted_keks(GROUP, &[7]));
         for (rings, is_forgotten) in [(None, false), (Some(vec![7, 8]), false), (Some(vec![8]), true)] {

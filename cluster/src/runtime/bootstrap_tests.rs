@@ -1,4 +1,4 @@
-//! Tests that a configuration for a different cluster is refused, and so is its keyring.
+//! Tests that a node rejects the configuration and the keyring of a different cluster.
 
 use bytes::Bytes;
 
@@ -54,7 +54,7 @@ fn keyring(cluster_id: u8) -> Keyring {
     Keyring { cluster: "zoo".to_owned(), cluster_id: Some([cluster_id; 32]), ..Keyring::default() }
 }
 
-/// Data directory of node 1 in the cluster of [`record`].
+/// Creates the data directory of node 1 in the cluster described by [`record`].
 async fn directory() -> Arc<dyn Disk> {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut identity = Identity::load(&disk, NodeId(1), &keyring(1)).await.unwrap();
@@ -82,19 +82,21 @@ async fn every_difference_is_refused_and_named() {
     let cases = [
         (
             options(1..=4),
-            "node 4 (us-west-2) is in the configuration, but was not there when the cluster was bootstrapped",
+            "node 4 (us-west-2) is in the configuration, but was not a member when the cluster was bootstrapped",
         ),
         (
             options(1..=2),
-            "node 3 (ap-south-1) was there when the cluster was bootstrapped, but is not in the configuration",
+            "node 3 (ap-south-1) was a member when the cluster was bootstrapped, but is not in the configuration",
         ),
         (
             other(|options| options.nodes[1].region = "eu-central-1".to_owned()),
-            "the place of node 2 is eu-central-1 in the configuration, but was eu-west-1 when the cluster was bootstrapped",
+            "the location of node 2 is eu-central-1 in the configuration, but was eu-west-1 \
+             when the cluster was bootstrapped",
         ),
         (
             other(|options| options.nodes[0].zone = "a".to_owned()),
-            "the place of node 1 is us-east-1/a in the configuration, but was us-east-1 when the cluster was bootstrapped",
+            "the location of node 1 is us-east-1/a in the configuration, but was us-east-1 \
+             when the cluster was bootstrapped",
         ),
         (
             other(|options| options.replicas = 1),
@@ -106,25 +108,25 @@ async fn every_difference_is_refused_and_named() {
         ),
         (
             other(|options| options.node = NodeId(2)),
-            "node.id is 2 in the configuration, but the data directory is node 1's",
+            "node.id is 2 in the configuration, but the data belongs to node 1",
         ),
     ];
     for (options, words) in cases {
         let told = told(options).await;
-        assert!(told.starts_with(words) && told.contains("with the former configuration"), "{words}:\n{told}");
+        assert!(told.starts_with(words) && told.contains("restore the previous configuration"), "{words}:\n{told}");
         assert_eq!(told.matches("in the configuration").count(), 1, "{told}");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_joins_later_has_other_members_but_no_other_cluster() {
+async fn a_joining_node_may_list_different_members_but_not_a_different_cluster() {
     let joins = || Options { joins: true, replicas: 5, ..options([1, 5]) };
     assert_eq!(told(joins()).await, "");
     assert!(told(Options { cluster: "farm".to_owned(), ..joins() }).await.starts_with("cluster.name is farm"));
 }
 
 #[tokio::test]
-async fn all_differences_are_told_at_once() {
+async fn all_differences_are_reported_together() {
     let told = told(options([1, 2, 4, 5, 6])).await;
     for node in 3..=6 {
         assert!(told.contains(&format!("node {node} ")), "{told}");
@@ -132,17 +134,17 @@ async fn all_differences_are_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_directory_from_before_the_copy_still_knows_whose_it_is() {
+async fn a_directory_without_a_bootstrap_record_is_checked_against_its_identity_file() {
     let disk = directory().await;
     disk.remove("state/bootstrap").await.unwrap();
     assert_eq!(fit(&*disk, &options(1..=4)).await, Ok(None), "the node learns the record when it runs");
     let renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
     let told = fit(&*disk, &renamed).await.unwrap_err().to_string();
-    assert!(told.contains("node 1's") && told.contains("was zoo"), "{told}");
+    assert!(told.contains("belongs to node 1") && told.contains("was zoo"), "{told}");
 }
 
 #[tokio::test]
-async fn a_damaged_copy_counts_as_none() {
+async fn a_corrupt_bootstrap_record_is_treated_as_missing() {
     let disk = directory().await;
     let file = disk.open("state/bootstrap", false).await.unwrap();
     let bytes = file.read_at(0, 1 << 20).await.unwrap();
@@ -155,28 +157,29 @@ async fn a_damaged_copy_counts_as_none() {
 }
 
 #[tokio::test]
-async fn another_clusters_disk_is_refused_though_both_have_one_name() {
+async fn a_disk_from_another_cluster_with_the_same_name_is_refused() {
     let disk = directory().await;
     assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(Some([1; 32])));
     let of_init = Keyring { cluster_id: None, ..keyring(1) };
     assert_eq!(check_cluster(&*disk, &of_init).await, Ok(Some([1; 32])), "the peers must tell");
     let told = check_cluster(&*disk, &Keyring { id: [5; 32], ..of_init }).await.unwrap_err().to_string();
-    assert!(told.contains("another keyring's keys"), "{told}");
-    let told = "the data directory belongs to cluster 01010101…, but the keyring is of cluster 09090909… (both are called \"zoo\"): this is another cluster's disk. Nothing was changed";
+    assert!(told.contains("a different keyring"), "{told}");
+    let told = "the data directory belongs to cluster 01010101…, but the keyring is for cluster 09090909… \
+                (both clusters are named \"zoo\"): this is another cluster's disk. Nothing was changed";
     let refused = Err(Refusal::Differs(told.to_owned()));
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
-    // One of the two files is enough.
+    // Either the identity file or the bootstrap record is enough to detect the mismatch.
     disk.remove("state/bootstrap").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     save(&disk, &record()).await.unwrap();
     disk.remove("state/identity").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     disk.remove("state/bootstrap").await.unwrap();
-    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(Some([9; 32])), "a new directory is anybody's");
+    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(Some([9; 32])), "a new directory fits any keyring");
 }
 
 #[tokio::test]
-async fn a_disk_from_before_the_id_was_made_is_refused_by_a_node_that_has_a_cluster() {
+async fn a_disk_without_a_cluster_id_is_refused_if_the_keyring_has_one() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let of_init = Keyring { cluster_id: None, ..keyring(1) };
     Identity::load(&disk, NodeId(1), &of_init).await.unwrap().save(&disk).await.unwrap();
@@ -188,7 +191,7 @@ async fn a_disk_from_before_the_id_was_made_is_refused_by_a_node_that_has_a_clus
 }
 
 #[test]
-fn a_record_of_another_cluster_is_a_difference() {
+fn a_record_with_a_different_cluster_id_is_reported_as_a_mismatch() {
     assert_eq!(bootstrap_mismatch(&record(), Some(&[1; 32])).or(bootstrap_mismatch(&record(), None)), None);
     let told = bootstrap_mismatch(&record(), Some(&[9; 32])).unwrap();
     let words = "the cluster's id is 09090909… on this node, but was 01010101… when the cluster was bootstrapped";

@@ -1,13 +1,13 @@
-//! The node and the cluster to which a data directory belongs, and the ids of this node's replicas,
-//! in a file with a checksum. A replica that must be replaced begins a new *incarnation* with a new
-//! number. The file is saved before an incarnation begins.
+//! The checksummed identity file, which records the node and the cluster that own a data directory,
+//! and the ids of the node's replicas.
 //!
-//! Two clusters may have the same name and even the same keys, but never the same id. A node on
-//! the disk of another cluster would overwrite acknowledged decisions with that cluster's log.
+//! Two clusters can have the same name and even the same keys, but never the same id. The id
+//! matters because a node started on another cluster's disk would overwrite acknowledged decisions
+//! with that cluster's log.
 //!
-//! A replica that lost acknowledged entries never returns under its old id (ARCHITECTURE 5); its
-//! next incarnation gets the next number. If a node has no identity file but its peers know the
-//! node, it has lost everything.
+//! A replica that has lost acknowledged entries never rejoins under its old id. It begins a new
+//! *incarnation* with the next number, and the file is saved before that incarnation begins. If a
+//! node has no identity file but its peers already know it, the node has lost all its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,7 +25,8 @@ use crate::runtime::state_file::{DIR, StateFile};
 
 const FILE: StateFile = StateFile { name: "identity", kind: 107 };
 
-/// Identity of this node. Frozen, because it is the content of the file.
+/// The identity of this node. The layout must not change, because this is the on-disk format of the
+/// identity file.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Identity {
     pub(super) node: NodeId,
@@ -35,7 +36,8 @@ pub struct Identity {
     #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
     pub(super) keyring_id: [u8; 32],
-    /// Id of the cluster. `None` while only the meta group has run here, before the id was made.
+    /// The cluster id. It is `None` until the id has been generated; before that, only the meta
+    /// group runs on this node.
     pub cluster_id: Option<[u8; 32]>,
 }
 
@@ -45,30 +47,31 @@ fn bad(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{DIR}/{}: {why}", FILE.name))
 }
 
-/// Beginning of an id, for people.
+/// Abbreviates an id for display.
 pub fn short(id: &[u8; 32]) -> String {
     format!("{}…", hex::encode(&id[..4]))
 }
 
-/// Replica id from the node and the number of the replica's incarnation.
+/// Builds a replica id from a node id and an incarnation number.
 pub fn replica_id(node: NodeId, incarnation: u16) -> ReplicaId {
     ReplicaId(node.0 << 16 | u64::from(incarnation))
 }
 
-/// Number of the incarnation in a replica id.
+/// Extracts the incarnation number from a replica id.
 pub fn incarnation_of(replica: u64) -> u16 {
     (replica & 0xffff) as u16
 }
 
 impl Identity {
-    /// Reads the identity in a data directory, whoever owns it. `None` if the directory is new.
+    /// Reads the identity file of a data directory without checking which node owns it. Returns
+    /// `None` if the directory is new.
     pub(super) async fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
         FILE.read::<Self>(disk).await?.transpose().map_err(bad)
     }
 
-    /// Reads the file of a node in the keyring's cluster. Returns a new identity if there is none.
-    /// Fails if the file is damaged or if it belongs to another node or name.
-    /// [`crate::runtime::bootstrap::check_cluster`] compares the ids.
+    /// Loads the identity of `node`, or returns a new identity if there is no file. Fails if the
+    /// file is corrupt, or if its node id or cluster name does not match. Cluster ids are compared
+    /// separately, by [`crate::runtime::bootstrap::check_cluster`].
     pub async fn load(disk: &Arc<dyn Disk>, node: NodeId, keyring: &Keyring) -> io::Result<Self> {
         let Some(found) = Self::read(&**disk).await? else {
             let cluster = keyring.cluster.clone();
@@ -84,28 +87,29 @@ impl Identity {
             });
         };
         if (found.node, &found.cluster) != (node, &keyring.cluster) {
-            return Err(bad(format!("the data is of node {} in cluster {:?}", found.node, found.cluster)));
+            return Err(bad(format!("the data belongs to node {} in cluster {:?}", found.node, found.cluster)));
         }
         Ok(found)
     }
 
-    /// This node's replica of a group, if it has begun an incarnation.
+    /// Returns the id of this node's replica of `group`, or `None` if no incarnation has begun.
     pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
         self.incarnations.get(&group).map(|incarnation| replica_id(self.node, *incarnation))
     }
 
-    /// True if the replica has lost acknowledged entries.
+    /// Returns `true` if this node's replica of `group` has lost acknowledged entries.
     pub fn is_lost(&self, group: GroupId) -> bool {
         self.lost.contains(&group)
     }
 
-    /// The id of a replica's next incarnation. Its number is higher than all known ones.
+    /// Returns the replica id for the next incarnation. Its number is higher than both the locally
+    /// recorded number and `heard_of`, the highest number learned from other nodes.
     pub fn next_replica(&self, group: GroupId, heard_of: u16) -> ReplicaId {
         let own = self.incarnations.get(&group).copied().unwrap_or(0);
         replica_id(self.node, if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 })
     }
 
-    /// Begins the incarnation of [`Identity::next_replica`].
+    /// Begins a new incarnation with the id that [`Identity::next_replica`] returns.
     pub fn begin(&mut self, group: GroupId, heard_of: u16) -> ReplicaId {
         let replica = self.next_replica(group, heard_of);
         self.incarnations.insert(group, incarnation_of(replica.0));
@@ -113,12 +117,13 @@ impl Identity {
         replica
     }
 
-    /// The groups whose replica here has begun and is not lost.
+    /// Returns the groups whose local replica has begun an incarnation and has not lost
+    /// acknowledged entries.
     pub fn live_groups(&self) -> Vec<GroupId> {
         self.incarnations.keys().copied().filter(|group| !self.is_lost(*group)).collect()
     }
 
-    /// Records that one replica has lost acknowledged entries.
+    /// Records that this node's replica of `group` has lost acknowledged entries.
     pub fn lose(&mut self, group: GroupId) {
         self.lost.insert(group);
     }
@@ -128,7 +133,8 @@ impl Identity {
         FILE.write(&**disk, self).await
     }
 
-    /// Makes a change that counts only once it is durable. After an error, nothing has changed here.
+    /// Applies `change` and saves the result durably. If saving fails, the in-memory identity is
+    /// left unchanged.
     pub async fn update<T>(&mut self, disk: &Arc<dyn Disk>, change: impl FnOnce(&mut Self) -> T) -> io::Result<T> {
         let mut next = self.clone();
         let result = change(&mut next);
@@ -149,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_reads_back_and_is_refused_to_another_node() {
+    async fn an_identity_round_trips_and_cannot_be_loaded_by_another_node() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
         identity.begin(GroupId::META, 0);
@@ -160,7 +166,7 @@ mod tests {
         assert_eq!(read, identity);
         assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId::META));
         let why = Identity::load(&disk, NodeId(3), &keyring(1)).await.expect_err("another's").to_string();
-        assert!(why.contains("the data is of node 2"), "{why}");
+        assert!(why.contains("the data belongs to node 2"), "{why}");
     }
 
     #[tokio::test]

@@ -1,9 +1,10 @@
-//! File for keys on disk. It has two slots, and each change overwrites both.
+//! On-disk storage for keys. The keys are stored in two files, called slots, and every update
+//! overwrites both.
 //!
-//! If one slot still contained a destroyed key, the key would not be destroyed. Old copies of
-//! overwritten blocks, as kept by some file systems and drives, are out of reach. The slots are
-//! therefore encrypted under the keyring, which is stored apart. This module does not know the
-//! purpose of the keys.
+//! Both slots must be overwritten, because a key is not destroyed while either slot still contains
+//! it. Some file systems and drives keep old copies of overwritten blocks, which software cannot
+//! erase. The slots are therefore encrypted with a key from the keyring, which is stored
+//! separately. This module treats the stored keys as opaque bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -13,27 +14,27 @@ use bytes::Bytes;
 use nethical_audit::keys::key_slot::{self, Kind};
 use nethical_env::{Disk, Scope, read_all};
 
-/// Two slots of one kind.
+/// A pair of slot files that store the same keys.
 pub struct Slots {
-    /// Disk of the slots.
+    /// The disk that stores the slot files.
     pub disk: Arc<dyn Disk>,
     /// Source of random nonces.
     pub scope: Scope,
-    /// Kind of the slots.
+    /// The kind of keys that the slots store.
     pub kind: Kind,
     /// Key that encrypts the slots.
     pub at_rest: [u8; 32],
-    /// Directory of the slots.
+    /// The directory that contains the slot files.
     pub dir: &'static str,
     /// File names of the slots.
     pub names: [&'static str; 2],
 }
 
 impl Slots {
-    /// Contents of all valid slots, with their sequence numbers.
+    /// Returns the contents and sequence number of every valid slot.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn read(
         disk: &dyn Disk,
         kind: Kind,
@@ -51,29 +52,29 @@ impl Slots {
         Ok(whole)
     }
 
-    /// Contents of these slots if valid, with their sequence numbers.
+    /// Returns the contents and sequence number of every valid slot in this pair.
     ///
     /// # Errors
-    /// Fails if the disk fails.
+    /// Fails on a disk I/O error.
     pub async fn whole(&self) -> io::Result<Vec<(Vec<u8>, u64)>> {
         Self::read(&*self.disk, self.kind, &self.at_rest, self.dir, self.names).await
     }
 
-    /// Overwrites both slots. On return the change is durable, and neither slot contains the old
-    /// content.
+    /// Overwrites both slots. When this returns, the change is durable and neither slot contains
+    /// the old contents.
     ///
     /// # Errors
-    /// Fails if the disk fails. Each slot may then have the old or the new content.
+    /// Fails on a disk I/O error. Each slot may then have either the old or the new contents.
     pub async fn write(&self, sequence: u64, contents: &[u8]) -> io::Result<()> {
         let mut nonce = [0; 12];
         self.scope.fill(&mut nonce);
         let bytes = Bytes::from(key_slot::seal(self.kind, sequence, &self.at_rest, nonce, contents));
-        // Writes the older slot first. After any crash, one slot is intact.
+        // Write the older slot first, so that one slot is intact after a crash at any point.
         let first = (sequence % 2) as usize;
         for name in [self.names[first], self.names[1 - first]] {
             let file = self.disk.open(&format!("{}/{name}", self.dir), true).await?;
-            // Overwrites the old content before shortening the file. Shortening alone would free
-            // blocks without overwriting them.
+            // Overwrite the old contents before truncating the file. Truncation alone would free
+            // blocks without erasing them.
             let mut over = bytes.to_vec();
             over.resize(bytes.len().max(file.len().await? as usize), 0);
             file.write_and_sync(0, over.into()).await?;

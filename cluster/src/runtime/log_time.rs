@@ -1,16 +1,20 @@
-//! Log time (ARCHITECTURE 9): creates the timestamps of a term, and checks if this node's clock is
-//! reliable.
+//! Generates log time, the timestamp that a leader writes into each Raft entry, and checks whether
+//! this node's clock is reliable.
 //!
-//! Within a term, the time is max(last + 1 ns, base + monotonic elapsed). It is adjusted towards
-//! the wall clock by at most 500 ppm, so a jump of the wall clock is not followed. A node may not
-//! lead if its wall clock deviates from a quorum's median by more than ε.
+//! Within a term, log time is `max(last + 1 ns, base + monotonic elapsed)`. It is slewed towards
+//! the wall clock by at most 500 ppm, so it does not follow wall clock jumps. A node may not lead
+//! if its wall clock differs from the median of a quorum by more than ε, the permitted clock error
+//! ([`CLOCK_ERROR_MS_MAX`]).
 //!
-//! There are two exceptions. A lone node, such as a laptop's, follows its clock forward, because
-//! monotonic time stands still during sleep. And a term whose clock no majority has confirmed may
-//! have begun behind, so it steps forward once, at the first entry for which a majority agrees.
+//! Log time steps forward instead of slewing in two cases:
 //!
-//! Only a restore sets log time back, so several nodes take a large step forward only
-//! after an operator's word.
+//! - In a single-node cluster, such as on a laptop, it follows the wall clock forward, because
+//!   monotonic time stops while the host is suspended.
+//! - A term that began before a majority confirmed the leader's clock may have started behind the
+//!   true time. It steps forward once, at the first entry for which a majority agrees on the time.
+//!
+//! Only a restore can move log time backwards. A multi-node cluster therefore makes a large forward
+//! jump only after an operator has confirmed it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,44 +33,49 @@ use nethical_protocol::{probe, sometimes};
 
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
 const SLEW_PPM: u128 = 500;
-/// Maximum age of a probe. An older one may show a clock error that has since been corrected. Two
-/// clocks that were wrong at different times must not outvote a correct one. Probes run every
-/// second, and sooner if one is missing.
+/// Maximum age of a clock probe. An older probe may reflect a clock error that has since been
+/// corrected, and two clocks that were wrong at different times must not outvote a correct clock.
+/// Peers are probed every second, and sooner if a probe is missing.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Wait that callers are told, until the clock may be right again.
+/// Retry delay suggested to callers while this node's clock is unreliable, in milliseconds.
 const OFF_RETRY_MS: u64 = 5_000;
 
-/// Known clocks of the other nodes.
+/// Tracks the wall clocks of the other nodes and compares this node's clock with them.
 #[derive(Default)]
 pub struct ClockMonitor {
     probes: Mutex<BTreeMap<NodeId, Probe>>,
-    /// Largest step of log time without an operator's word. 0 means any.
+    /// Largest forward jump of log time that does not need an operator's confirmation. 0 means no
+    /// limit.
     jump_max_ns: u64,
-    /// Latest log time of a partition on this node, or the time that an operator has confirmed.
+    /// The latest log time of any partition on this node, or a later time that an operator has
+    /// confirmed.
     latest_ns: AtomicU64,
 }
 
 struct Probe {
-    /// The peer's wall clock at the zero of our monotonic time. Our own wall clock is not used,
-    /// because it may jump between the probe and its use.
+    /// The peer's wall clock time, extrapolated back to the origin of this node's monotonic clock.
+    /// It is not stored relative to the local wall clock, which could jump between the probe and
+    /// its use.
     origin_ns: i128,
     at: Duration,
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that allows steps of log time up to this number of seconds; 0 for any.
+    /// Creates a monitor that allows log time to jump forward by up to `jump_max_s` seconds. 0
+    /// means no limit.
     pub fn new(jump_max_s: u64) -> Self {
         Self { jump_max_ns: jump_max_s.saturating_mul(1_000_000_000), ..Self::default() }
     }
 
-    /// Notes a time that is known not to be in the future: a log time, or one that an operator has
-    /// confirmed.
+    /// Records a time that is known not to be in the future: either a log time or a time that an
+    /// operator has confirmed.
     pub fn record_past_time(&self, at_ns: u64) {
         self.latest_ns.fetch_max(at_ns, Ordering::Relaxed);
     }
 
-    /// Notes this node's clock if it is plausible. A node without partitions sees no log time.
+    /// Records this node's wall clock as a past time if it is within the permitted jump. This is
+    /// needed because a node without partitions never observes log time.
     pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
@@ -75,7 +84,8 @@ impl ClockMonitor {
         }
     }
 
-    /// Fails if this node's clock is so far ahead of log time that all clocks may be wrong.
+    /// Fails with `clock-uncertain` if this node's clock is so far ahead of log time that the
+    /// clocks of all nodes may be wrong.
     pub fn check_gap(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
         self.check_gap_to(clock.wall_ns(), cluster_nodes)
     }
@@ -91,21 +101,23 @@ impl ClockMonitor {
         }
         let [now, last] = [wall_ns, latest_ns].map(|at_ns| rfc3339(at_ns - at_ns % 3_600_000_000_000));
         let detail = format!(
-            "the clock says about {now}, and the last log time is about {last}. Correct the clocks or, if they are \
-             right, run `nethical cluster confirm clock`"
+            "this node's clock reads about {now}, far ahead of the last log time (about {last}). Correct the clocks \
+             or, if they are right, run `nethical cluster confirm clock`"
         );
         Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
     }
 
-    /// Records a peer's wall clock. The probe was sent at `sent` and answered at `answered`, both
-    /// monotonic.
+    /// Records a reading of a peer's wall clock. `sent` and `answered` are the monotonic times at
+    /// which the probe was sent and its response arrived.
     pub fn probed(&self, peer: NodeId, peer_wall_ns: u64, sent: Duration, answered: Duration) {
         let half = answered.saturating_sub(sent).as_nanos() as i128 / 2;
         let origin_ns = i128::from(peer_wall_ns) + half - answered.as_nanos() as i128;
         self.probes.lock().insert(peer, Probe { origin_ns, at: answered });
     }
 
-    /// Base of a new term: our wall clock, if it is within ε of a quorum's median.
+    /// Returns the base time for a new term, which is this node's wall clock in nanoseconds since
+    /// the Unix epoch. Fails with `clock-uncertain` unless the clock is within ε of the median of a
+    /// quorum and within the permitted jump from log time.
     pub fn base_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let walls = self.walls(clock, cluster_nodes);
         let Some(median_ns) = walls.median_ns else {
@@ -115,14 +127,15 @@ impl ClockMonitor {
         if is_far(median_ns) {
             let median_ms = median_ns / 1_000_000;
             sometimes!(true, "a node's clock was too far off to lead");
-            tracing::error!(median_ms, "this node's wall clock is off the majority's: it may not lead");
+            tracing::error!(median_ms, "this node cannot lead: its wall clock differs too much from the majority's");
             return Err(off(median_ms));
         }
         self.check_gap_to(walls.own_ns, cluster_nodes).map(|()| walls.own_ns)
     }
 
-    /// Like [`ClockMonitor::base_ns`], but a quorum must agree with our clock. The median of an even
-    /// number of clocks is the earlier one, so it never shows that ours is behind the only other.
+    /// Like [`ClockMonitor::base_ns`], but also requires a quorum to agree with this node's clock.
+    /// The median alone is not enough: with two clocks it is the earlier one, so it cannot reveal
+    /// that the local clock is behind.
     pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
         let agreeing = self.walls(clock, cluster_nodes).agreeing();
@@ -133,27 +146,30 @@ impl ClockMonitor {
         Ok(own_ns)
     }
 
-    /// Reads our clock, and returns that reading if more than half of all nodes agree with it. Unlike
-    /// for a quorum of clocks, one of two nodes is not enough.
+    /// Returns this node's wall clock time if more than half of all nodes agree with it. This is
+    /// stricter than a clock quorum, for which one node out of two is enough.
     fn majority_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<u64> {
         let walls = self.walls(clock, cluster_nodes);
         let is_plausible = || self.check_gap_to(walls.own_ns, cluster_nodes).is_ok();
         (walls.agreeing() > cluster_nodes / 2 && is_plausible()).then_some(walls.own_ns)
     }
 
-    /// Says why this node cannot begin a term, if it knows too few clocks.
+    /// Returns an explanation if this node cannot begin a term because it has clock readings from
+    /// too few nodes.
     pub fn missing_quorum(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<String> {
         let walls = self.walls(clock, cluster_nodes);
         walls.median_ns.is_none().then(|| walls.too_few(cluster_nodes))
     }
 
-    /// True if this node's clock deviates from the median and a majority of all nodes contradict
-    /// it. Fewer prove nothing: of two different clocks, either may be wrong.
+    /// Returns `true` if this node's clock deviates from the median and a majority of all nodes
+    /// disagree with it. A majority is required because when just two clocks differ, either one may
+    /// be wrong.
     pub fn is_skewed(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
         self.skew_ms(clock, cluster_nodes).is_some()
     }
 
-    /// Lead of the median over a clock that [`ClockMonitor::is_skewed`], in milliseconds.
+    /// Returns how far the median is ahead of this node's clock, in milliseconds (negative if it is
+    /// behind). Returns `None` unless [`ClockMonitor::is_skewed`] is true.
     pub fn skew_ms(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<i128> {
         let walls = self.walls(clock, cluster_nodes);
         let against = walls.ahead_ns.values().filter(|ahead_ns| is_far(**ahead_ns)).count();
@@ -161,7 +177,8 @@ impl ClockMonitor {
         (against > cluster_nodes / 2).then_some(median_ns / 1_000_000)
     }
 
-    /// True if a peer's clock is known and close enough to the median for the peer to lead.
+    /// Returns `true` if a peer's clock is known and is close enough to the median for the peer to
+    /// lead.
     pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
         let walls = self.walls(clock, cluster_nodes);
         walls
@@ -185,34 +202,37 @@ impl ClockMonitor {
     }
 }
 
-/// Known wall clocks at one moment.
+/// A snapshot of all known wall clocks.
 struct WallClocks {
     own_ns: u64,
-    /// Lead of each peer's clock over our own.
+    /// How far each peer's clock is ahead of this node's clock.
     ahead_ns: BTreeMap<NodeId, i128>,
-    /// Lead of the median over our own clock. `None` if fewer than a majority of clocks are known.
+    /// How far the median is ahead of this node's clock. It is `None` if fewer than a quorum of
+    /// clocks are known.
     median_ns: Option<i128>,
 }
 
 impl WallClocks {
-    /// Number of clocks within ε of our own, including it.
+    /// Returns the number of clocks within ε of this node's clock, including this node's clock
+    /// itself.
     fn agreeing(&self) -> usize {
         1 + self.ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count()
     }
 
     fn too_few(&self, cluster_nodes: usize) -> String {
         format!(
-            "clocks of {} of {cluster_nodes} nodes are known; a new leader needs a majority",
+            "only {} of {cluster_nodes} nodes have reported their clocks; a new leader needs a majority",
             self.ahead_ns.len() + 1
         )
     }
 }
 
-/// Returns the problem of a clock whose majority is ahead of it by this much.
+/// Returns the `clock-uncertain` error for a skewed clock. `lead_ms` is how far the majority is
+/// ahead of this node's clock, in milliseconds.
 pub fn off(lead_ms: i128) -> Problem {
     let way = if lead_ms < 0 { "ahead of" } else { "behind" };
     let by_ms = lead_ms.abs();
-    let detail = format!("this node's clock is {by_ms} ms {way} the majority's; {CLOCK_ERROR_MS_MAX} ms are allowed");
+    let detail = format!("this node's clock is {by_ms} ms {way} the majority's (maximum {CLOCK_ERROR_MS_MAX} ms)");
     Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS)
 }
 
@@ -220,12 +240,13 @@ fn is_far(off_ns: i128) -> bool {
     (off_ns / 1_000_000).unsigned_abs() > u128::from(CLOCK_ERROR_MS_MAX)
 }
 
-/// Creates the timestamps of one term. Owned by the term's proposer.
+/// Generates the log timestamps for one Raft term. It is owned by that term's proposer.
 pub struct LogTimeStamper {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
-    /// True once a majority of several nodes has agreed with this node's clock during the term.
+    /// Whether a majority of a multi-node cluster has agreed with this node's clock during the
+    /// term.
     is_confirmed: bool,
     monitor: Arc<ClockMonitor>,
     cluster_nodes: Box<dyn Fn() -> usize + Send + Sync>,
@@ -233,8 +254,8 @@ pub struct LogTimeStamper {
 
 impl LogTimeStamper {
     /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
-    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] does, or
-    /// if log time is ahead of the clock.
+    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] fails,
+    /// or if log time is more than ε ahead of this node's clock.
     pub fn begin(
         last_ns: u64,
         monitor: Arc<ClockMonitor>,
@@ -247,8 +268,9 @@ impl LogTimeStamper {
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
             let detail = format!(
-                "log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it. If log time is \
-                 wrong, a restore sets it back (docs/operations/disaster-recovery.md)"
+                "log time is {ahead_ms} ms ahead of this node's clock; the partition is waiting for the clock to \
+                 catch up. If log time is wrong, restore from a backup to reset it \
+                 (docs/operations/disaster-recovery.md)"
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
@@ -259,7 +281,8 @@ impl LogTimeStamper {
         Ok(stamp)
     }
 
-    /// Next timestamp in nanoseconds since 1970. Always greater than all before.
+    /// Returns the next timestamp, in nanoseconds since the Unix epoch. Timestamps are strictly
+    /// increasing.
     pub fn next(&mut self, clock: &dyn Clock) -> u64 {
         let now = clock.now();
         let wall_ns = clock.wall_ns();
@@ -285,7 +308,8 @@ impl LogTimeStamper {
         self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
     }
 
-    /// Catches up with a time on which a majority agrees. Slewing would need 83 days for an hour.
+    /// Steps forward to the time that a majority agrees on. Slewing would take 83 days to make up
+    /// one hour.
     fn step_to_majority(&mut self, clock: &dyn Clock) {
         let cluster_nodes = (self.cluster_nodes)();
         let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };
@@ -319,13 +343,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_that_jumps_after_the_others_were_asked_is_not_believed() {
+    fn a_wall_clock_that_jumps_after_the_probes_is_rejected() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         let clock_monitor = ClockMonitor::default();
         let sent = Duration::from_millis(900);
         let answered = Duration::from_millis(1_100);
         for peer in [2, 3] {
-            // The answer took a tenth of a second to arrive.
+            // The response took 100 ms to arrive.
             clock_monitor.probed(NodeId(peer), WALL_NS - 100_000_000, sent, answered);
         }
         let later = Duration::from_millis(2_100);
@@ -336,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_that_was_wrong_a_while_ago_does_not_vouch_for_one_that_is_wrong_now() {
+    fn a_stale_probe_of_a_wrong_clock_does_not_confirm_another_wrong_clock() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         const WRONG_NS: u64 = 40_000_000_000;
         let clock_monitor = ClockMonitor::default();
@@ -350,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_wall_that_is_off_is_told_from_those_that_are_not() {
+    fn a_single_skewed_clock_is_distinguished_from_the_correct_clocks() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         let clock_monitor = ClockMonitor::default();
         let sent = Duration::from_millis(998);
@@ -362,21 +386,21 @@ mod tests {
         assert!(!clock_monitor.is_skewed(&clock, 3));
         assert!(clock_monitor.trusts(NodeId(2), &clock, 3));
         assert!(!clock_monitor.trusts(NodeId(3), &clock, 3));
-        assert!(!clock_monitor.trusts(NodeId(4), &clock, 3), "its wall is not known");
+        assert!(!clock_monitor.trusts(NodeId(4), &clock, 3), "its clock is not known");
         let behind = Still(answered, WALL_NS - 5_000_000_000);
         assert!(clock_monitor.is_skewed(&behind, 3));
-        assert!(clock_monitor.trusts(NodeId(2), &behind, 3), "whose own wall is off still knows who may lead");
+        assert!(clock_monitor.trusts(NodeId(2), &behind, 3), "a skewed node can still pick a leader");
         let alone = ClockMonitor::default();
         alone.probed(NodeId(2), WALL_NS - 900_000_000, sent, answered);
         assert!(
             alone.base_ns(&clock, 3).is_err() && !alone.is_skewed(&clock, 3),
-            "one of two walls is wrong, but which?"
+            "either of the two clocks may be wrong"
         );
     }
 
-    /// Regression: seed 9819272402849313746.
+    /// Regression test for simulator seed 9819272402849313746.
     #[test]
-    fn a_wall_that_is_behind_the_only_other_one_dates_nothing_that_expires() {
+    fn a_clock_behind_the_only_known_peer_is_not_used_for_expiry_times() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         let monitor = ClockMonitor::default();
         let clock = Still(Duration::ZERO, WALL_NS);
@@ -388,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_agree_on_a_date_far_ahead_need_an_operators_word() {
+    fn clocks_that_agree_on_a_date_far_ahead_need_operator_confirmation() {
         const DAY_NS: u64 = 86_400_000_000_000;
         let monitor = ClockMonitor::new(2 * 86_400);
         let at = |day| Still(Duration::ZERO, day * DAY_NS);
@@ -403,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_node_follows_its_clock_after_a_sleep_but_never_back() {
+    fn a_single_node_follows_its_clock_forward_after_a_suspend_but_never_backwards() {
         let mut stamp = LogTimeStamper::begin(0, Arc::default(), || 1, &Still(Duration::ZERO, 1_000_000_000)).unwrap();
         assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
         assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
@@ -413,15 +437,17 @@ mod tests {
     const HOUR_NS: u64 = 3_600 * SECOND_NS;
     const DAWN_NS: u64 = 1_700_000_000 * SECOND_NS;
 
-    /// Begins a term at [`DAWN_NS`] by the leader's clock, while its only known peer is ahead by this much.
+    /// Begins a term at [`DAWN_NS`] on the leader's clock. The only known peer's clock is ahead by
+    /// `peer_ahead_ns`.
     fn term(cluster_nodes: usize, peer_ahead_ns: u64) -> LogTimeStamper {
         let monitor = Arc::new(ClockMonitor::new(2 * 86_400));
         monitor.probed(NodeId(2), DAWN_NS + peer_ahead_ns, Duration::ZERO, Duration::ZERO);
         LogTimeStamper::begin(DAWN_NS - 1, monitor, move || cluster_nodes, &Still(Duration::ZERO, DAWN_NS)).unwrap()
     }
 
-    /// Stamps an entry `second` seconds into a [`term`], after the two clocks were set ahead by these
-    /// amounts. Returns by how much log time is ahead then.
+    /// Stamps an entry `second` seconds into a [`term`], with the leader's and the peer's clocks
+    /// set ahead by the given amounts. Returns how far the timestamp is ahead of `DAWN_NS` plus the
+    /// elapsed time.
     fn lead_ns(stamp: &mut LogTimeStamper, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
         let now = Duration::from_secs(second);
         let straight_ns = DAWN_NS + second * SECOND_NS;
@@ -430,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_jump_within_a_term_has_no_effect_beyond_the_slew() {
+    fn a_wall_clock_jump_within_a_term_has_no_effect_beyond_the_slew() {
         let mut stamp = term(3, 0);
         assert_eq!(lead_ns(&mut stamp, 1, HOUR_NS, HOUR_NS), 500_000, "500 ppm of a second");
         let back_ns = stamp.next(&Still(Duration::from_secs(2), 0));
@@ -463,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_that_began_behind_takes_no_step_that_needs_an_operators_word() {
+    fn a_term_that_began_behind_makes_no_jump_that_needs_operator_confirmation() {
         assert_eq!(lead_ns(&mut term(3, HOUR_NS), 1, 72 * HOUR_NS, 72 * HOUR_NS), 500_000);
     }
 }

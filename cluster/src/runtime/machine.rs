@@ -1,10 +1,11 @@
-//! State of the machines below and around the cluster: full disks, the end of this node's
-//! certificate, and services that fail.
+//! Health of the hosts and external services that the cluster depends on: low disk space, the
+//! expiry of this node's certificate, and failing services.
 //!
-//! All replicas of a group fill their disks together. A group therefore decides nothing more once
-//! most of its nodes are short of disk space, while there still is enough for holds, releases and
-//! retention. One full disk alone stops nobody: its node rests until there is space again, and
-//! takes no entries that the others can commit without it.
+//! All replicas of a group fill their disks at the same rate. A group therefore stops making
+//! decisions once most of its nodes are low on disk space, while enough space remains for holds,
+//! releases and retention. A single full disk does not stop the group. That node gives up
+//! leadership until it has space again, and rejects log entries that the other replicas can commit
+//! without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -15,27 +16,31 @@ use parking_lot::Mutex;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
-/// Wait that callers are told, until there may be space again.
+/// Retry delay suggested to callers when disks are nearly full, in milliseconds.
 const CAPACITY_RETRY_MS: u64 = 5_000;
 
-/// Time for which a failure counts without another one. The service may not be used any more.
+/// How long a service failure is reported if no further call fails. Failures expire because the
+/// service may no longer be in use.
 const OUTAGE_TTL: Duration = Duration::from_secs(120);
 
-/// Reports about machines.
+/// The latest known status of disks, this node's certificate and external services.
 #[derive(Debug, Default)]
 pub struct MachineStatus {
     /// Nodes whose disks are nearly full.
     short: Mutex<BTreeSet<NodeId>>,
-    /// True if this node has used its reserve up.
+    /// Whether this node has used up its reserved disk space.
     is_full: AtomicBool,
-    /// End of this node's certificate, in seconds since 1970; 0 while it is not known.
+    /// Expiry time of this node's certificate, in seconds since the Unix epoch. It is 0 until the
+    /// time is known.
     certificate_ends_s: AtomicI64,
-    /// Services outside the cluster that fail, with the reason and the monotonic time of that.
+    /// The external services that are failing, with the reason and monotonic time of each one's
+    /// last failure.
     outages: Mutex<BTreeMap<String, (String, Duration)>>,
 }
 
 impl MachineStatus {
-    /// Notes how a call to a service outside the cluster has ended: `None` if it succeeded.
+    /// Records the result of a call to an external service. `failure` is `None` if the call
+    /// succeeded.
     pub fn record_service_result(&self, service: String, failure: Option<String>, now: Duration) {
         let mut outages = self.outages.lock();
         match failure {
@@ -44,14 +49,15 @@ impl MachineStatus {
         };
     }
 
-    /// Describes the services whose last call has failed.
+    /// Returns a description of each external service whose last call failed within the past two
+    /// minutes.
     pub fn outages(&self, now: Duration) -> Vec<String> {
         let mut outages = self.outages.lock();
         outages.retain(|_, (_, at)| now.saturating_sub(*at) < OUTAGE_TTL);
-        outages.iter().map(|(service, (why, _))| format!("{service} fails: {why}")).collect()
+        outages.iter().map(|(service, (why, _))| format!("{service} is failing: {why}")).collect()
     }
 
-    /// Notes if a node is short of disk space, this one or another.
+    /// Records whether a node, local or remote, is low on disk space.
     pub fn record_low_disk(&self, node: NodeId, is_short: bool) {
         let mut short = self.short.lock();
         if is_short {
@@ -61,13 +67,18 @@ impl MachineStatus {
         };
     }
 
-    /// Notes if this node has used its reserve up. It then takes no entries at all.
+    /// Records whether this node has used up its reserved disk space. If it has, it rejects all log
+    /// entries.
     pub fn record_disk_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// True if a node, this one, should take no further entries of a group. `of_group` returns the
-    /// group's nodes, and those that can be reached.
+    /// Returns `true` if this node should reject new log entries for a group. It does so if its
+    /// disk is full, or if it is low on space and the other replicas can form a majority without
+    /// it.
+    ///
+    /// `node` is this node's id. `of_group` returns the group's members and the nodes that are
+    /// reachable.
     pub fn refuses_appends(&self, node: NodeId, of_group: impl FnOnce() -> (Vec<NodeId>, Vec<NodeId>)) -> bool {
         if self.is_full.load(Ordering::Relaxed) {
             return true;
@@ -81,18 +92,19 @@ impl MachineStatus {
         members.iter().filter(has_capacity).count() > members.len() / 2
     }
 
-    /// Nodes whose disks are nearly full.
+    /// Returns the nodes whose disks are nearly full.
     pub fn short(&self) -> BTreeSet<NodeId> {
         self.short.lock().clone()
     }
 
-    /// True if the disk of a node is nearly full.
+    /// Returns `true` if the disk of `node` is nearly full.
     pub fn is_short(&self, node: NodeId) -> bool {
         self.short.lock().contains(&node)
     }
 
-    /// Fails if a group may record no more decisions. `members` are its nodes, `present` those that
-    /// can be reached.
+    /// Fails with `storage-full` if low disk space leaves a group without a majority that can
+    /// record decisions. `members` are the group's nodes, and `present` returns the nodes that are
+    /// reachable.
     pub fn check_space(&self, members: &[NodeId], present: impl FnOnce() -> Vec<NodeId>) -> Result<(), Problem> {
         let short = self.short.lock();
         if !members.iter().any(|node| short.contains(node)) {
@@ -108,28 +120,28 @@ impl MachineStatus {
         Err(Problem::new(Code::StorageFull, detail).retry_after_ms(CAPACITY_RETRY_MS))
     }
 
-    /// Notes the end of this node's certificate, in seconds since 1970.
+    /// Records the expiry time of this node's certificate, in seconds since the Unix epoch.
     pub fn record_certificate_expiry(&self, ends_s: i64) {
         self.certificate_ends_s.store(ends_s, Ordering::Relaxed);
     }
 
-    /// Tells for how long this node's certificate is valid. Fails if it has ended. `wall_ns` is the
-    /// present time since 1970.
+    /// Describes how long this node's certificate remains valid, or returns an error if it has
+    /// expired. `wall_ns` is the current time in nanoseconds since the Unix epoch.
     pub fn check_certificate(&self, wall_ns: u64) -> Result<String, String> {
         let ends_s = self.certificate_ends_s.load(Ordering::Relaxed);
         let left_s = ends_s.saturating_sub((wall_ns / 1_000_000_000) as i64);
         match (ends_s, left_s) {
-            (0, _) => Ok("not looked at yet".to_owned()),
-            (_, left_s) if left_s > 0 => Ok(format!("ends in {}", span(left_s))),
+            (0, _) => Ok("not checked yet".to_owned()),
+            (_, left_s) if left_s > 0 => Ok(format!("expires in {}", span(left_s))),
             (_, left_s) => Err(format!(
-                "this node's certificate ended {} ago: no other node connects to it; renew it",
+                "this node's certificate expired {} ago, so other nodes cannot connect to it; renew it",
                 span(-left_s)
             )),
         }
     }
 }
 
-/// Writes a duration for people.
+/// Formats a duration for display, such as "14 days".
 fn span(seconds: i64) -> String {
     match seconds {
         0..120 => format!("{seconds} seconds"),
@@ -164,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_capacity_rests_while_the_others_can_do_without_it() {
+    fn a_node_low_on_space_rejects_appends_while_the_others_form_a_majority() {
         let machine = MachineStatus::default();
         let refuses_appends = |present: &[u64]| {
             machine
@@ -175,19 +187,19 @@ mod tests {
         assert!(refuses_appends(&[1, 2, 3]));
         assert!(!refuses_appends(&[1, 2]), "the others are no majority");
         machine.record_low_disk(NodeId(3), true);
-        assert!(!refuses_appends(&[1, 2, 3]), "orders need a majority too");
+        assert!(!refuses_appends(&[1, 2, 3]), "holds and releases need a majority too");
         machine.record_disk_full(true);
         assert!(refuses_appends(&[1, 2, 3]), "there is no space for anything");
     }
 
     #[test]
-    fn a_certificate_is_told_before_and_after_its_end() {
+    fn certificate_status_is_reported_before_and_after_expiry() {
         let machine = MachineStatus::default();
         let check_at = |wall_s: u64| machine.check_certificate(wall_s * 1_000_000_000);
         assert!(check_at(5).is_ok());
         machine.record_certificate_expiry(10_000_000);
-        assert_eq!(check_at(10_000_000 - 14 * 86_400).as_deref(), Ok("ends in 14 days"));
+        assert_eq!(check_at(10_000_000 - 14 * 86_400).as_deref(), Ok("expires in 14 days"));
         assert!(check_at(10_000_000).is_err());
-        assert!(check_at(10_000_000 + 7_300).expect_err("it has ended").contains("ended 2 hours ago"));
+        assert!(check_at(10_000_000 + 7_300).expect_err("it has expired").contains("expired 2 hours ago"));
     }
 }

@@ -1,9 +1,10 @@
-//! Encodes messages between nodes, except Raft's. Their rkyv types are frozen per version.
+//! Encoding of messages between nodes, other than Raft messages. Messages are serialized with rkyv,
+//! and the layout of each versioned type must never change.
 
 use bytes::Bytes;
 use rkyv::rancor::Error;
 
-/// Encodes a missing message as no bytes.
+/// Encodes `None` as an empty byte string.
 impl<M: Message> Message for Option<M> {
     fn to_bytes(&self) -> Bytes {
         self.as_ref().map(M::to_bytes).unwrap_or_default()
@@ -31,7 +32,7 @@ macro_rules! encoded {
 }
 pub(crate) use encoded;
 
-/// Defines types of messages.
+/// Defines message types, deriving the common traits and implementing [`Message`] for each.
 macro_rules! message {
     ($($(#[$doc:meta])* $kind:ident $name:ident $body:tt)*) => {$(
         $(#[$doc])*
@@ -59,7 +60,7 @@ mod tests {
     use crate::runtime::report::ReportRequestV1;
 
     #[test]
-    fn a_question_without_content_and_a_missing_answer_are_no_bytes() {
+    fn an_empty_request_and_a_missing_response_encode_as_zero_bytes() {
         assert!(ReportRequestV1 {}.to_bytes().is_empty());
         assert_eq!(ReportRequestV1::from_bytes(&[]).ok(), Some(ReportRequestV1 {}));
         assert!(None::<LeavesV1>.to_bytes().is_empty());

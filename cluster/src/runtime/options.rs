@@ -1,4 +1,5 @@
-//! Options of a node: its place in the cluster, its timers, and the storage periods of records.
+//! The options of a node: its cluster membership, its timers, and the ages at which audit records
+//! change storage tier.
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_protocol::ids::NodeId;
@@ -13,130 +14,138 @@ use crate::runtime::message::message;
 /// Options of a node in a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Name of the cluster. First part of every log's origin.
+    /// Name of the cluster. It is the first component of every audit log's origin string.
     pub cluster: String,
     /// Id of this node.
     pub node: NodeId,
     /// Process id, shown in the status.
     pub pid: u32,
-    /// Nodes of the cluster at bootstrap including this one, sorted by id. Later ones are in the
-    /// topology.
+    /// The cluster's nodes at bootstrap, including this node, sorted by id. Nodes that were added
+    /// later appear only in the topology.
     pub nodes: Vec<RingNode>,
-    /// Addresses of these nodes.
+    /// Network addresses of the nodes in `nodes`.
     pub addresses: Vec<(NodeId, Addresses)>,
-    /// True if this node was invited into an existing cluster. `nodes` then has the members of that
-    /// time, which may differ from the initial ones.
+    /// Whether this node was invited into an existing cluster. If so, `nodes` lists the members at
+    /// the time of the invitation, which may differ from the initial members.
     pub joins: bool,
-    /// Number of partitions at bootstrap, over all homes. `None` for one for each node.
+    /// Total number of partitions at bootstrap, across all homes. `None` means one partition per
+    /// node.
     pub partitions: Option<u32>,
-    /// Settings with which this node's region gets its home, if it has none yet.
+    /// The settings used to create a home for this node's region, if the region does not have one
+    /// yet.
     pub home: HomeSpec,
-    /// Seconds of silence after which other nodes take a member's replicas. 0 means never.
+    /// Number of seconds that a member may be unreachable before its replicas are moved to other
+    /// nodes. 0 means never.
     pub replace_after_s: u64,
     /// Number of replicas per group.
     pub replicas: usize,
     /// Raft timers.
     pub timing: Timing,
-    /// True if this node may bootstrap new groups.
+    /// Whether this node may bootstrap new Raft groups.
     pub bootstrap: bool,
-    /// True if naming an unknown tenant creates it, as in development clusters.
+    /// Whether an unknown tenant is created automatically on first use, as in development clusters.
     pub open_tenants: bool,
-    /// Proxies in front of the listeners. All their clients have one address.
+    /// Networks of the proxies in front of the listeners. All clients behind a proxy appear to have
+    /// the same address.
     pub proxies: Vec<Network>,
-    /// True if the HTTP listeners speak TLS. All members are alike in this.
+    /// Whether the HTTP listeners use TLS. This is the same on all members.
     pub has_http_tls: bool,
-    /// The URL under which people reach the cluster. Empty for this node's own listener.
+    /// The URL at which users reach the cluster. If it is empty, the address of this node's
+    /// listener is used.
     pub public_url: String,
-    /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
-    /// means never.
+    /// A segment moves to the warm tier once its newest leaf is this many seconds old. 0 means
+    /// never.
     pub warm_after_s: u64,
-    /// Age in seconds of a warm segment's newest leaf at which the segment leaves the disk for the
-    /// cold tier, if the backup has it. 0 disables the cold tier.
+    /// A warm segment moves from the local disk to the cold tier once its newest leaf is this many
+    /// seconds old, provided that it is in the backup. 0 disables the cold tier.
     pub cold_after_s: u64,
-    /// Age in seconds at which a segment enters the archive tier, and loses its text index. 0
-    /// disables the archive tier.
+    /// A segment moves to the archive tier, and loses its text index, once it is this many seconds
+    /// old. 0 disables the archive tier.
     pub archive_after_s: u64,
-    /// Maximum bytes per second of audit segments that this node copies from others.
+    /// Maximum rate at which this node copies audit segments from other nodes, in bytes per second.
     pub copy_bytes_per_s: u64,
     /// Witnesses for the checkpoints of the cluster log.
     pub witnesses: Vec<Witness>,
-    /// First policy bundle of a new cluster.
+    /// The initial policy bundle of a new cluster.
     pub first_policy: String,
-    /// Seconds by which the clocks of several nodes may be ahead of the last log time without an
-    /// operator's word. 0 means any.
+    /// Maximum number of seconds by which the clocks of a multi-node cluster may be ahead of the
+    /// last log time before an operator must confirm the jump. 0 means no limit.
     pub clock_jump_max_s: u64,
-    /// Where the cluster is backed up. `None` if it is not.
+    /// Where the cluster is backed up, or `None` if backups are disabled.
     pub backup: Option<BackupLocation>,
-    /// Id of the cluster, if a restore has made it. Its first state is then in the backup.
+    /// The cluster id, if the cluster was created by a restore. Its initial state is then read from
+    /// the backup.
     pub restored: Option<[u8; 32]>,
 }
 
 message! {
-    /// The settings of a backup's stores, which are the same on every node.
+    /// The locations of the backup stores. They are the same on every node.
     struct BackupLocation {
         /// URL of the main store.
         pub url: String,
-        /// Region of the main store, as the operator declares it.
+        /// Region of the main store, as declared by the operator.
         pub region: String,
-        /// URL of the store for key-encryption keys, if they have their own.
+        /// URL of a separate store for key-encryption keys, if one is configured.
         pub keys_url: Option<String>,
-        /// Homes with a store of their own, and its URL.
+        /// Pairs of home name and store URL, for homes that have their own store.
         pub home_urls: Vec<(String, String)>,
     }
 }
 
-/// Maximum number of witnesses. Together with the replicas' signatures, a note then stays far below
-/// the number of lines that verifiers read.
+/// Maximum number of witnesses. With this limit, the witness and replica signatures on a checkpoint
+/// stay well below the number of signature lines that verifiers read.
 pub const WITNESSES_MAX: usize = 16;
 
-/// A witness.
+/// An independent service that checks the consistency of checkpoints and cosigns them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Witness {
-    /// Submission prefix, without a final slash.
+    /// The URL prefix to which checkpoints are submitted, without a trailing slash.
     pub url: String,
     /// Verifier key of the witness.
     pub key: VerifierKey,
 }
 
 impl Witness {
-    /// Parses a list of `URL VKEY` entries, separated by commas.
+    /// Parses a comma-separated list of witnesses, each written as a URL, a space and a verifier
+    /// key.
     ///
     /// # Errors
-    /// Returns a message that describes the problem.
+    /// Returns a message if an entry is invalid, a witness appears twice, or there are more than
+    /// [`WITNESSES_MAX`] entries.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
         let written = text.split(',').map(str::trim).filter(|one| !one.is_empty());
         let witnesses: Vec<Self> = written.map(Self::parse).collect::<Result<_, _>>()?;
         if witnesses.len() > WITNESSES_MAX {
-            return Err(format!("{} witnesses; at most {WITNESSES_MAX} can be", witnesses.len()));
+            return Err(format!("{} witnesses are configured, but the maximum is {WITNESSES_MAX}", witnesses.len()));
         }
         let mut names: Vec<&str> = witnesses.iter().map(|witness| witness.key.name()).collect();
         names.sort_unstable();
         match names.windows(2).find(|pair| pair[0] == pair[1]) {
-            Some(twice) => Err(format!("the witness {} is there twice", twice[0])),
+            Some(twice) => Err(format!("witness {} is listed twice", twice[0])),
             None => Ok(witnesses),
         }
     }
 
     fn parse(one: &str) -> Result<Self, String> {
-        let (url, vkey) = one.split_once(' ').ok_or_else(|| format!("{one:?} is not a URL, a space and a key"))?;
+        let (url, vkey) = one.split_once(' ').ok_or_else(|| format!("expected `URL KEY`, but found {one:?}"))?;
         let key = VerifierKey::parse(vkey.trim()).map_err(|error| format!("{vkey:?}: {error}"))?;
         if key.kind() != KeyKind::Cosigner {
-            return Err(format!("{vkey:?} is a log's key, not a witness's"));
+            return Err(format!("{vkey:?} is a log's verifier key, but a witness key is required"));
         }
         if !url.starts_with("http://") {
-            return Err(format!("{url:?} does not begin with http://; put TLS in front where it leaves the machine"));
+            return Err(format!("{url:?} must begin with http://; use a local TLS proxy to reach a remote witness"));
         }
         Ok(Self { url: url.trim_end_matches('/').to_owned(), key })
     }
 }
 
 impl Options {
-    /// This node with its region and zone, as configured.
+    /// Returns this node's configured id, region and zone.
     pub fn own(&self) -> Option<&RingNode> {
         self.nodes.iter().find(|node| node.node == self.node)
     }
 
-    /// Region of this node.
+    /// Returns the region of this node.
     pub fn region(&self) -> &str {
         self.own().map_or("", |node| node.region.as_str())
     }
@@ -154,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn witnesses_are_read_from_one_line_and_nonsense_is_refused() {
+    fn a_witness_list_is_parsed_and_invalid_entries_are_refused() {
         let one = key("w.example/1");
         let two = key("w.example/2");
         let list = Witness::parse_list(&format!("http://127.0.0.1:1/w/ {one}, http://127.0.0.1:2 {two}")).expect("two");

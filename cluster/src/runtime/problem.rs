@@ -1,8 +1,8 @@
-//! Problems that several features report in the same words.
+//! Errors that are shared by several features.
 
 use nethical_protocol::error::{Code, Problem};
 
-/// Says that there is no `what` with this id.
+/// Returns a `not-found` error for the object of type `what` with the given id.
 pub(crate) fn not_found(what: &str, id: impl std::fmt::Display) -> Problem {
     Problem::new(Code::NotFound, format!("there is no {what} {id}"))
 }

@@ -1,4 +1,4 @@
-//! The status that a node reports of itself.
+//! The status report that each node provides about itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,66 +8,73 @@ use nethical_protocol::decision::Verdict;
 use crate::runtime::message::message;
 use crate::runtime::rpc::Rpc;
 
-/// Time limit for a node's report.
+/// Timeout for fetching a node's report.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 message! {
-    /// Asks for a node's status.
+    /// Requests a node's status report.
     struct ReportRequestV1 {}
 
     /// Status of a node.
     struct NodeReportV1 {
-        /// The node.
+        /// Id of the reporting node.
         pub node: u64,
         /// Process id.
         pub pid: u32,
-        /// Start of the process in milliseconds since 1970, by its own clock.
+        /// Start time of the process according to the node's own clock, in milliseconds since the
+        /// Unix epoch.
         pub started_ms: u64,
-        /// Milliseconds since the start.
+        /// Uptime of the process, in milliseconds.
         pub up_ms: u64,
-        /// Other nodes that it has heard from since its start, with the milliseconds since then.
+        /// The peers that have contacted this node since it started, as pairs of node id and
+        /// milliseconds since the last contact.
         pub heard: Vec<(u64, u64)>,
-        /// True if the node can decide now.
+        /// Whether the node is ready to make decisions.
         pub ready: bool,
-        /// Reasons why its settings for its region's home are not in force, or a replica does not run.
+        /// Warnings that explain why the node's home settings for its region are not in effect, or
+        /// why a replica is not running.
         pub warnings: Vec<String>,
-        /// The services outside the cluster that fail for it, in words.
+        /// Human-readable descriptions of the external services that are failing for this node.
         pub outages: Vec<String>,
-        /// Replicas of the node.
+        /// Status of each replica on the node.
         pub groups: Vec<GroupReportV1>,
-        /// Counts for the shadow policy.
+        /// Decision counts for the shadow policy bundle, if there is one.
         pub shadow: Option<ShadowReportV1>,
-        /// Counts for the canary.
+        /// Decision counts for the canary policy bundle, if there is one.
         pub canary: Option<CanaryReportV1>,
-        /// Verifier key with which the node vouches for checkpoints. Empty if it has none.
+        /// The public key that verifies this node's checkpoint cosignatures. Empty if the node has
+        /// no cosigning key.
         pub cosigner: String,
     }
 
-    /// Decisions of a canary and of the active bundle, on one node since its start.
+    /// Decision counts for the canary bundle and the active bundle, on one node since it started.
     struct CanaryReportV1 {
         /// Digest of the active bundle.
         pub active: [u8; 32],
-        /// Digest of the canary.
+        /// Digest of the canary bundle.
         pub canary: [u8; 32],
-        /// Decisions of the active bundle by policy verdict, in order of severity.
+        /// Number of decisions made by the active bundle for each policy verdict, in order of
+        /// severity.
         pub by_active: [u64; 5],
-        /// Decisions of the canary by policy verdict, in order of severity.
+        /// Number of decisions made by the canary bundle for each policy verdict, in order of
+        /// severity.
         pub by_canary: [u64; 5],
     }
 
-    /// Agreement of a candidate with the active policy, on one node since its start.
+    /// Compares the verdicts of the shadow bundle with the verdicts of the active bundle, on one
+    /// node since it started.
     struct ShadowReportV1 {
-        /// Digest of the candidate.
+        /// Digest of the shadow bundle.
         pub digest: [u8; 32],
-        /// Pairs of verdicts that occurred.
+        /// A count for each combination of verdicts that occurred.
         pub pairs: Vec<PairV1>,
     }
 
-    /// Decisions with this pair of policy verdicts.
+    /// The number of decisions with one combination of active verdict and shadow verdict.
     struct PairV1 {
-        /// Verdict of the active policy.
+        /// Verdict of the active bundle.
         pub enforced: Verdict,
-        /// Verdict of the candidate.
+        /// Verdict of the shadow bundle.
         pub shadow: Verdict,
         /// Number of decisions.
         pub count: u64,
@@ -75,24 +82,25 @@ message! {
 
     /// Status of a replica.
     struct GroupReportV1 {
-        /// The group.
+        /// Id of the replica's Raft group.
         pub group: u32,
-        /// True if this replica is the leader, and a quorum has answered it lately.
+        /// Whether this replica is the leader and has recently been acknowledged by a quorum.
         pub leads: bool,
-        /// Reason why this leader decides nothing now. `None` if it decides, and on other replicas.
+        /// Why this leader currently cannot make decisions. It is `None` if the leader can, and on
+        /// replicas that are not the leader.
         pub refuses: Option<String>,
-        /// Current term.
+        /// Current Raft term.
         pub term: u64,
-        /// Last applied index.
+        /// Index of the last applied Raft log entry.
         pub applied: u64,
-        /// Number of applied leaves.
+        /// Number of audit leaves that the replica has applied.
         pub leaves: u64,
-        /// Nodes of the voters.
+        /// Node ids of the group's voters.
         pub voters: Vec<u64>,
     }
 }
 
-/// Collects the reports of all nodes that answer.
+/// Collects the status reports of all nodes that respond.
 pub async fn reports(rpc: &Arc<Rpc>) -> Vec<NodeReportV1> {
     rpc.call_all(&ReportRequestV1 {}, REPORT_TIMEOUT).await.into_iter().filter_map(|(_, report)| report).collect()
 }

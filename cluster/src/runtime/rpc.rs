@@ -1,6 +1,7 @@
-//! RPC between nodes: the client, and the table of handlers.
+//! RPC between nodes: the client and the handler table.
 //!
-//! A feature declares its requests with `rpcs!`, which also adds them to the [`RpcHandlers`].
+//! A feature declares its requests with `rpcs!`, which also generates the function that adds them
+//! to the [`RpcHandlers`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -19,41 +20,45 @@ use crate::runtime::message::Message;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
-/// Time limit for an RPC on behalf of a caller.
+/// Timeout for an RPC that is made on behalf of a caller.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends requests to nodes.
+/// The RPC client, which sends requests to nodes of the cluster.
 pub struct Rpc {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    /// Handles the requests to this node itself. Weak, because features hold the client.
+    /// The handlers for requests that this node sends to itself. The reference is weak to avoid a
+    /// cycle, because the handlers own features that own this client.
     pub(crate) handlers: OnceLock<Weak<RpcHandlers>>,
 }
 
-/// Whose data a request or its response has. That decides which nodes may send it (SPEC G8).
+/// Describes whose data a request or its response contains. This determines which nodes may send
+/// the request under data residency (guarantee G8 in ARCHITECTURE.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DataScope<'a> {
-    /// Only what every node may know: rules, the topology, checkpoints, hashes and counts.
+    /// Only data that every node may see: control state, the topology, checkpoints, hashes and
+    /// counts.
     Global,
-    /// Actions, records, keys or the state of agents of this partition.
+    /// Actions, records, keys or agent state that belong to this partition.
     Partition(GroupId),
     /// The name or state of this agent.
     Agent { tenant: &'a str, agent: &'a str },
 }
 
-/// A request that every node handles.
+/// An RPC request type. Every node has a handler for it.
 pub trait RpcRequest: Message + Clone + Sync + 'static {
-    /// Message kind. Never changes and is never used again.
+    /// The number that identifies this request type on the wire. It must never be changed or
+    /// reused.
     const KIND: u16;
-    /// Lane on which the question is sent.
+    /// The transport lane on which the request is sent.
     const LANE: Lane = Lane::Control;
-    /// Type of the response. An `Option` can be missing, which is sent as no bytes.
+    /// The response type. If it is an `Option`, `None` is sent as an empty body.
     type Response: Message;
     /// The feature that handles the request.
     type Feature: Send + Sync + 'static;
 
-    /// Whose data the request or its response has.
+    /// Returns whose data the request or its response contains, for the data residency check.
     fn carries(&self) -> DataScope<'_> {
         DataScope::Global
     }
@@ -62,12 +67,15 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     fn respond(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
 
-/// Declares the RPCs of a feature, and defines `register_rpcs`, which adds them to the table.
+/// Declares the RPCs of a feature, and defines a `register_rpcs` function that adds them to the
+/// handler table.
 ///
-/// The first line names the feature, and the functions for kinds that it decodes itself. Each other
-/// line is `kind [on Lane]: Request => Response`. The request's own method `handle` handles it.
+/// The first line names the feature type, followed by the handler functions for any message kinds
+/// that the feature decodes itself. Each further line has the form
+/// `kind [on Lane]: Request => Response`. A request is handled by its own `handle` method.
 ///
-/// A request that is not [`DataScope::Global`] must say so: `, carries |request| Partition(…)`.
+/// A request whose scope is not [`DataScope::Global`] must declare the scope by appending a clause
+/// such as `, carries |request| Partition(…)`.
 macro_rules! rpcs {
     (
         $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
@@ -90,7 +98,7 @@ macro_rules! rpcs {
             }
         })+
 
-        /// Registers the handlers of this feature's requests from nodes.
+        /// Registers this feature's handlers for RPC requests from other nodes.
         pub fn register_rpcs(feature: &std::sync::Arc<$feature>, handlers: &mut $crate::runtime::rpc::RpcHandlers) {
             $(handlers.add::<$request>(feature);)+
             $(handlers.add_raw($raw_kind, feature, $raw_handler);)*
@@ -102,45 +110,49 @@ pub(crate) use rpcs;
 /// A response that only the leader of a group can give.
 pub type LeaderResponse<T> = Result<T, LeaderError>;
 
-/// Why a request to a group's leader has no result.
+/// The error returned by a request to a group's leader.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum LeaderError {
-    /// The receiver cannot answer as leader, so the sender asks again. Names the node to ask, if
-    /// known.
+    /// The receiver cannot respond as leader, so the sender should retry. Contains the id of the
+    /// node to try next, if known.
     NotLeader(Option<u64>),
-    /// The request failed, and the sender does not ask again.
+    /// The request failed, and the sender should not retry.
     Problem(Problem),
 }
 
-/// Converts the error of `local_leader` and `confirmed_local_leader`, which names the node to ask.
+/// Converts the error of `local_leader` and `confirmed_local_leader`, which is a hint about the
+/// current leader.
 impl From<Option<u64>> for LeaderError {
     fn from(hint: Option<u64>) -> Self {
         Self::NotLeader(hint)
     }
 }
 
-/// The problem `not-leader` makes the sender ask again.
+/// Maps a `not-leader` error to [`LeaderError::NotLeader`], so that the sender retries. Other
+/// errors are final.
 impl From<Problem> for LeaderError {
     fn from(problem: Problem) -> Self {
         if problem.code == Code::NotLeader { Self::NotLeader(None) } else { Self::Problem(problem) }
     }
 }
 
-/// The feature that handles a request on this node. `None` once the node has been dropped.
+/// Returns the feature that handles requests of type `Q` on this node, or `None` if the node has
+/// been dropped.
 fn local_feature<Q: RpcRequest>(handlers: &OnceLock<Weak<RpcHandlers>>) -> Option<Arc<Q::Feature>> {
     let feature = handlers.get()?.upgrade()?.features.get(&Q::KIND).cloned();
     feature.expect("every request has a handler").downcast().ok()
 }
 
-/// The encoded response, once it is ready. `None` if the request is invalid or has no response.
+/// A future that resolves to the encoded response, or `None` if the request is invalid or has no
+/// response.
 pub type PendingResponse = Option<BoxFuture<'static, Bytes>>;
 
 type RawHandler = Box<dyn Fn(NodeId, &[u8]) -> PendingResponse + Send + Sync>;
 
-/// Says if a node may be answered a request with this data.
+/// Returns whether a node is allowed to receive a response with data of the given scope.
 type Guard = Arc<dyn Fn(NodeId, DataScope<'_>) -> bool + Send + Sync>;
 
-/// The handler of each kind of request.
+/// Maps each request kind to its handler.
 pub struct RpcHandlers {
     guard: Guard,
     by_kind: BTreeMap<u16, RawHandler>,
@@ -148,12 +160,13 @@ pub struct RpcHandlers {
 }
 
 impl RpcHandlers {
-    /// Creates an empty table. A request that `admits` refuses for its sender gets no answer.
+    /// Creates an empty handler table. A request gets no response if `admits` returns `false` for
+    /// its sender and data scope.
     pub fn new(admits: impl Fn(NodeId, DataScope<'_>) -> bool + Send + Sync + 'static) -> Self {
         Self { guard: Arc::new(admits), by_kind: BTreeMap::new(), features: BTreeMap::new() }
     }
 
-    /// Lets a feature handle a request.
+    /// Registers `feature` as the handler for requests of type `Q`.
     pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) {
         self.features.insert(Q::KIND, feature.clone());
         let admits = self.guard.clone();
@@ -164,11 +177,11 @@ impl RpcHandlers {
         });
     }
 
-    /// Lets a feature handle a kind of request that it decodes itself. It must check the residency
-    /// of what it carries itself too.
+    /// Registers a handler for a request kind that the feature decodes itself. The handler is also
+    /// responsible for checking data residency.
     ///
     /// # Panics
-    /// If the kind has a handler already.
+    /// Panics if `kind` already has a handler.
     pub fn add_raw<F: Send + Sync + 'static>(
         &mut self,
         kind: u16,
@@ -180,15 +193,15 @@ impl RpcHandlers {
         assert!(self.by_kind.insert(kind, handler).is_none(), "two requests have the kind {kind}");
     }
 
-    /// Begins to handle a request from another node.
+    /// Dispatches a request from another node to its handler.
     pub fn dispatch(&self, from: NodeId, kind: u16, body: &[u8]) -> PendingResponse {
         self.by_kind.get(&kind)?(from, body)
     }
 }
 
 impl Rpc {
-    /// Sends a question to another node, before this function returns. The answer is `None` if it
-    /// cannot be decoded.
+    /// Sends a request to another node. The request is sent immediately, even if the returned
+    /// future is not polled. The response is `None` if it cannot be decoded.
     pub fn call<Q: RpcRequest>(
         &self,
         node: NodeId,
@@ -199,7 +212,8 @@ impl Rpc {
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
-    /// Asks any node. This node answers without the transport.
+    /// Sends a request to any node, including this one. A request to this node bypasses the
+    /// transport.
     pub async fn call_any<Q: RpcRequest>(&self, node: NodeId, request: &Q, timeout: Duration) -> Option<Q::Response> {
         match node == self.options.node {
             true => Some(request.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),
@@ -207,7 +221,8 @@ impl Rpc {
         }
     }
 
-    /// Asks all nodes of the cluster. This node's answer comes first.
+    /// Sends a request to every node in the cluster. This node's response comes first in the
+    /// result.
     pub async fn call_all<Q: RpcRequest>(&self, request: &Q, timeout: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
         let own = self.options.node;
         let mut answers = vec![(own, self.call_any(own, request, timeout).await)];
@@ -220,7 +235,8 @@ impl Rpc {
         answers
     }
 
-    /// Asks all nodes. Returns the answers by node id, and the nodes that gave none.
+    /// Sends a request to every node. Returns the responses by node id, and the ids of the nodes
+    /// that did not respond.
     pub async fn gather<Q: RpcRequest>(
         &self,
         request: &Q,
@@ -240,7 +256,8 @@ impl Rpc {
     }
 }
 
-/// Defines the responses of leaders, each as `Name = Value;`. No two may have the same value type.
+/// Defines leader response types, each written as `Name = Value;`. Every response must have a
+/// different value type.
 macro_rules! leader_responses {
     ($($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
         $(#[$doc])*
@@ -257,9 +274,9 @@ mod tests {
     use crate::runtime::message::message;
 
     message! {
-        /// Asks for itself.
+        /// A test request whose response is the request itself.
         struct EchoV1 {
-            /// Its partition.
+            /// The partition whose data the request claims to contain.
             pub group: GroupId,
         }
     }
@@ -276,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_answered_only_if_its_sender_may_have_what_it_carries() {
+    fn a_request_is_answered_only_if_its_sender_may_access_its_data_scope() {
         let mut handlers = RpcHandlers::new(|from, carries| from.0 == 1 || carries != DataScope::Partition(GroupId(7)));
         register_rpcs(&Arc::new(()), &mut handlers);
         let is_answered =

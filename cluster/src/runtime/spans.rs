@@ -1,18 +1,18 @@
-//! The spans of `tracing` along the path of a decision.
+//! The `tracing` spans along the path of a decision.
 //!
 //! ```text
-//! decide                        opened by the listener's side, with `root`
+//! decide                        opened by the listener, using `root`
 //! └ route
 //!   └ forward                   only if another node leads the partition
-//!     └ forwarded               on that node
-//!       ├ actor                 waits in the mailbox, is evaluated and encrypted
-//!       ├ propose               is batched, replicated and applied
+//!     └ forwarded               on the leader's node
+//!       ├ actor                 the action is queued, evaluated and encrypted
+//!       ├ propose               the command is batched, replicated and applied
 //!       └ reply
 //! ```
 //!
-//! Only a sampled request has spans: each function here returns a disabled span unless it is called
-//! within an enabled one of this module. If no subscriber wants debug spans, that check is one
-//! atomic load. No span has arguments, or names of tenants and agents.
+//! Only sampled requests have spans: each function returns a disabled span unless it is called
+//! within an enabled span from this module. If no subscriber has enabled debug spans, that check
+//! costs one atomic load. Spans never contain action arguments, tenant names or agent names.
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState};
@@ -24,7 +24,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::runtime::message::message;
 
-/// The target of all spans of a decision. Their level is debug.
+/// The `tracing` target of all decision spans. They are emitted at debug level.
 pub const TARGET: &str = "nethical::spans";
 
 message! {
@@ -37,18 +37,18 @@ message! {
     }
 }
 
-/// Makes a new span the first one on this node, below `remote` if there is such a span. Returns a
-/// disabled span if the trace is not sampled, or if this node exports no traces.
+/// Makes `span` the root span on this node, as a child of `remote` if that is given. Returns a
+/// disabled span if the trace is not sampled or if this node does not export traces.
 pub fn root(span: Span, remote: Option<SpanContext>) -> Span {
     if let Some(remote) = remote {
-        // This fails only if nothing is exported, and the span is not sampled then.
+        // This fails only if traces are not exported, in which case the span is not sampled anyway.
         let _ = span.set_parent(Context::new().with_remote_span_context(remote));
     }
     let is_sampled = span.context().span().span_context().is_sampled();
     if is_sampled { span } else { Span::none() }
 }
 
-/// The entered span, if it belongs to a sampled request.
+/// Returns the current span if it belongs to a sampled request.
 fn current() -> Option<Span> {
     if LevelFilter::current() < LevelFilter::DEBUG {
         return None;
@@ -56,12 +56,12 @@ fn current() -> Option<Span> {
     Some(Span::current()).filter(|span| span.metadata().is_some_and(|metadata| metadata.target() == TARGET))
 }
 
-/// The span of routing a batch, with all attempts.
+/// Returns a span that covers the routing of a batch, including all retries.
 pub(crate) fn route() -> Span {
     current().map_or_else(Span::none, |parent| debug_span!(target: TARGET, parent: &parent, "route"))
 }
 
-/// The span of one RPC to a partition's leader, and the trace context that the RPC carries.
+/// Returns a span for one RPC to a partition's leader, and the trace context to send with the RPC.
 pub(crate) fn forward(leader: NodeId, partition: GroupId) -> (Span, Option<TraceParentV1>) {
     let Some(parent) = current() else { return (Span::none(), None) };
     let span = debug_span!(
@@ -76,7 +76,7 @@ pub(crate) fn forward(leader: NodeId, partition: GroupId) -> (Span, Option<Trace
     (span, Some(TraceParentV1 { trace_id: context.trace_id().to_bytes(), span_id: context.span_id().to_bytes() }))
 }
 
-/// The span of answering that RPC.
+/// Returns the span in which the leader handles a forwarded batch.
 pub(crate) fn forwarded(parent: Option<TraceParentV1>) -> Span {
     let Some(TraceParentV1 { trace_id, span_id }) = parent else { return Span::none() };
     let trace_id = TraceId::from_bytes(trace_id);
@@ -85,14 +85,15 @@ pub(crate) fn forwarded(parent: Option<TraceParentV1>) -> Span {
     root(debug_span!(target: TARGET, parent: None, "forwarded", otel.kind = "server"), Some(remote))
 }
 
-/// The span of turning an applied command into its answer.
+/// Returns a span that covers building the response from an applied command.
 pub(crate) fn reply(request_id: &str) -> Span {
     let Some(parent) = current() else { return Span::none() };
     debug_span!(target: TARGET, parent: &parent, "reply", gen_ai.tool.call.id = request_id)
 }
 
-/// The span of the stage in which an action is, between its submission to an actor and its result.
-/// It travels with the action, because other tasks run these stages. The default is disabled.
+/// The span for an action's current stage, from its submission to an actor until its result. It is
+/// attached to the action because the stages run in other tasks. The default value is a disabled
+/// span.
 #[derive(Default)]
 pub struct StageSpan(Option<Box<Stage>>);
 
@@ -102,21 +103,21 @@ struct Stage {
 }
 
 impl StageSpan {
-    /// Begins the stage `actor` below the entered span.
+    /// Begins the `actor` stage as a child of the current span.
     pub(crate) fn begin(request_id: &str) -> Self {
         let mut stage = Self(current().map(|parent| Box::new(Stage { parent, span: Span::none() })));
         stage.actor(request_id);
         stage
     }
 
-    /// Ends the current stage, and begins `actor`.
+    /// Ends the current stage and begins the `actor` stage.
     pub(crate) fn actor(&mut self, request_id: &str) {
         if let Some(stage) = &mut self.0 {
             stage.span = debug_span!(target: TARGET, parent: &stage.parent, "actor", gen_ai.tool.call.id = request_id);
         }
     }
 
-    /// Ends the current stage, and begins `propose`.
+    /// Ends the current stage and begins the `propose` stage.
     pub(crate) fn propose(&mut self, request_id: &str) {
         if let Some(stage) = &mut self.0 {
             stage.span =

@@ -1,4 +1,4 @@
-//! Small files in the directory `state`: each holds one frame with a checksum, and is replaced
+//! Small files in the `state` directory. Each file contains one checksummed frame and is replaced
 //! atomically.
 
 use std::io;
@@ -8,19 +8,20 @@ use nethical_protocol::frame;
 
 use crate::runtime::message::Message;
 
-/// Directory of the files.
+/// The directory that contains the state files.
 pub(super) const DIR: &str = "state";
 
-/// A file with one message.
+/// A file that stores a single message.
 pub(super) struct StateFile {
-    /// Name within the directory.
+    /// File name within the `state` directory.
     pub name: &'static str,
-    /// Kind of its frame.
+    /// The frame kind that identifies the type of the file's contents.
     pub kind: u16,
 }
 
 impl StateFile {
-    /// Reads the file. `None` if there is none. The inner error says how it is damaged.
+    /// Reads the file, or returns `None` if it does not exist. The outer error is an I/O failure,
+    /// and the inner error describes how the file is corrupt.
     pub async fn read<M: Message>(&self, disk: &dyn Disk) -> io::Result<Option<Result<M, String>>> {
         if !disk.list(DIR).await?.iter().any(|name| name == self.name) {
             return Ok(None);

@@ -1,10 +1,10 @@
-//! Supervises the background tasks of a node: starts one again after a failure, or when an operator
-//! asks.
+//! Supervises a node's background tasks, restarting a task after a failure or at an operator's
+//! request.
 //!
-//! Each task runs in a ractor actor, its worker, which is linked to a supervisor of its own. The
-//! strategy is one-for-one with transient children, as in Erlang/OTP: a task that fails starts
-//! again after an exponential backoff, and one that returns is done. A task finds its work in
-//! replicated state and on the disk, so a new start loses nothing.
+//! Each task runs in a ractor actor, called its worker, which is linked to a dedicated supervisor.
+//! The strategy is one-for-one with transient children, as in Erlang/OTP: a task that fails is
+//! restarted with exponential backoff, and a task that returns is finished. Tasks derive their work
+//! from replicated state and from the disk, so a restart loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,12 +26,13 @@ use crate::runtime::topology::TopologyWatch;
 
 /// Name of the metric that counts panics and other failures of tasks.
 pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
-/// Delay after the first failure. It doubles with each further one.
+/// Restart delay after the first failure. The delay doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Longest delay. After a run of this length, earlier failures no longer count.
+/// Maximum restart delay. A task that has run for this long has its backoff reset.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The node's background tasks, and what a supervisor needs to reach those of other nodes.
+/// This node's background tasks, together with the handles needed to reach the tasks of other
+/// nodes.
 pub struct Supervision {
     pub env: Env,
     pub options: Arc<Options>,
@@ -44,12 +45,13 @@ pub struct Supervision {
 /// One run of a task. An error is treated like a panic.
 pub type TaskFuture = BoxFuture<'static, Result<(), ActorProcessingErr>>;
 
-/// The two kinds of tasks.
+/// Whether a task can be interrupted safely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It only asks and proposes, and may be interrupted anywhere.
+    /// The task only sends requests and Raft proposals, so it can be interrupted at any point.
     Talks,
-    /// It writes files. Nobody interrupts it, because its last write could overtake the next start.
+    /// The task writes files. It is never interrupted, because a write still in flight could race
+    /// with the restarted task.
     Writes,
 }
 
@@ -58,18 +60,19 @@ pub enum Kind {
 pub(crate) enum ReconcileResult {
     /// Nothing needs to be done.
     Idle,
-    /// Something was done or is awaited.
+    /// The task did some work or is waiting for something, so it should check again.
     Requeue,
 }
 
 struct Task {
     kind: Kind,
     view: TaskView,
-    /// `None` before the first start, and from an operator's restart to the next start.
+    /// The task's current worker. It is `None` before the first start, and between an operator's
+    /// restart request and the next start.
     worker: Option<ActorCell>,
 }
 
-/// The running background tasks of a node, by name. Clones share them.
+/// A node's running background tasks, keyed by name. Clones share the same tasks.
 #[derive(Clone, Default)]
 pub struct Tasks(Arc<Mutex<BTreeMap<&'static str, Task>>>);
 
@@ -87,32 +90,34 @@ impl Tasks {
         let spawned = ActorRuntime::spawn_instant(None, Supervisor { name, tasks: self.clone(), worker }, ());
         let (supervisor, _starting) = spawned.expect("ractor refuses only actors with names");
         let tasks = self.clone();
-        // Ractor spawns outside of scopes. The worker is killed here and not by its supervisor, so
-        // that the task is never polled after the end of its scope.
+        // Ractor actors do not belong to a scope, so they must be killed explicitly. The worker is
+        // killed directly instead of through its supervisor, so that the task is never polled after
+        // its scope has ended.
         scope.on_kill(move || {
             supervisor.kill();
             tasks.update(name, |task| task.worker.iter().for_each(ActorCell::kill));
         });
     }
 
-    /// All tasks, ordered by name.
+    /// Returns all tasks, sorted by name.
     pub fn list(&self) -> Vec<TaskView> {
         self.0.lock().values().map(|task| task.view.clone()).collect()
     }
 
-    /// Interrupts a task and starts it again without a delay. `by` names the caller.
+    /// Interrupts a task and restarts it immediately. `by` is the name of the caller who requested
+    /// the restart.
     ///
     /// # Errors
-    /// Refuses an unknown name, and a task that writes files.
+    /// Fails if there is no task with this name, or if the task writes files.
     pub fn restart(&self, name: &str, by: &str) -> Result<TaskView, Problem> {
         let mut tasks = self.0.lock();
         let known: Vec<&str> = tasks.keys().copied().collect();
         let task = tasks.get_mut(name).ok_or_else(|| unknown("task", name, "", &known))?;
         if task.kind == Kind::Writes {
-            let why = format!("`{name}` writes files and is never interrupted: drain the node and restart it");
+            let why = format!("`{name}` writes files and cannot be interrupted: drain and restart the node instead");
             return Err(Problem::new(Code::InvalidChange, why));
         }
-        task.note(format!("{by} asked for it"));
+        task.note(format!("restart requested by {by}"));
         if let Some(worker) = task.worker.take() {
             worker.kill();
         }
@@ -132,13 +137,13 @@ impl Tasks {
 
 impl Task {
     fn note(&mut self, reason: String) {
-        tracing::warn!(task = self.view.name, reason, "a background task starts again");
+        tracing::warn!(task = self.view.name, reason, "restarting background task");
         self.view.restarts += 1;
         self.view.reason = Some(reason);
     }
 }
 
-/// The actor that runs a task once, after the delay that is its argument.
+/// The actor that runs a task once. Its argument is the delay to wait before starting.
 #[derive(Clone)]
 struct Worker {
     scope: Scope,
@@ -172,14 +177,14 @@ struct Supervisor {
     worker: Worker,
 }
 
-/// The delay before the current run of a task, and the monotonic time at which it ends.
+/// The delay before the current run of a task, and the monotonic time at which that delay ends.
 struct Backoff {
     delay: Duration,
     until: Duration,
 }
 
 impl Backoff {
-    /// Returns the delay after a failure at `now`.
+    /// Returns the restart delay for a failure that happened at `now`.
     fn after_failure(&self, now: Duration) -> Duration {
         let was_steady = now.saturating_sub(self.until) >= BACKOFF_MAX;
         if was_steady { BACKOFF_MIN } else { (self.delay * 2).clamp(BACKOFF_MIN, BACKOFF_MAX) }
@@ -188,7 +193,8 @@ impl Backoff {
 
 impl Supervisor {
     async fn start_worker(&self, myself: ActorCell, delay: Duration) -> Result<Backoff, ActorProcessingErr> {
-        // Only a linked worker is published, because ractor reports the end of no other.
+        // Publish the worker only after it is linked, because ractor reports termination only for
+        // linked actors.
         let (worker, _running) = ActorRuntime::spawn_linked(None, self.worker.clone(), delay, myself).await?;
         self.tasks.update(self.name, |task| task.worker = Some(worker.get_cell()));
         Ok(Backoff { delay, until: self.worker.clock.now() + delay })
@@ -213,7 +219,7 @@ impl Actor for Supervisor {
         let delay = match event {
             SupervisionEvent::ActorFailed(_, error) => {
                 metrics::counter!(PANICS_TOTAL).increment(1);
-                self.tasks.update(self.name, |task| task.note(format!("it failed: {error}")));
+                self.tasks.update(self.name, |task| task.note(format!("task failed: {error}")));
                 backoff.after_failure(self.worker.clock.now())
             }
             SupervisionEvent::ActorTerminated(..) if self.tasks.is_interrupted(self.name) => Duration::ZERO,
@@ -243,7 +249,7 @@ mod tests {
 
     use super::*;
 
-    /// The task `mover`, with the seconds at which its runs began.
+    /// Runs a supervised task named `mover` and records the second at which each run began.
     struct Fixture {
         tasks: Tasks,
         scope: Scope,
@@ -252,7 +258,7 @@ mod tests {
     }
 
     impl Fixture {
-        /// Spawns the task. `run` gets the number of earlier runs.
+        /// Spawns the task. `run` receives the number of previous runs.
         fn new(run: fn(usize, &dyn Clock) -> TaskFuture) -> Self {
             let tasks = Tasks::default();
             let scope = Scope::labelled([0; 32], 7);
@@ -276,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_task_starts_again_after_a_panic_and_when_it_is_told_to() {
+    async fn a_task_restarts_after_a_panic_and_on_request() {
         let fixture = Fixture::new(|earlier, _| match earlier {
             0 => panic!("out of range"),
             1 => std::future::pending().boxed(),
@@ -284,10 +290,10 @@ mod tests {
         });
         assert_eq!(fixture.starts_after(10).await, [0, 1]);
         let tasks = &fixture.tasks;
-        assert_eq!(tasks.list()[0].reason.as_deref(), Some("it failed: out of range"));
+        assert_eq!(tasks.list()[0].reason.as_deref(), Some("task failed: out of range"));
         assert!(tasks.restart("movr", "ann").expect_err("a typo").detail.contains("`mover`"));
-        assert_eq!(tasks.restart("mover", "ann").expect("it talks").restarts, 2);
-        assert_eq!(tasks.restart("mover", "bob").expect("it talks").restarts, 3);
+        assert_eq!(tasks.restart("mover", "ann").expect("an interruptible task").restarts, 2);
+        assert_eq!(tasks.restart("mover", "bob").expect("an interruptible task").restarts, 3);
         assert_eq!(fixture.starts_after(100).await, [0, 1, 10]);
         assert!(tasks.list().is_empty(), "a task that has returned is done");
     }

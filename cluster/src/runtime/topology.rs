@@ -1,5 +1,5 @@
-//! This node's copy of the cluster's topology. It never goes back to an older state, and the data
-//! directory has a copy, so that a restarted node knows its peers and its groups.
+//! This node's copy of the cluster topology. The copy never reverts to an older version. It is also
+//! saved in the data directory, so that a restarted node knows its peers and its Raft groups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ const FILE: StateFile = StateFile { name: "topology", kind: 64 };
 
 encoded!(Topology);
 
-/// Newest known topology, shared with everybody who waits for changes.
+/// Holds the latest known topology and notifies subscribers when it changes.
 pub struct TopologyWatch {
     topology: watch::Sender<Arc<Topology>>,
     is_current: watch::Sender<bool>,
@@ -31,7 +31,7 @@ pub struct TopologyWatch {
 }
 
 impl TopologyWatch {
-    /// Starts with this topology.
+    /// Creates a watch with an initial topology. `own` is this node's id.
     pub fn new(topology: Topology, own: NodeId) -> Self {
         probe::observe("topology.used", &[topology.epoch]);
         Self {
@@ -42,35 +42,38 @@ impl TopologyWatch {
         }
     }
 
-    /// Newest known topology.
+    /// Returns the latest known topology.
     pub fn now(&self) -> Arc<Topology> {
         self.topology.borrow().clone()
     }
 
-    /// Newest known topology and all later ones.
+    /// Returns a receiver for the current topology and its future updates.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Topology>> {
         self.topology.subscribe()
     }
 
-    /// True after this node has heard all changes since its start once.
+    /// Returns `true` if this node has caught up with the control group's topology at least once
+    /// since it started.
     pub fn is_current(&self) -> bool {
         *self.is_current.borrow()
     }
 
-    /// Waits until this node has heard all changes since its start once.
+    /// Waits until this node has caught up with the control group's topology at least once since it
+    /// started.
     pub async fn current(&self) {
-        // The sender lives as long as the node.
+        // This cannot fail, because the sender lives as long as the node.
         let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;
     }
 
-    /// Uses the newest topology of the control group. `None` if it has not changed since
-    /// bootstrap.
+    /// Applies the control group's latest topology and marks this node as caught up. `topology` is
+    /// `None` if the topology has not changed since bootstrap.
     pub fn update_from_control(&self, topology: Option<&Topology>) {
         topology.into_iter().for_each(|topology| self.learn(topology));
         self.is_current.send_replace(true);
     }
 
-    /// Uses a topology if it is newer. The one of the bootstrap is also newer than an unknown one.
+    /// Adopts `topology` if it is newer than the current one. A topology with homes always replaces
+    /// the placeholder without homes that a node starts with.
     pub fn learn(&self, topology: &Topology) {
         self.topology.send_if_modified(|known| {
             let is_first = known.homes.is_empty() && !topology.homes.is_empty();
@@ -84,13 +87,13 @@ impl TopologyWatch {
     }
 }
 
-/// Topology at bootstrap, as recorded.
+/// Returns the topology from the bootstrap record, with member addresses taken from `options`.
 pub fn of_bootstrap(record: &BootstrapRecordV1, options: &Options) -> Topology {
     with_addresses(record.topology.clone(), options)
 }
 
-/// Topology with which a node starts, before it has the bootstrap record. It has no partitions. A
-/// node that joins an existing cluster knows only its members.
+/// Returns the placeholder topology that a node uses until it has the bootstrap record. It has no
+/// partitions. For a node that is joining an existing cluster, it contains only the members.
 pub fn of_options(options: &Options) -> Topology {
     let mut topology = Topology::initial(&options.nodes, options.replicas);
     if options.joins {
@@ -99,8 +102,8 @@ pub fn of_options(options: &Options) -> Topology {
     with_addresses(topology, options)
 }
 
-/// Fails for the topology of a node that knows no partitions yet, as after a start with an empty
-/// disk.
+/// Fails with `not-ready` if the topology has no partitions yet, as is the case after a node starts
+/// with an empty disk.
 pub fn check_joined(topology: &Topology) -> Result<(), Problem> {
     match topology.homes.is_empty() {
         true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
@@ -116,13 +119,13 @@ fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
     topology
 }
 
-/// Reads the copy in the data directory. A damaged copy counts as missing.
+/// Reads the topology saved in the data directory. A corrupt file is treated as missing.
 pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
     let Some(topology) = FILE.read::<Topology>(disk).await? else { return Ok(None) };
-    Ok(topology.inspect_err(|_| tracing::warn!("the copy of the topology is damaged")).ok())
+    Ok(topology.inspect_err(|_| tracing::warn!("ignoring corrupt topology file")).ok())
 }
 
-/// Saves the copy durably.
+/// Durably saves the topology in the data directory.
 pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
     FILE.write(&**disk, topology).await?;
     probe::observe("topology.saved", &[topology.epoch]);
@@ -130,7 +133,8 @@ pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
 }
 
 impl TopologyWatch {
-    /// Bootstrap record of the cluster, after it is known and matches the configuration.
+    /// Returns the cluster's bootstrap record, once it is known and has been checked against the
+    /// configuration.
     pub fn bootstrap_record(&self) -> Option<Arc<BootstrapRecordV1>> {
         self.bootstrap_record.borrow().clone()
     }
@@ -138,78 +142,81 @@ impl TopologyWatch {
     /// Waits until the bootstrap record is known and matches the configuration. Never returns if it
     /// does not match.
     pub async fn bootstrapped(&self) {
-        // The sender lives as long as `self`.
+        // This cannot fail, because the sender lives as long as `self`.
         let _ = self.bootstrap_record.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Uses a bootstrap record that matches the configuration.
+    /// Stores a bootstrap record that has been checked against the configuration, and adopts its
+    /// topology unless a newer one is known.
     pub fn set_bootstrap_record(&self, record: BootstrapRecordV1, options: &Options) {
         self.learn(&of_bootstrap(&record, options));
         self.bootstrap_record.send_replace(Some(Arc::new(record)));
     }
 
-    /// True for groups with an audit log: the partitions and the control group.
+    /// Returns `true` if `group` has an audit log. Partitions and the control group do.
     pub fn has_audit(&self, group: GroupId) -> bool {
         group == GroupId::CONTROL || self.has_partition(group)
     }
 
-    /// The meta group, the control group and the open partitions.
+    /// Returns the meta group, the control group and all serving partitions.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         [GroupId::META, GroupId::CONTROL].into_iter().chain(self.partitions())
     }
 
-    /// The open partitions. Empty until the bootstrap record is known.
+    /// Returns the serving partitions. There are none until the bootstrap record is known.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
         self.now().partitions().collect::<Vec<_>>().into_iter()
     }
 
-    /// True if the cluster has this partition. One that is being set up counts: it may have opened
-    /// since this node last heard of it.
+    /// Returns `true` if the cluster has this partition. Partitions that are still being set up are
+    /// included, because they may have started serving since this node's last topology update.
     pub fn has_partition(&self, group: GroupId) -> bool {
         group.is_partition() && self.now().placement(group).is_some()
     }
 
-    /// True if the partition is known to be open.
+    /// Returns `true` if the partition is known to be serving.
     pub fn is_open(&self, group: GroupId) -> bool {
         self.now().placement(group).is_some_and(|placement| placement.is_open)
     }
 
-    /// True if the partition is known to have been added after the cluster's bootstrap.
+    /// Returns `true` if the partition is known to have been added after the cluster was
+    /// bootstrapped.
     pub fn was_added(&self, group: GroupId) -> bool {
         self.bootstrap_record().is_some_and(|record| record.topology.placement(group).is_none())
     }
 
-    /// True if the partition was given up before it opened.
+    /// Returns `true` if the partition was abandoned before it started serving.
     pub fn was_dropped(&self, group: GroupId) -> bool {
         let topology = self.now();
         group.is_partition() && group < topology.next_group && topology.placement(group).is_none()
     }
 
-    /// Nodes that should have a replica of a group, with the preferred leader first.
+    /// Returns the nodes that should have a replica of `group`, with the preferred leader first.
     pub fn placed(&self, group: GroupId) -> Vec<NodeId> {
         let topology = self.now();
         topology.placement(group).map(|placement| placement.wanted.clone()).unwrap_or_default()
     }
 
-    /// Nodes that may have data or keys of a group: the wanted ones first, then former ones.
+    /// Returns the nodes that may store data or keys of `group`: first the nodes that should have a
+    /// replica, then the nodes that used to have one.
     pub fn holders(&self, group: GroupId) -> Vec<NodeId> {
         let topology = self.now();
         topology.placement(group).map(|placement| placement.holders().collect()).unwrap_or_default()
     }
 
-    /// The [`Self::holders`] of a group except this node.
+    /// Returns the [`Self::holders`] of `group`, excluding this node.
     pub fn other_replica_nodes(&self, group: GroupId) -> Vec<NodeId> {
         self.holders(group).into_iter().filter(|node| *node != self.own).collect()
     }
 
-    /// All other nodes of the cluster.
+    /// Returns all active members of the cluster except this node.
     pub fn peers(&self) -> Vec<NodeId> {
         let own = self.own;
         self.now().active().map(|member| member.node).filter(|node| *node != own).collect()
     }
 
-    /// True if the group belongs on this node and is not moving. A node stays ready while replicas
-    /// come and go.
+    /// Returns `true` if `group` is placed on this node and is not being moved. Readiness ignores
+    /// other groups, so that a node stays ready while replicas are added and removed.
     pub fn is_stable_on_node(&self, group: GroupId) -> bool {
         let topology = self.now();
         let own = self.own;
@@ -218,7 +225,8 @@ impl TopologyWatch {
             .is_some_and(|placement| placement.is_open && placement.is_settled && placement.wanted.contains(&own))
     }
 
-    /// Number of nodes whose clocks count: a leader needs a majority of them.
+    /// Returns the number of active members. A new leader needs clock readings from a majority of
+    /// them.
     pub fn size(&self) -> usize {
         self.now().active().count()
     }
@@ -241,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_copy_reads_back_and_a_damaged_one_counts_as_missing() {
+    async fn a_saved_topology_round_trips_and_a_corrupt_file_is_treated_as_missing() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         assert_eq!(load(&*disk).await.expect("a disk"), None);
         save(&disk, &topology(3, 2)).await.expect("a disk");

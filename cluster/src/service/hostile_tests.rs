@@ -1,4 +1,4 @@
-//! Gives every decoder of messages changed and foreign bytes.
+//! Fuzzes every message decoder with mutated messages and random bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -65,7 +65,7 @@ fn action() -> Action {
     }
 }
 
-/// Valid messages of different kinds.
+/// Returns the encodings of several valid messages of different kinds.
 fn samples() -> Vec<Vec<u8>> {
     let actions = vec![action(), action()];
     let answers = vec![ItemAnswer { request_id: "r".into(), result: Err(Problem::new(Code::NotLeader, "no")) }];
@@ -85,7 +85,8 @@ fn samples() -> Vec<Vec<u8>> {
     own.iter().map(|bytes| bytes.to_vec()).chain([of_clients]).collect()
 }
 
-/// Reads the bytes as each of these types. What reads must be writable again.
+/// Tries to decode the bytes as each of the given types. Any value that decodes must also encode
+/// again.
 macro_rules! read_as {
     ($bytes:ident: $($kind:ty),* $(,)?) => {
         $(if let Ok(read) = <$kind>::from_bytes($bytes) { drop(read.to_bytes()); })*

@@ -1,4 +1,4 @@
-//! A tenant as nodes know it: its settings, and the keys for its ids.
+//! A node's view of a tenant: its settings and the keys that derive its keyed ids.
 
 use nethical_analysis::detect::{self, DetectorSet};
 use nethical_analysis::names::with_server;
@@ -16,21 +16,22 @@ use nethical_protocol::settings::tiers::TierAges;
 
 use crate::rules::tools::alias_target;
 
-/// Member of the context that keeps the alias by which a tool was called.
+/// The field of an action's context that records the alias by which the tool was called.
 const CALLED_AS: &str = "called_as";
 
-/// A tenant with its keys.
+/// A tenant's settings and decrypted keys.
 pub struct Tenant {
-    /// Specification as requested.
+    /// The tenant's name and settings.
     pub spec: TenantSpec,
-    /// Keys for ids and digests.
+    /// Keys that derive the tenant's keyed ids and digests.
     pub keys: TenantKeys,
     /// Keyed id of the tenant.
     pub id: KeyedId,
 }
 
 impl Tenant {
-    /// Renames an action that calls a tool by an alias. Its context keeps the alias.
+    /// If the action calls a tool by an alias, replaces the alias with the tool's name and records
+    /// the alias in the action's context.
     pub fn resolve_alias(&self, action: &mut Action) {
         let Some(tool) = self.spec.tool_aliases.as_ref().and_then(|aliases| alias_target(aliases, &action.name)) else {
             return;
@@ -43,60 +44,62 @@ impl Tenant {
         }
     }
 
-    /// True if [`Tenant::resolve_alias`] changes an action with this name.
+    /// Returns `true` if [`Tenant::resolve_alias`] would rename an action with this name.
     pub fn is_alias(&self, name: &str) -> bool {
         self.spec.tool_aliases.as_ref().is_some_and(|aliases| alias_target(aliases, name).is_some())
     }
 
-    /// Aliases that mean this tool.
+    /// Returns the aliases that refer to this tool.
     pub(super) fn aliases_of(&self, name: &str) -> impl Iterator<Item = &String> {
         let aliases = self.spec.tool_aliases.iter().flatten();
         let name = with_server(name);
         aliases.filter(move |(_, tool)| with_server(tool) == name).map(|(alias, _)| alias)
     }
 
-    /// Detectors that the tenant has switched off. Ignores names from later releases.
+    /// Returns the detectors that the tenant has disabled. Names that only a newer release
+    /// recognizes are ignored.
     pub fn detectors_off(&self) -> DetectorSet {
         let names = self.spec.detectors_off.iter().flatten();
         DetectorSet::of(&names.filter_map(|name| detect::number_of_text(name)).collect::<Vec<u8>>())
     }
 
-    /// Redaction applied to actions before they are sealed.
+    /// Returns the redaction that is applied to actions before they are encrypted and stored.
     pub fn storage_redaction(&self) -> Redaction {
         self.spec.storage_redaction.unwrap_or_default()
     }
 
-    /// Setting for blending scores of callers' models.
+    /// Returns the setting that controls whether scores from callers' own risk models are blended
+    /// into the risk score.
     pub fn model_blending(&self) -> ModelBlending {
         self.spec.model_blending.unwrap_or_default()
     }
 
-    /// Time zone of its clocks, by its IANA name.
+    /// Returns the IANA name of the tenant's time zone, which defaults to `UTC`.
     pub fn time_zone(&self) -> &str {
         self.spec.time_zone.as_deref().unwrap_or("UTC")
     }
 
-    /// True if the words of its bodies are indexed.
+    /// Returns `true` if the tenant's record bodies are indexed for text search.
     pub fn text_search(&self) -> bool {
         self.spec.text_search.unwrap_or_default()
     }
 
-    /// Ages at which its records move to the next tier.
+    /// Returns the ages at which the tenant's records move to the next storage tier.
     pub fn tier_ages(&self) -> TierAges {
         self.spec.tier_ages.unwrap_or_default()
     }
 
-    /// Retention periods of its bodies.
+    /// Returns the retention periods of the tenant's record bodies.
     pub fn retention(&self) -> RetentionAges {
         self.spec.retention.unwrap_or_default().ages()
     }
 
-    /// Privacy mode of its statistics.
+    /// Returns the privacy mode of the tenant's statistics.
     pub fn privacy_mode(&self) -> PrivacyMode {
         self.spec.privacy_mode.unwrap_or_default()
     }
 
-    /// Promised service levels.
+    /// Returns the tenant's SLO targets.
     pub fn sla(&self) -> SlaTargets {
         self.spec.sla.unwrap_or_default()
     }
