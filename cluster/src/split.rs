@@ -1,8 +1,8 @@
-//! Splits homes into more partitions: carries out what the topology's planner has decided
-//! (ARCHITECTURE 1).
+//! Splits homes into more partitions by executing the topology planner's decisions. A new partition
+//! is first opened, and then receives slots from existing partitions in handoffs.
 //!
-//! Each partition's leader takes the next step that follows from the topology and from its ledger.
-//! Both are replicated, so the next leader continues where this one stopped.
+//! Each partition's leader derives its next step from the topology and from its ledger. Both are
+//! replicated, so a new leader continues where the previous leader stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,30 +33,33 @@ mod handoff;
 pub mod messages;
 mod open;
 
-/// Interval between two looks at a partition with unfinished steps.
+/// Reconciliation interval for a partition that has unfinished steps.
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between two looks at any other one, unless the topology changes.
+/// Reconciliation interval for an idle partition. A topology change triggers reconciliation
+/// immediately.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Sets up new partitions, and hands slots to them.
+/// Sets up new partitions and hands off slots to them.
 pub struct Splits {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub observers: Arc<Observers>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
-    /// Copies of rules that new partitions are reading from this node, by reader.
+    /// Encoded copies of the control state that new partitions are currently fetching from this
+    /// node, keyed by the fetching partition.
     pub(crate) copies: Mutex<BTreeMap<GroupId, Bytes>>,
 }
 
-/// Takes a partition's steps while this replica leads it. Runs until the replica is retired.
+/// Executes a partition's split and handoff steps whenever this replica leads it. Runs until the
+/// replica is retired.
 pub async fn run(splits: Arc<Splits>, replica: Arc<PartitionReplica>) {
     let mut changes = splits.topology.subscribe();
     while !replica.has_retired() {
         let topology = changes.borrow_and_update().clone();
         let result = reconcile(&splits, &replica, &topology).await;
         if let Err(problem) = &result {
-            tracing::debug!(partition = %replica.group.id(), %problem, "a split goes on later");
+            tracing::debug!(partition = %replica.group.id(), %problem, "split step failed; retrying");
         }
         let wait = if result == Ok(ReconcileResult::Idle) { IDLE_INTERVAL } else { REQUEUE_INTERVAL };
         let _ = timeout(&*splits.env.clock, wait, changes.changed()).await;

@@ -1,8 +1,10 @@
-//! Starts a node: recovers its log, finds out for each group if its replica is intact, new, damaged
-//! or lost, and runs all tasks in the node's scope.
+//! Starts a node. It recovers the write-ahead log, determines for each group whether the local
+//! replica is intact, new, corrupt or lost, and spawns all background tasks in the node's scope.
 //!
-//! A group is bootstrapped only when all its initial nodes are ready. If a node finds no data but
-//! its peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
+//! A group is bootstrapped only when all of its initial nodes are ready. If a node has no data for
+//! a group that its peers already know, the replica is considered lost. It rejoins under a new
+//! replica id, because it no longer has the votes and entries that it acknowledged under the old
+//! id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -68,16 +70,16 @@ pub mod handles;
 mod peers;
 mod placement;
 
-/// Interval between two rounds.
+/// Interval between maintenance rounds for this node's replicas.
 const ROUND: Duration = Duration::from_millis(500);
 
-/// Maximum wait of a replica with an intact log for its peers' answers. After it, the replica
-/// starts without them.
+/// Maximum time that a replica with an intact log waits for its peers to respond. After that, it
+/// starts without their responses.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
-/// The supervised background tasks, under the names that operators see.
+/// The supervised background tasks, with the names that are shown to operators.
 const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
@@ -104,18 +106,20 @@ const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("cluster-health", Kind::Talks, |handles| health::run(handles.notifications.clone()).boxed()),
 ];
 
-/// Starts and ends the replicas of a node.
+/// Starts and stops the replicas of a node.
 pub struct Starter {
     handles: Arc<NodeHandles>,
     identity: tokio::sync::Mutex<Identity>,
-    /// The logs that the start has found or repaired, without those that were dropped since.
+    /// The Raft logs that were recovered or repaired at startup. A log is removed from the map when
+    /// it is deleted.
     recovered: Mutex<BTreeMap<GroupId, RecoveredGroup>>,
-    /// The replicas of which the start has not even found a vote, until they are repaired or lost.
+    /// Groups whose replica should exist on this node, but for which the WAL did not even contain a
+    /// vote at startup. A group is removed once its replica is repaired or marked as lost.
     without_log: Mutex<BTreeSet<GroupId>>,
 }
 
-/// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
-/// all are running.
+/// Starts a node and returns its handles. The groups start in the background, and `/readyz` reports
+/// when all of them are running.
 pub fn start(
     env: Env,
     prepared: Arc<Prepared>,
@@ -136,7 +140,8 @@ async fn begin(
     sync_directories(&env).await?;
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
     let bootstrap_record = bootstrap::fit(&*env.disk, &options).await.map_err(refused)?;
-    // Another cluster's log must not be opened, and no peer may hear of it.
+    // Check the cluster id first: a log that belongs to another cluster must not be opened or
+    // exposed to any peer.
     let known = bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
     known.into_iter().for_each(|cluster_id| env.transport.set_cluster_id(cluster_id));
     let cluster_id = Arc::new(known.map(OnceLock::from).unwrap_or_default());
@@ -188,8 +193,8 @@ async fn begin(
     Ok(handles)
 }
 
-/// Makes the names of directories, state files, keys and snapshots durable. The write-ahead log and
-/// the audit stores do so for their own files.
+/// Fsyncs the directories, so that the directory entries of subdirectories, state files, keys and
+/// snapshots are durable. The write-ahead log and the audit stores do this for their own files.
 async fn sync_directories(env: &Env) -> Result<(), Fault> {
     for dir in ["", "audit", "state", "keys", "snap"].into_iter().filter(|_| !probe::planted("names-not-settled")) {
         nethical_env::sync_dir_if_exists(&*env.disk, dir).await.map_err(failed("the data directory"))?;
@@ -197,7 +202,8 @@ async fn sync_directories(env: &Env) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Converts an error to a fault that names what could not be opened.
+/// Returns a function that converts an error to a `Fault` naming the component that could not be
+/// opened.
 fn failed<E: Display>(what: &'static str) -> impl Fn(E) -> Fault + Copy {
     move |error| Fault(format!("{what}: {error}"))
 }
@@ -216,7 +222,8 @@ fn spawn_task(
     handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
-/// Topology with which a node starts: the last one that it knew, or that of the bootstrap.
+/// Returns the topology that a node starts with: the last saved topology, or else the initial
+/// topology from the bootstrap record or the configuration.
 async fn first_topology(
     env: &Env,
     bootstrap_record: Option<&BootstrapRecordV1>,
@@ -238,8 +245,8 @@ impl Starter {
     }
 
     async fn launch(self: Arc<Self>, group: GroupId) {
-        // Until the node knows the bootstrap record, with the id of its cluster, it only runs the
-        // meta group, which contains that record.
+        // Until the node has the bootstrap record, which contains the cluster id, it runs only the
+        // meta group, which stores that record.
         if group != GroupId::META {
             self.handles.topology.bootstrapped().await;
         }
@@ -248,7 +255,8 @@ impl Starter {
                 Ok(found) => break found,
                 Err(error) => self.pause_after(group, error.to_string()).await,
             }
-            // The next attempt does not see a file whose removal was not synced.
+            // The failed attempt may have removed a file without syncing the directory. The next
+            // attempt would not notice this, so sync now.
             while let Err(fault) = sync_directories(&self.handles.env).await {
                 self.pause_after(group, fault.0).await;
             }
@@ -256,15 +264,15 @@ impl Starter {
         self.run(group, replica, log, false).await;
     }
 
-    /// Finds out the id of the group's replica, and opens its recovered log.
+    /// Repairs the group's replica if necessary, determines its id and opens its recovered log.
     async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
         self.repair(group).await?;
         let replica = self.resolve_incarnation(group).await?;
         Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, self.recovered.lock().get(&group))?))
     }
 
-    /// Starts a replica, also after its Raft core has stopped (`is_restart`). Repeats this until it
-    /// succeeds, because the disk may be full for a while.
+    /// Starts a replica, retrying until it succeeds, because the disk may be temporarily full.
+    /// `is_restart` is `true` if the replica's previous Raft core has stopped.
     async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore, mut is_restart: bool) {
         let own = self.handles.options.node;
         let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
@@ -272,7 +280,7 @@ impl Starter {
             && let Err(fault) = self.run_group(group, replica, log.clone(), is_restart).await
         {
             is_restart = true;
-            // No other core may write to the same log.
+            // Stop the failed Raft core first, because two cores must never write to the same log.
             self.handles.replicas.end_replica(group).await;
             self.pause_after(group, fault.0).await;
         }
@@ -280,13 +288,13 @@ impl Starter {
     }
 
     async fn pause_after(&self, group: GroupId, fault: String) {
-        tracing::error!(partition = %group, %fault, "a partition does not start");
-        self.handles.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
+        tracing::error!(partition = %group, %fault, "failed to start a replica; retrying");
+        self.handles.replicas.starting.lock().insert(group, format!("failed to start: {fault}"));
         self.handles.env.clock.sleep(Duration::from_secs(2)).await;
     }
 
-    /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
-    /// happened yet.
+    /// Starts a group's replica from its log and snapshot, and then bootstraps or joins the group
+    /// if necessary.
     async fn run_group(
         self: &Arc<Self>,
         group: GroupId,
@@ -295,8 +303,8 @@ impl Starter {
         is_restart: bool,
     ) -> Result<(), Fault> {
         if is_restart {
-            // The new core takes its log and its snapshot for durable. The former one may have
-            // stopped because the sync of either had failed.
+            // The new Raft core assumes that its log and snapshot are durable, but the previous
+            // core may have stopped because syncing one of them failed.
             self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
             sync_directories(&self.handles.env).await?;
         }
@@ -326,8 +334,11 @@ impl Starter {
         }
     }
 
-    /// The audit log and the snapshot with which a group of a restored cluster begins. `None` for
-    /// every other start. A replica that comes late gets them from its leader, like any new one.
+    /// Fetches the audit log and the snapshot that a group starts with when the cluster is restored
+    /// from a backup. Returns `None` for every other kind of start.
+    ///
+    /// A replica that starts after the group was bootstrapped receives this state from its leader,
+    /// like any new replica.
     async fn first_state(&self, group: GroupId, log: &LogStore) -> Result<Option<(Seed, Vec<u8>)>, Fault> {
         let handles = &self.handles;
         let is_restored = handles.options.restored.is_some() && group != GroupId::META;
@@ -343,22 +354,23 @@ impl Starter {
         fetch::first_state(&handles.backups, group).await.map(Some).map_err(|error| Fault(error.to_string()))
     }
 
-    /// Finds out the id of the group's replica. Begins a new incarnation if the replica is lost.
+    /// Determines the id of the group's local replica. Starts a new incarnation if the replica is
+    /// new or lost.
     async fn resolve_incarnation(&self, group: GroupId) -> std::io::Result<ReplicaId> {
         let local = self.recovered.lock().get(&group).cloned();
         let (known, was_lost) = {
             let identity = self.identity.lock().await;
             (identity.replica(group), identity.is_lost(group))
         };
-        // Does not lock the identity while waiting, so that a silent peer does not delay one group
-        // after another. Waits for all peers if possible, because a silent one may know of a later
-        // incarnation.
+        // The identity is not locked during the survey, so that an unresponsive peer delays the
+        // groups concurrently instead of one after another. Wait for all peers if possible, because
+        // any of them may know of a later incarnation.
         let mut survey = self.survey_peers(group, |survey, peers| survey.answered == peers, Some(SURVEY_TIMEOUT)).await;
         if known.is_none() && !survey.bootstrapped {
             survey = self.survey_history(group, |survey, peers| survey.bootstrapped || survey.answered == peers).await;
         }
-        // A replica begins its incarnation only if the configuration matches the cluster, and after
-        // the node has heard of all moves: otherwise it could use a number again.
+        // Start an incarnation only after the configuration has been checked against the cluster
+        // and the node has learned of all moves. Otherwise, it could reuse an incarnation number.
         if known.is_none() && survey.bootstrapped {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
@@ -368,7 +380,7 @@ impl Starter {
         let is_lost = last.is_none_or(|last| survey.acknowledged > last);
         let begins = known.is_none() || is_lost;
         if begins && survey.bootstrapped && !survey.is_confirmed {
-            // Only a leader with a quorum knows all replicas that this node ever had.
+            // Only a leader with a quorum knows every replica id that this node has ever used.
             survey = self.survey_peers(group, |survey, _| survey.is_confirmed, None).await;
         }
         let mut identity = self.identity.lock().await;
@@ -376,14 +388,15 @@ impl Starter {
             Some(replica) if !is_lost => return Ok(replica),
             Some(_) => {
                 sometimes!(true, "a replica had lost what it acknowledged");
-                // First records the end of this incarnation, then drops its log, and only then
-                // begins the next one. After any crash, no incarnation begins with the log of
-                // another.
+                // The order matters: record the end of this incarnation, delete its log, and only
+                // then start the next incarnation. This ensures that no incarnation inherits the
+                // log of another after a crash.
                 identity.lose(group);
                 identity.save(&self.handles.env.disk).await?;
-                // A group that has moved away and returns has lost nothing.
+                // A group that moved away and is now moving back has lost no data, so no error is
+                // logged for it.
                 if !was_lost || self.handles.topology.is_stable_on_node(group) {
-                    tracing::error!(partition = %group, acknowledged = survey.acknowledged, found = ?last, "the replica has lost acknowledged log");
+                    tracing::error!(partition = %group, acknowledged = survey.acknowledged, found = ?last, "the replica has lost acknowledged log entries");
                 }
             }
             None => {}
@@ -391,7 +404,8 @@ impl Starter {
         self.begin_incarnation(group, &mut identity, survey.replica.map_or(0, incarnation_of)).await
     }
 
-    /// Deletes a group's log and snapshot, and begins an incarnation with a number above `heard_of`.
+    /// Deletes a group's log and snapshot, and starts a new incarnation whose number is greater
+    /// than `heard_of`.
     async fn begin_incarnation(
         &self,
         group: GroupId,
@@ -400,8 +414,8 @@ impl Starter {
     ) -> std::io::Result<ReplicaId> {
         let before = self.handles.topology.now().placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = heard_of.max(before);
-        // Raft's initial vote is durable before the incarnation is. A replica without a log has
-        // therefore lost it, and cannot pass for one that has never voted.
+        // Persist Raft's initial vote before the new incarnation is saved. A replica that later has
+        // no log must then have lost it, and cannot be mistaken for a replica that has never voted.
         let vote = VoteV1 { term: 0, voted_for: identity.next_replica(group, heard_of).0, committed: false };
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.save_vote(group, vote.to_bytes()).await?;
@@ -468,8 +482,8 @@ impl Starter {
         Ok(group)
     }
 
-    /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
-    /// an earlier start. With a seed, the log begins with that.
+    /// Opens a group's audit segments and starts their segment writer, after stopping the writer
+    /// from any earlier start. If `seed` is given, the audit log is restored from it.
     async fn audit_store(&self, group: GroupId, seed: Option<Seed>) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
         if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();
@@ -498,7 +512,8 @@ fn no_barrier() -> SealBarrier {
     Arc::new(|_| async { Ok(()) }.boxed())
 }
 
-/// Runs the node's rounds until the node stops.
+/// Runs periodic maintenance on all local replicas and restarts stopped replicas. Runs until the
+/// node stops.
 async fn supervise_replicas(starter: Arc<Starter>) {
     let mut memories: BTreeMap<GroupId, RoundState> = BTreeMap::new();
     let changing = ReconfiguringGroups::default();
@@ -519,8 +534,8 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     }
 }
 
-/// Restarts replicas whose Raft core has stopped. openraft ends a core after an internal error; the
-/// replica then continues from its log.
+/// Restarts replicas whose Raft core has stopped. openraft stops a core after an internal error.
+/// The restarted replica resumes from its log.
 async fn restart_stopped(starter: &Arc<Starter>) {
     for group in starter.handles.replicas.replicas() {
         let id = group.id();
@@ -531,12 +546,13 @@ async fn restart_stopped(starter: &Arc<Starter>) {
             continue;
         }
         sometimes!(true, "a replica whose core had stopped was started again");
-        tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
-        starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
+        tracing::error!(partition = %id, "the replica's Raft core has stopped; restarting it from its log");
+        starter.handles.replicas.starting.lock().insert(id, "is restarting".to_owned());
         let own = starter.clone();
         let replica = group.replica();
         let log = group.log().clone();
-        // The end may wait for the disk, which must not delay the rounds of other groups.
+        // Stopping the replica may block on the disk, so do it in a separate task that does not
+        // delay the maintenance of other groups.
         starter.handles.env.scope.spawn(async move {
             own.handles.replicas.end_replica(id).await;
             own.run(id, replica, log, true).await;

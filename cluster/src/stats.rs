@@ -1,4 +1,4 @@
-//! Handles the operations that show statistics.
+//! Handlers for the API operations that report statistics.
 
 use std::sync::Arc;
 
@@ -45,13 +45,13 @@ pub struct Stats {
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
     pub agents: Arc<Agents>,
-    /// Counts of the listeners' answers to each tenant.
+    /// Per-tenant counts of the listeners' responses, used to report service levels.
     pub sla: Monitor,
     /// Calls that this node's listeners refused.
     pub refusals: Refusals,
 }
 
-/// Registers the handlers.
+/// Registers the statistics handlers.
 pub fn register(stats: &Arc<Stats>, decider: Decider, handlers: &mut Handlers) {
     handlers
         .of(stats)
@@ -67,14 +67,14 @@ pub fn register(stats: &Arc<Stats>, decider: Decider, handlers: &mut Handlers) {
 }
 
 impl Stats {
-    /// Counts a listener's answer to a tenant.
+    /// Records a listener's response in the tenant's service level counters.
     pub fn answered(&self, answered: &Answered) {
         if !self.sla.note(self.env.clock.now(), answered, self.rules.view().tenant(&answered.tenant).is_some()) {
             metrics::counter!("nethical_sla_uncounted_total").increment(answered.decided + answered.failed);
         }
     }
 
-    /// Raises the alarm `hook-bypassed`. An unknown tenant has no alarms.
+    /// Raises the `hook-bypassed` alarm for an agent. Does nothing if the tenant is unknown.
     pub fn report_missing_hook(&self, tenant: &str, agent: &str) {
         let view = self.rules.view();
         let Some(tenant) = view.tenant(tenant) else { return };
@@ -83,7 +83,7 @@ impl Stats {
         self.segment_writer.correlation.lock().report_missing_hook(tenant.id, agent, now_ns);
     }
 
-    /// Keeps a trace of a refused call.
+    /// Records a refused call, so that it can be listed later.
     pub fn refused(&self, call: &RefusedCall) {
         let view = self.rules.view();
         let mut call = call.clone();

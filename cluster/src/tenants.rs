@@ -30,7 +30,7 @@ pub struct Tenants {
     pub agents: Arc<Agents>,
 }
 
-/// Registers the handlers.
+/// Registers the API handlers that list, create and update tenants.
 pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
     handlers
         .of(tenants)
@@ -40,7 +40,7 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
         })
         .on(async |tenants, caller, PutTenant { tenant, body }| {
             if !body.tenant.is_empty() && body.tenant != tenant {
-                return Err(Problem::new(Code::InvalidChange, "the body names another tenant than the path"));
+                return Err(Problem::new(Code::InvalidChange, "the tenant names in the body and the path differ"));
             }
             body.sla.map_or(Ok(()), |targets| targets.check())?;
             body.retention.map_or(Ok(()), |retention| retention.check())?;

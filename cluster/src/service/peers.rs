@@ -1,6 +1,8 @@
-//! Answers other nodes: passes Raft messages to their groups, and requests to their handlers.
+//! Handles messages from other nodes. Raft messages are passed to their Raft group, and RPC
+//! requests to their handler.
 //!
-//! The bytes come from other machines. An invalid message gets an empty answer and is counted.
+//! The bytes come from the network and may be malformed. An invalid message gets an empty response
+//! and is counted in a metric.
 
 use std::sync::Arc;
 
@@ -20,9 +22,9 @@ use crate::runtime::rpc::{RpcHandlers, RpcRequest};
 
 /// The server side of RPC and Raft.
 pub struct PeerService {
-    /// Receive Raft's messages.
+    /// The local replicas, which receive Raft messages.
     pub replicas: Arc<LocalReplicas>,
-    /// Receive all other messages.
+    /// The RPC handlers, which receive all other messages.
     pub handlers: Arc<RpcHandlers>,
 }
 
@@ -44,9 +46,12 @@ impl Service for PeerService {
         })
     }
 
-    /// Answers only what an empty node needs to find its cluster. The meta group must run before
-    /// there is an id, because its leader makes it. A node has a replica of it only after all its
-    /// peers were unbound too, or once it is bound itself.
+    /// Handles a message when only one of the two nodes is bound to a cluster id. Only the messages
+    /// that an empty node needs to find its cluster are answered.
+    ///
+    /// Raft messages for the meta group are among them, because the meta group's leader generates
+    /// the cluster id. A node has a meta group replica only if all its peers were also unbound, or
+    /// once it is bound itself.
     fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         let is_answered = match kind {
             codec::KIND_APPEND..=codec::KIND_SNAPSHOT => codec::group_of(kind, &body) == Some(GroupId::META.0),
@@ -59,8 +64,8 @@ impl Service for PeerService {
 }
 
 impl PeerService {
-    /// True if this node's cluster has a quorum. A single disk that is left from a rehearsal must
-    /// not give its id to the empty nodes of a new cluster.
+    /// Returns `true` if this node's cluster has a quorum. This prevents a single disk left over
+    /// from a test cluster from passing its cluster id to the empty nodes of a new cluster.
     fn is_backed_by_quorum(&self) -> bool {
         let leads = |meta: Group| meta.since_quorum_ack().is_some() && self.replicas.has_quorum(&meta);
         self.replicas.rules.check_caught_up().is_ok() || self.replicas.replica(GroupId::META).is_some_and(leads)

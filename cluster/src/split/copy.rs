@@ -1,5 +1,5 @@
-//! Carries a copy of state in pages: from the leader of one partition to that of another, and from
-//! there into its log.
+//! Transfers encoded state between partitions in pages. The receiving leader fetches the pages from
+//! the source's leader, and then proposes them to its own Raft log.
 
 use std::time::Duration;
 
@@ -22,24 +22,26 @@ use crate::runtime::rpc::RpcRequest;
 use crate::split::Splits;
 use crate::split::messages::{PageResponseV1, PageV1};
 
-/// Time limit for one page, or for one step in a log.
+/// Timeout for fetching one page or committing one step.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of pages that are proposed at once.
+/// Number of pages that are proposed concurrently.
 const PAGES_IN_FLIGHT: usize = 8;
 
-/// Bytes of a page in a message. A page in the log has a quarter of them.
+/// Returns the size in bytes of a page in an RPC message. Pages in the Raft log are a quarter of
+/// this size.
 fn page_bytes() -> usize {
     probe::knob("propose.entry-bytes", ENTRY_BYTES_MAX as u64) as usize
 }
 
-/// The page of a copy that begins at `offset`. Empty beyond its end.
+/// Returns the page of `copy` that starts at byte `offset`. The page is empty if `offset` is past
+/// the end.
 pub(super) fn page_of(copy: &[u8], offset: u64) -> PageV1 {
     let rest = copy.get(offset as usize..).unwrap_or_default();
     PageV1 { total: copy.len() as u64, bytes: rest[..rest.len().min(page_bytes())].to_vec() }
 }
 
-/// Completes a copy after its first page. `request` asks the leader of `group` for the page at an
-/// offset.
+/// Fetches the pages after `first` from the leader of `group`, and returns the complete copy.
+/// `request` builds the request for the page at a given byte offset.
 pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
     splits: &Splits,
     group: GroupId,
@@ -51,14 +53,15 @@ pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
         let next = request(copy.len() as u64);
         let page = call_leader(&splits.replicas, group, &next, TIMEOUT).await?;
         if page.total != total || page.bytes.is_empty() || copy.len() > SNAPSHOT_BYTES_MAX {
-            return Err(retry_later_error("the pages of a copy do not belong together"));
+            return Err(retry_later_error("the pages of the state transfer are inconsistent"));
         }
         copy.extend(page.bytes);
     }
     Ok(copy)
 }
 
-/// Stages a copy in the partition's ledger.
+/// Proposes `copy` page by page to the partition's ledger, which buffers it until a later step
+/// applies it.
 pub(super) async fn stage(replica: &PartitionReplica, leader_state: &LeaderState, copy: &[u8]) -> Result<(), Problem> {
     let bytes = (page_bytes() / 4).max(1);
     for first in (0..copy.len()).step_by(bytes * PAGES_IN_FLIGHT) {
@@ -72,7 +75,7 @@ pub(super) async fn stage(replica: &PartitionReplica, leader_state: &LeaderState
     Ok(())
 }
 
-/// Proposes a step. Fails unless it has taken effect.
+/// Proposes a transfer step and waits for it to be applied. Fails unless the step took effect.
 pub(super) async fn apply(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
@@ -81,16 +84,16 @@ pub(super) async fn apply(
     let (entry, at) = replica.propose(leader_state, HeaderV1::Transfer(step), Vec::new(), TIMEOUT).await?;
     match entry.results[at].outcome {
         OutcomeV1::Transferred => Ok(()),
-        _ => Err(retry_later_error("the ledger has not taken a step of a transfer")),
+        _ => Err(retry_later_error("the ledger rejected a transfer step")),
     }
 }
 
-/// Tells the control group that a step is complete.
+/// Reports a completed step to the control group.
 pub(super) async fn report(splits: &Splits, done: Change) -> Result<(), Problem> {
     change(&splits.control, ChangeRulesV1::Topology(done)).await.map(drop)
 }
 
-/// Problem of a step that is tried again.
+/// Returns the error for a step that will be retried.
 pub(super) fn retry_later_error(why: &str) -> Problem {
     Problem::new(Code::NotReady, why)
 }

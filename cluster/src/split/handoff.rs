@@ -1,9 +1,10 @@
-//! Hands slots from one partition to another. The ledgers make this safe (`ledger::handoff` in the
-//! ledger crate); this module proposes their steps.
+//! Hands off slots from one partition (the source) to another (the receiver). This module only
+//! proposes the steps. Their safety is enforced by the two ledgers; see `ledger::handoff` in the
+//! ledger crate.
 //!
-//! The receiver's leader drives, so the source releases nothing while the receiver has no leader.
-//! The agents of the moving slots wait from the release until their routers hear of the end: four
-//! commits, and the time for the state to travel.
+//! The receiver's leader drives the handoff, so the source never releases slots while the receiver
+//! has no leader. Agents in the affected slots must wait from the release until their routers learn
+//! that the handoff is complete. This takes four commits plus the time to transfer the state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,15 +29,17 @@ use crate::split::messages::{
     ReleasedPageRequestV1, ReleasedV1,
 };
 
-/// Interval between two requests to a source none of whose offered slots can move.
+/// Interval between release requests while none of the offered slots can be moved.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which such a handoff ends without slots, so that the planner offers other ones.
-/// Waiting costs no control events, and stops no agent.
+/// If none of the offered slots can be moved for this long, the handoff ends without moving any, so
+/// that the planner can offer different slots. A long wait is cheap, because it causes no control
+/// events and blocks no agents.
 const BUSY_MAX: Duration = Duration::from_secs(600);
-/// Interval between two ticks while the receiver's log time is behind the release.
+/// Interval between `Tick` proposals while the receiver's log time is behind the time of the
+/// release.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Takes the next steps of an open partition, as receiver and as source.
+/// Executes the next handoff steps of a serving partition, both as a receiver and as a source.
 pub(super) async fn reconcile(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -59,8 +62,11 @@ pub(super) async fn reconcile(
     Ok(if incoming.is_some() || ended.is_some() { ReconcileResult::Requeue } else { ReconcileResult::Idle })
 }
 
-/// True if the backups of the home's other partitions have all that they have adopted. Until then,
-/// a restore needs the source's copy. No agent waits for this, but the source's next handoff does.
+/// Returns `true` if the backups of the home's other partitions contain all state that these
+/// partitions have adopted.
+///
+/// Until then, the source must keep its copy of the released state, because a restore would need
+/// it. This delays the source's next handoff, but no agents.
 async fn are_receivers_backed_up(splits: &Splits, source: GroupId, topology: &Topology) -> bool {
     let Some(home) = topology.home_of(source).filter(|_| splits.replicas.backup.is_configured()) else { return true };
     let others = topology.partitions_of(&home.spec.name).filter(|group| *group != source);
@@ -70,7 +76,8 @@ async fn are_receivers_backed_up(splits: &Splits, source: GroupId, topology: &To
 }
 
 impl BackedUpRequestV1 {
-    /// Answers once the backup has all that this leader has applied.
+    /// Waits for the backup to contain everything that this leader has applied, and returns whether
+    /// it caught up.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> BackedUpResponseV1 {
         let (replica, _) = confirmed_local_leader(&splits.replicas, self.group, TIMEOUT).await?;
         let applied = replica.machine.lock().position().borrow().1;
@@ -78,7 +85,8 @@ impl BackedUpRequestV1 {
     }
 }
 
-/// Adopts the slots of a handoff unless the ledger has, and reports its end.
+/// Adopts the slots of a handoff unless the ledger has already done so, and then reports the
+/// completion to the control group.
 async fn receive(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -100,7 +108,7 @@ async fn receive(
         await_time(splits, replica, leader_state, at_ns).await?;
         copy::apply(replica, leader_state, TransferV1::Adopt).await?;
     }
-    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the slots are not adopted"))?;
+    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the slots have not been adopted yet"))?;
     splits.observers.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
@@ -116,7 +124,7 @@ fn adopted(replica: &PartitionReplica, id: u64) -> Option<Vec<Slot>> {
     machine.ledger.ownership().adopted.as_ref().filter(|(of, _)| *of == id).map(|(_, slots)| slots.clone())
 }
 
-/// Asks the source until it has released.
+/// Repeatedly asks the source to release the slots, and returns the release once it is committed.
 async fn released(
     splits: &Splits,
     leader_state: &LeaderState,
@@ -139,10 +147,11 @@ async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: C
     let mut position = replica.machine.lock().position();
     let is_behind = || replica.machine.lock().ledger.control_revision() < revision;
     timeout(&*splits.env.clock, TIMEOUT, async { while is_behind() && position.changed().await.is_ok() {} }).await;
-    if is_behind() { Err(retry_later_error("the partition lacks a control revision")) } else { Ok(()) }
+    if is_behind() { Err(retry_later_error("the partition's control revision is behind")) } else { Ok(()) }
 }
 
-/// Waits until the partition's log time is after `at_ns`. Two leaders' clocks may differ a little.
+/// Waits until the partition's log time is later than `at_ns`. This is necessary because the clocks
+/// of the two leaders may differ slightly.
 async fn await_time(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -152,7 +161,7 @@ async fn await_time(
     let until = splits.env.clock.now() + TIMEOUT;
     while replica.machine.lock().ledger.now_ns() <= at_ns {
         if splits.env.clock.now() >= until {
-            return Err(retry_later_error("log time is behind that of the source"));
+            return Err(retry_later_error("the receiver's log time is behind the source's log time"));
         }
         splits.env.clock.sleep(TICK_INTERVAL).await;
         replica.propose(leader_state, HeaderV1::Tick, Vec::new(), TIMEOUT).await?;
@@ -160,7 +169,8 @@ async fn await_time(
     Ok(())
 }
 
-/// The release of a handoff with a page of its state, if the ledger has applied it.
+/// Returns the release of handoff `id` with the page of its state at `offset`, or `None` if the
+/// ledger does not contain that release.
 fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
     let released = ledger.ownership().released.as_ref().filter(|released| released.id == id)?;
     let first = copy::page_of(&released.copy, offset);
@@ -168,7 +178,7 @@ fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
 }
 
 impl ReleaseRequestV1 {
-    /// Releases the slots that can move, if this node leads the source.
+    /// Releases the slots that can be moved, provided that this node leads the source partition.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> ReleaseResponseV1 {
         let Self { handoff: Handoff { id, from, slots, .. }, since, gives_up } = self;
         let (replica, leader_state) = local_leader(&splits.replicas, from)?;
@@ -187,10 +197,11 @@ impl ReleaseRequestV1 {
 }
 
 impl ReleasedPageRequestV1 {
-    /// Answers with a page of frozen state. It is the same on every replica, and never changes.
+    /// Returns a page of the released slots' frozen state. That state is immutable and identical on
+    /// all replicas.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
-        Ok(released.ok_or_else(|| retry_later_error("the released state is not here"))?.first)
+        Ok(released.ok_or_else(|| retry_later_error("this node does not have the released state"))?.first)
     }
 }

@@ -1,4 +1,4 @@
-//! Messages that copy state from one partition's leader to another's.
+//! RPC messages that transfer state between the leaders of two partitions.
 
 use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::topology::home::Handoff;
@@ -7,72 +7,72 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Asks for a page of a partition's rules.
+    /// Requests a page of the control state that a partition's ledger has applied.
     struct RulesCopyRequestV1 {
-        /// The partition that is asked.
+        /// The partition to copy from.
         pub group: GroupId,
-        /// The new partition that asks.
+        /// The new partition that requests the copy.
         pub reader: GroupId,
-        /// Position of the page in bytes. 0 makes a new copy.
+        /// Byte offset of the page. An offset of 0 makes the source create a new copy.
         pub offset: u64,
     }
 
-    /// Asks the source of a handoff to release its slots, unless it has.
+    /// Asks the source of a handoff to release its slots, unless it has already done so.
     struct ReleaseRequestV1 {
-        /// The handoff.
+        /// The handoff whose slots should be released.
         pub handoff: Handoff,
-        /// Control revision from which the receiver has noted erasures.
+        /// The control revision since which the receiver has been recording erasures.
         pub since: ControlRevision,
-        /// True to release even if none of the slots can move, which ends the handoff.
+        /// Whether to release even if none of the slots can be moved, which ends the handoff.
         pub gives_up: bool,
     }
 
-    /// A release that is committed.
+    /// A committed release of slots.
     struct ReleasedV1 {
-        /// Its log time, nanoseconds since 1970.
+        /// Log time of the release, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
-        /// Control revision of the source at that time.
+        /// The source's control revision at the time of the release.
         pub control_rev: ControlRevision,
         /// First page of the frozen state.
         pub first: PageV1,
     }
 
-    /// Asks for a page of the frozen state of released slots.
+    /// Requests a page of the frozen state of released slots.
     struct ReleasedPageRequestV1 {
         /// The source of the handoff.
         pub group: GroupId,
         /// Id of the handoff.
         pub id: u64,
-        /// Position of the page in bytes.
+        /// Byte offset of the page.
         pub offset: u64,
     }
 
-    /// A part of a copy.
+    /// One page of the encoded state that is being transferred.
     struct PageV1 {
-        /// Bytes of the whole copy.
+        /// Total size of the encoded state, in bytes.
         pub total: u64,
-        /// The part.
+        /// The contents of this page.
         pub bytes: Vec<u8>,
     }
 
-    /// Asks a partition's leader to back up all that it has applied.
+    /// Asks a partition's leader to back up everything that it has applied.
     struct BackedUpRequestV1 {
-        /// The partition.
+        /// The partition to back up.
         pub group: GroupId,
     }
 
     /// The state of a partition's backup.
     struct BackedUpV1 {
-        /// True if it has all that the leader had applied.
+        /// Whether the backup contains everything that the leader had applied.
         pub is_current: bool,
     }
 }
 
 leader_responses! {
-    /// Says if the backup has it.
+    /// Whether the partition's backup has caught up.
     BackedUpResponseV1 = BackedUpV1;
-    /// The page that was asked for.
+    /// The requested page.
     PageResponseV1 = PageV1;
-    /// The release. `None` while none of the slots can move.
+    /// The committed release, or `None` if none of the slots can be moved yet.
     ReleaseResponseV1 = Option<ReleasedV1>;
 }

@@ -1,7 +1,9 @@
-//! Opens a new partition: copies the cluster's rules from an open one, and reports that.
+//! Opens a new partition: copies the control state from a serving partition, and then reports to
+//! the control group that the new partition can serve.
 //!
-//! The copy is never older than the compacted control history. Every open partition has applied
-//! what was compacted before the new one was added, and from then on compaction waits for it.
+//! The copy is never older than the compacted part of the control history. Every serving partition
+//! has applied the revisions that were compacted before the new partition was added, and further
+//! compaction waits for the new partition.
 
 use std::sync::Arc;
 
@@ -22,7 +24,8 @@ use crate::split::Splits;
 use crate::split::copy::{self, TIMEOUT, retry_later_error};
 use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
 
-/// Loads the rules unless the ledger has them, and opens the partition once it could decide.
+/// Loads the control state into the ledger if necessary, and opens the partition once it is able to
+/// make decisions.
 pub(super) async fn open(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -34,7 +37,8 @@ pub(super) async fn open(
         let rules = rules_of_any(splits, topology, group).await?;
         copy::stage(replica, leader_state, &rules).await?;
         nethical_env::pass(&*splits.env.clock, "split.staged").await;
-        // A home sets up one partition at a time, so no other one can open before this one.
+        // The first partition of a home starts with all slots. A home sets up one partition at a
+        // time, so no other partition can open before this one.
         let owns_slots = topology.home_of(group).is_some_and(|home| home.slots.is_empty());
         copy::apply(replica, leader_state, TransferV1::LoadRules { owns_slots }).await?;
     }
@@ -47,7 +51,7 @@ pub(super) async fn open(
     Ok(())
 }
 
-/// The rules of the first open partition that answers.
+/// Fetches the encoded control state from the first serving partition that provides it.
 async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> Result<Vec<u8>, Problem> {
     let sources: Vec<GroupId> = topology.partitions().collect();
     for group in sources {
@@ -58,15 +62,17 @@ async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> 
             return Ok(rules);
         }
     }
-    Err(retry_later_error("no open partition gives its rules"))
+    Err(retry_later_error("no serving partition provided the control state"))
 }
 
 impl RulesCopyRequestV1 {
-    /// Answers with a page of the rules as they were when the first page was asked for.
+    /// Returns a page of the control state as it was when the first page was requested.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let rules = match self.offset {
             0 => copy_rules(&splits, self.group).await?,
-            _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy is not here"))?,
+            _ => {
+                splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy is not cached"))?
+            }
         };
         let page = copy::page_of(&rules, self.offset);
         let topology = splits.topology.now();
@@ -79,13 +85,14 @@ impl RulesCopyRequestV1 {
     }
 }
 
-/// Encodes a partition's rules, if a quorum has confirmed this node as its leader.
+/// Encodes the control state in a partition's ledger, after a quorum has confirmed this node as the
+/// partition's leader.
 async fn copy_rules(splits: &Splits, group: GroupId) -> LeaderResponse<Bytes> {
     let (replica, _) = confirmed_local_leader(&splits.replicas, group, TIMEOUT).await?;
     let rules = replica.machine.lock().ledger.rules();
     if !rules.has_rules() {
-        return Err(retry_later_error("the partition has no rules yet").into());
+        return Err(retry_later_error("the partition has no control state yet").into());
     }
     let encoded = run_blocking(&*splits.env.blocking_pool, move || rules.to_bytes().ok()).await;
-    Ok(encoded.flatten().ok_or_else(|| retry_later_error("the rules were not encoded"))?.into())
+    Ok(encoded.flatten().ok_or_else(|| retry_later_error("failed to encode the control state"))?.into())
 }

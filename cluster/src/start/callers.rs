@@ -1,15 +1,17 @@
-//! Chooses the nodes that may call this one.
+//! Determines which nodes may connect to this node.
 
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Member, Topology};
 
-/// Nodes that may call, with their peer endpoints. That of an invited node is empty until it
-/// reports. Members in `configured` count too, with these addresses.
+/// Returns the nodes that may connect to this node, with their peer endpoints. The endpoint of an
+/// invited node is empty until it announces its addresses. The nodes in `configured` are included
+/// too, and their configured addresses take precedence.
 ///
-/// Nodes that have left may call for ever, because they may return at any time and must hear of it
-/// ([`crate::membership::removal`]). Their endpoints are empty: nobody calls them.
+/// Nodes that have left the cluster may connect indefinitely, because they may be restarted at any
+/// time and must then learn of their removal ([`crate::membership::removal`]). Their endpoints are
+/// empty, so they are never contacted.
 pub fn callers(topology: &Topology, configured: &[(NodeId, Addresses)]) -> BTreeMap<NodeId, String> {
     let endpoint = |member: &Member| match topology.has_left(member.node) {
         true => String::new(),
@@ -58,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_members_count_as_long_as_they_are_given() {
+    fn configured_members_may_call_only_while_they_are_passed_in() {
         assert_eq!(told(&[], &[(NodeId(7), named(7))])[2], (7, "n7:9100".to_owned()));
         assert_eq!(told(&[], &[]).len(), 2);
     }

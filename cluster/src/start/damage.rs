@@ -1,4 +1,5 @@
-//! Deals with damage that a start finds: salvages the log, and repairs each replica before it runs.
+//! Handles corruption that is found at startup. The intact records of each group are saved from the
+//! write-ahead log to a salvage file, and each affected replica is repaired before it runs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,16 +15,20 @@ use nethical_raft::wal::{OnFatal, RecoveredGroup, Wal, WalError, WalOptions};
 use crate::runtime::identity::Identity;
 use crate::start::{Starter, no_barrier};
 
-/// Interval between two attempts at a repair.
+/// Interval between repair attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after which a replica gives up its repair, if its group has a quorum without it.
+/// Time after which a repair is abandoned, provided that the group has a quorum without the corrupt
+/// replica.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
-/// State of a replica whose log is missing.
-const LOG_MISSING: &str = "has no log, and waits for a quorum of other replicas. If there is none, see \
+/// Status message for a replica whose log is missing.
+const LOG_MISSING: &str = "has no log and is waiting for a quorum of other replicas. If there is none, see \
                            docs/operations/disaster-recovery.md";
 
-/// Opens the write-ahead log. A damaged one starts over: each replica then has a salvage, or is
-/// lost. Returns all groups of which the node has a log or a salvage.
+/// Opens the write-ahead log. Returns it together with all groups for which this node has a log or
+/// a salvage file.
+///
+/// A corrupt write-ahead log is reset. Before that, each replica's intact records are saved to a
+/// salvage file. If they cannot be salvaged, the replica is marked as lost.
 pub(super) async fn open_log(
     env: &Env,
     identity: &mut Identity,
@@ -33,7 +38,8 @@ pub(super) async fn open_log(
     let (mut wal, mut recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
     if recovered.has_lost() {
         let mut salvaged = Salvage::from_damaged_log(&*env.disk).await?;
-        // A replica that has a salvage has not run since, so this log has nothing newer.
+        // Keep existing salvage files. Their replicas have not run since they were written, so this
+        // log contains nothing newer.
         let earlier = Salvage::groups(&*env.disk).await?;
         for group in identity.live_groups().into_iter().filter(|group| !earlier.contains(group)) {
             match &mut salvaged {
@@ -41,8 +47,8 @@ pub(super) async fn open_log(
                 None => identity.lose(group),
             }
         }
-        let next = if salvaged.is_some() { "are repaired" } else { "return under new ids" };
-        tracing::error!(rot = ?recovered.rot, "the log is damaged: its replicas {next}");
+        let next = if salvaged.is_some() { "will be repaired" } else { "will rejoin under new ids" };
+        tracing::error!(rot = ?recovered.rot, "the write-ahead log is corrupt; this node's replicas {next}");
         identity.save(&env.disk).await?;
         (wal, recovered) =
             Wal::open(env.disk.clone(), env.scope.clone(), WalOptions { reset: true, ..options }).await?;
@@ -54,8 +60,8 @@ pub(super) async fn open_log(
 }
 
 impl Starter {
-    /// Repairs a replica whose log or snapshot is damaged, or records that it is lost. Waits for as
-    /// long as neither a repair is possible nor the group has a quorum without this replica.
+    /// Repairs a replica whose log or snapshot is corrupt, or marks it as lost. Waits until either
+    /// the repair succeeds or the group has a quorum without this replica.
     pub(super) async fn repair(&self, group: GroupId) -> io::Result<()> {
         let handles = &self.handles;
         let identity = self.identity.lock().await;
@@ -84,8 +90,8 @@ impl Starter {
         identity.save(&handles.env.disk).await
     }
 
-    /// Waits until a group can do without a replica whose log is missing. Nothing is deleted before
-    /// that, because the log may only be on a volume that is not mounted.
+    /// Waits until the group has a quorum without the local replica, whose log is missing. Nothing
+    /// is deleted before then, because the log may just be on a volume that is not mounted.
     async fn await_quorum_of_others(&self, group: GroupId) {
         sometimes!(true, "a replica's log was missing");
         tracing::error!(partition = %group, "the replica's log is missing");
@@ -95,11 +101,12 @@ impl Starter {
             self.handles.replicas.starting.lock().insert(group, LOG_MISSING.to_owned());
             self.handles.env.clock.sleep(RETRY_INTERVAL).await;
         }
-        tracing::warn!(partition = %group, "the replica returns under a new id");
+        tracing::warn!(partition = %group, "the replica will rejoin under a new id");
     }
 
-    /// The salvage of a replica. A snapshot that is damaged, or missing behind a purged log, makes
-    /// one too.
+    /// Returns the salvaged records of a replica that needs repair, or `None` if it needs none. A
+    /// salvage file is also created if the snapshot is corrupt, or if it does not cover the entries
+    /// that were purged from the log.
     async fn salvage(&self, group: GroupId) -> io::Result<Option<Salvage>> {
         let disk = &*self.handles.env.disk;
         if let Some(salvage) = Salvage::load(disk, group).await? {
@@ -108,7 +115,7 @@ impl Starter {
         let Some(recovered) = self.recovered.lock().get(&group).cloned() else { return Ok(None) };
         match self.snapshot_store(group, no_barrier()).load().await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::error!(%error, "a replica is repaired")
+                tracing::error!(%error, "a snapshot is corrupt; repairing the replica from peers")
             }
             Err(error) => return Err(error),
             Ok(snapshot) => {
@@ -117,20 +124,22 @@ impl Starter {
                 if covered >= purged {
                     return Ok(None);
                 }
-                // A salvage could never be repaired, and would hide a file that is put back.
+                // Without another replica, the repair could never succeed. A salvage file would
+                // also hide a snapshot file that the operator puts back.
                 let topology = &self.handles.topology;
                 if topology.other_replica_nodes(group).is_empty() && !topology.was_dropped(group) {
-                    let next = format!("put snap/{group}.snap back, or restore from a backup");
-                    return Err(io::Error::other(format!("its snapshot is missing, and has no other copy: {next}")));
+                    let next = format!("put snap/{group}.snap back or restore from a backup");
+                    return Err(io::Error::other(format!("the only replica's snapshot is missing: {next}")));
                 }
-                tracing::error!(partition = %group, ?covered, ?purged, "a snapshot is missing; the replica is repaired");
+                tracing::error!(partition = %group, ?covered, ?purged, "snapshot is missing; repairing from peers");
             }
         }
         let salvage = Salvage::from_intact_log(&self.handles.replicas.wal, group, &recovered).await?;
         salvage.save(disk, group).await.map(|()| Some(salvage))
     }
 
-    /// Returns the state of the repaired log, or `None` if the replica is to be replaced.
+    /// Retries the repair until it succeeds or is abandoned. Returns the state of the repaired log,
+    /// or `None` if the replica must be replaced.
     async fn attempt_repairs(&self, group: GroupId, replica: ReplicaId, salvage: Salvage) -> Option<RecoveredGroup> {
         let handles = &self.handles;
         let begun = self.handles.env.clock.now();
@@ -141,11 +150,11 @@ impl Starter {
                 Err(why) => why,
             };
             let state =
-                format!("is damaged, and waits for its repair: {why}. If this lasts, save all nodes and restore");
+                format!("is corrupt and awaiting repair: {why}. If this persists, back up all nodes and restore");
             handles.replicas.starting.lock().insert(group, state);
             let is_late = handles.env.clock.now().saturating_sub(begun) >= REPAIR_TIMEOUT;
             if is_late && self.survey_peers(group, |_, _| true, None).await.is_confirmed {
-                tracing::warn!(partition = %group, %why, "the replica is not repaired, and returns under a new id");
+                tracing::warn!(partition = %group, %why, "repair failed; the replica will rejoin under a new id");
                 break;
             }
             handles.env.clock.sleep(RETRY_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! Creates the features of a node, and gives each the handles that it needs.
+//! Constructs the features (subsystems) of a node and passes each one the handles that it depends
+//! on.
 
 use std::sync::{Arc, OnceLock};
 
@@ -57,7 +58,8 @@ use crate::split::{self, Splits};
 use crate::stats::{self, Stats};
 use crate::tenants::{self, Tenants};
 
-/// The handles of a running node. Only start-up code and the simulator get all of them.
+/// The handles of a running node. Only the startup code and the simulator have access to all of
+/// them.
 pub struct NodeHandles {
     pub env: Env,
     pub options: Arc<Options>,
@@ -97,7 +99,7 @@ pub struct NodeHandles {
     rpc_handlers: OnceLock<Arc<RpcHandlers>>,
 }
 
-/// What a node has read from its disk and its configuration.
+/// The state that a node loads from its disk and configuration before its features are constructed.
 pub(super) struct Opened {
     pub env: Env,
     pub prepared: Arc<Prepared>,
@@ -112,8 +114,11 @@ pub(super) struct Opened {
     pub wal: Wal,
 }
 
-/// Declares a variable for each feature. It `uses` clones of earlier variables, `owns` variables
-/// that move into it, and has `defaults` for its other fields. Each field has its variable's name.
+/// Constructs each feature and binds it to a variable of type `Arc<Feature>`.
+///
+/// The fields listed under `uses` are cloned from variables with the same name, and the fields
+/// under `owns` are moved from such variables. The fields under `defaults` get their default
+/// values.
 macro_rules! features {
     ($($name:ident = $type:ident {
         $(uses: $($used:ident),+;)? $(owns: $($owned:ident),+;)? $(defaults: $($default:ident),+;)?
@@ -125,7 +130,8 @@ macro_rules! features {
 }
 
 impl NodeHandles {
-    /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
+    /// Constructs all features. Each feature refers only to features that were constructed before
+    /// it, so there are no reference cycles.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
         let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, wal, .. } = opened;
         let Opened { cluster_id, on_fatal, .. } = opened;
@@ -201,7 +207,8 @@ impl NodeHandles {
         handles
     }
 
-    /// The service for other nodes. Also lets the RPC client reach this node's own handlers.
+    /// Builds the service that handles RPCs from other nodes. Also registers the handlers with the
+    /// RPC client, so that it can call this node directly.
     pub(super) fn peer_service(&self) -> Arc<PeerService> {
         let rules = self.rules.clone();
         let topology = self.topology.clone();
@@ -232,7 +239,8 @@ impl NodeHandles {
         Arc::new(PeerService { replicas: self.replicas.clone(), handlers })
     }
 
-    /// The service for listeners, with the handlers of all features and those that `add` adds.
+    /// Builds the service that the client listeners use. It contains the API handlers of all
+    /// features, plus any handlers that `add` registers.
     pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> ClusterService {
         let mut handlers = Handlers::once_joined(self.topology.clone());
         reader::register(&self.reader, &mut handlers);

@@ -1,5 +1,6 @@
-//! Asks the other nodes of a group: what they know about this node's replica, whether the group is
-//! bootstrapped, and for a vote.
+//! Queries the other nodes of a group while a replica starts. The node asks what they know about
+//! its replica and whether the group has been bootstrapped. It then bootstraps the group or asks to
+//! join it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,42 +18,45 @@ use crate::membership::messages::{HelloRequestV1, JoinRequestV2, JoinResponseV2}
 use crate::runtime::identity::replica_id;
 use crate::start::Starter;
 
-/// Interval between two rounds of asking peers.
+/// Interval between two rounds of querying the peers.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
-/// Time limit for one question to a peer.
+/// Timeout for one request to a peer.
 const RPC_TIMEOUT: Duration = Duration::from_millis(800);
-/// Interval between two reminders to the leaders of moving groups.
+/// Interval at which this node repeats its join requests to the leaders of groups that are moving.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for the leader to add a replica.
+/// Timeout for the leader to add a replica.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between two checks of a partition whose only copy is lost.
+/// Interval between checks of a partition whose only replica is lost.
 const LOST_INTERVAL: Duration = Duration::from_secs(2);
-/// State of such a partition.
-const ONLY_COPY_LOST: &str = "had its only copy on this node, and that is gone: start the node on its former data";
-/// State of a group that may have got further copies since the topology that this node knows.
-const COPIES_UNKNOWN: &str = "has lost its data here, and waits for the control group to tell of other copies";
-/// Advice for a node that has lost its data and knows no member to ask.
-const HOW_TO_JOIN: &str = "set cluster.joined, and list the present members in [[peers]]";
+/// Status message for a partition whose only replica is lost.
+const ONLY_COPY_LOST: &str = "has lost its only replica, which was on this node; restart with the original data";
+/// Status message for a group whose local data is lost, if this node's topology may be too old to
+/// list the group's other replicas.
+const COPIES_UNKNOWN: &str = "has lost its local data and is waiting for the control group to list other replicas";
+/// Advice for a node that has lost its data and does not know any current member.
+const HOW_TO_JOIN: &str = "set cluster.joined, and list the current members in [[peers]]";
 
-/// Answers of peers about a group.
+/// The combined responses of the peers about one group.
 #[derive(Default)]
 pub(super) struct PeerSurvey {
     pub(super) answered: usize,
     pub(super) silent: Vec<NodeId>,
-    /// A silent peer that was reached, and gave an empty answer.
+    /// A peer that was reachable but declined the request with an empty response. It is also listed
+    /// in `silent`.
     pub(super) declined: Option<NodeId>,
     pub(super) bootstrap_ready: usize,
     pub(super) bootstrapped: bool,
     pub(super) replica: Option<u64>,
     pub(super) voter: Option<u64>,
     pub(super) acknowledged: u64,
-    /// True if the group's leader was among them, confirmed by a quorum.
+    /// Whether one of the responses came from the group's leader, with its leadership confirmed by
+    /// a quorum.
     pub(super) is_confirmed: bool,
 }
 
 impl Starter {
-    /// Collects the answers of the group's other nodes until `enough` is true, at most for
-    /// `timeout`.
+    /// Queries the group's other nodes repeatedly until `enough` returns `true`, `timeout` expires
+    /// or the group is abandoned. `enough` receives the survey and the number of peers.
     pub(super) async fn survey_peers(
         &self,
         group: GroupId,
@@ -79,33 +83,35 @@ impl Starter {
         }
     }
 
-    /// Describes the reason why a group is still waiting.
+    /// Returns a status message that explains what a starting group is waiting for.
     fn awaited(&self, group: GroupId, survey: &PeerSurvey) -> String {
         if let Some(node) = survey.declined.filter(|_| self.handles.membership.cluster_id.get().is_none()) {
             return format!(
-                "waits for a quorum of the cluster whose data node {node} has. If that data is left from a \
-                rehearsal, empty its data directory"
+                "is waiting for a quorum of an existing cluster, because node {node} has data from it. If that data \
+                 is left over from a test cluster, empty that node's data directory"
             );
         }
         let silent: Vec<String> = survey.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
-            [] if survey.bootstrapped => "waits for its leader".to_owned(),
-            [] if self.may_bootstrap_group(group) => "waits for all its nodes before it is bootstrapped".to_owned(),
+            [] if survey.bootstrapped => "is waiting for its leader".to_owned(),
+            [] if self.may_bootstrap_group(group) => "is waiting for all of its nodes to bootstrap".to_owned(),
             [] if self.handles.options.joins && !self.handles.topology.is_current() => COPIES_UNKNOWN.to_owned(),
             [] if self.handles.keyring.cluster_id.is_some() && self.is_only_copy(group) => {
                 self.only_copy_state().to_owned()
             }
             [] if self.handles.keyring.cluster_id.is_some() => {
-                format!("has lost its data, and must join its cluster again: {HOW_TO_JOIN}")
+                format!("has lost its data and must rejoin the cluster: {HOW_TO_JOIN}")
             }
             [] => format!(
-                "is not known to be bootstrapped, and cluster.bootstrap is not set here. If the cluster exists, {HOW_TO_JOIN}"
+                "is not known to be bootstrapped, and cluster.bootstrap is not set on this node. If the cluster \
+                 already exists, {HOW_TO_JOIN}"
             ),
-            silent => format!("waits for {}, which cannot be reached", silent.join(", ")),
+            silent => format!("is waiting for {}, which cannot be reached", silent.join(", ")),
         }
     }
 
-    /// Asks all peers. What one of them said `before` still holds if it is silent now.
+    /// Queries each peer once. The results are merged into `before`, so that a peer's earlier
+    /// response still counts if it does not respond this time.
     async fn survey_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
         let request = HelloRequestV1 { group, node: self.handles.options.node };
         let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &request, RPC_TIMEOUT));
@@ -129,14 +135,18 @@ impl Starter {
         survey
     }
 
-    /// True if this node may bootstrap groups. It may not if its keyring remembers a bootstrap: the
-    /// cluster exists, and this node has lost its data.
+    /// Returns `true` if this node may bootstrap groups. It may not if its keyring contains a
+    /// cluster id, because that means that the cluster already exists and this node has lost its
+    /// data.
     fn may_bootstrap(&self) -> bool {
         self.handles.options.bootstrap && self.handles.keyring.cluster_id.is_none()
     }
 
-    /// True if this node may bootstrap this group. An added partition has a history once it is
-    /// settled, and a node that has lost its data knows that only from a current topology.
+    /// Returns `true` if this node may bootstrap `group`.
+    ///
+    /// A partition that was added later must not be bootstrapped again once its placement is
+    /// settled. A node that has lost its data needs a current topology to know whether that is the
+    /// case.
     fn may_bootstrap_group(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
         let is_current = topology.is_current();
@@ -147,20 +157,25 @@ impl Starter {
         }
     }
 
-    /// True if this node alone keeps a settled partition.
+    /// Returns `true` if `group` is a partition that is not moving and has its only replica on this
+    /// node.
     fn is_only_copy(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
         group.is_partition() && topology.is_stable_on_node(group) && topology.holders(group).len() == 1
     }
 
-    /// Describes a lost partition that only this node keeps, as far as it knows.
+    /// Returns the status message for a lost partition that, according to this node's topology, has
+    /// no other replica.
     fn only_copy_state(&self) -> &'static str {
         if self.handles.topology.is_current() { ONLY_COPY_LOST } else { COPIES_UNKNOWN }
     }
 
-    /// True if a partition that only this node keeps has run before, by the word of the control
-    /// group's nodes. After the loss of its disk, a node that is set up again from the files of
-    /// `init` has nobody else to tell it. An empty partition would forget holds and fork its log.
+    /// Returns `true` if the control group's nodes report that a partition whose only replica is on
+    /// this node has run before.
+    ///
+    /// A node that lost its disk and was set up again from the files of `nethical init` has no
+    /// other way to find this out. Bootstrapping the partition again would discard its holds and
+    /// fork its audit log.
     async fn has_lost_only_copy(&self, group: GroupId) -> bool {
         while self.is_only_copy(group) && !self.handles.topology.was_added(group) {
             let mut others = self.handles.topology.holders(GroupId::CONTROL);
@@ -174,12 +189,13 @@ impl Starter {
         false
     }
 
-    /// Like [`Self::survey_peers`] without a time limit, for a caller that acts on the answer that
-    /// a group was never bootstrapped. Does not return while the group's only copy is lost.
+    /// Like [`Self::survey_peers`] without a timeout, but safe for callers that rely on the result
+    /// that a group was never bootstrapped. Does not return while the group's only replica is lost.
     ///
-    /// A node with an empty disk begins with the topology of the bootstrap. If it alone had the
-    /// group then, it has no peer to ask, although the group may have several voters by now. Its
-    /// keyring may have been lost too, so only the order to bootstrap says that the group is new.
+    /// A node with an empty disk starts with the initial topology. If it had the group's only
+    /// replica in that topology, it has no peer to ask, although the group may have several voters
+    /// by now. Its keyring may have been lost too, so only the `cluster.bootstrap` setting can
+    /// establish that the group is new.
     pub(super) async fn survey_history(
         &self,
         group: GroupId,
@@ -202,13 +218,13 @@ impl Starter {
         }
     }
 
-    /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
-    /// replica asks to be added to an existing group. `state` is the snapshot with which a restored
-    /// group begins.
+    /// Bootstraps the group once all of its initial nodes are ready, or joins it if it already
+    /// exists. `state` is the initial snapshot of a group that is restored from a backup.
     pub(super) async fn bootstrap_or_join(&self, group: &Group, state: Option<Vec<u8>>) -> Result<(), Fault> {
         let id = group.id();
         self.handles.replicas.mark_bootstrap_ready(id);
-        // After a crash, a replica may know a membership in which it has no vote.
+        // Having a membership is not enough: after a crash, a replica may have a membership in
+        // which it is not a voter.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
@@ -226,8 +242,9 @@ impl Starter {
         }
         if !survey.bootstrapped {
             if placed.first() != Some(&self.handles.options.node) {
-                // Whoever bootstraps first wins the first election. That should be the preferred
-                // leader, or agents would be decided far from home until leadership has moved.
+                // The node that bootstraps first wins the first election, so give the preferred
+                // leader a head start. Otherwise, decisions might be made far from the home's
+                // region until leadership is transferred.
                 let mut leadership = group.leadership();
                 let head_start_ms = self.handles.options.timing.election_min_ms / 2;
                 let elected = leadership.wait_for(|now| now.leader.is_some()).map(drop);
@@ -235,15 +252,16 @@ impl Starter {
             }
             return group.bootstrap(members).await;
         }
-        // Peers answer from their own state, which may already have dropped this replica again.
+        // Check the local membership instead of relying on the peers' responses, because the peers
+        // may already have removed this replica again.
         while !group.progress().voting.contains_key(&group.replica().0) {
             if !group.is_running() {
-                return Err(Fault(format!("the core of partition {id} has stopped")));
+                return Err(Fault(format!("the Raft core of partition {id} has stopped")));
             }
             if !self.handles.topology.placed(id).contains(&self.handles.options.node) {
                 return Ok(());
             }
-            let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
+            let wait = if self.is_ready_to_vote(group) { "is waiting for promotion" } else { "is fetching its data" };
             self.handles.replicas.starting.lock().insert(id, wait.to_owned());
             self.request_join(group).await;
             self.handles.env.clock.sleep(SURVEY_INTERVAL * 5).await;
@@ -251,9 +269,12 @@ impl Starter {
         Ok(())
     }
 
-    /// Tells the leaders of moving groups again which replicas are here, until the node stops. A
-    /// new leader does not know what the last one heard, and a replica that was removed and is
-    /// wanted again does not notice by itself that it has no vote.
+    /// Periodically repeats the join request for each local replica whose group is moving. Runs
+    /// until the node stops.
+    ///
+    /// This is needed because a new leader does not have the readiness reports that its predecessor
+    /// received. Also, a replica that was removed and then placed on this node again does not
+    /// notice that it is no longer a voter.
     pub(super) async fn reannounce_replicas(self: Arc<Self>) {
         let own = self.handles.options.node;
         loop {
@@ -271,7 +292,8 @@ impl Starter {
     async fn request_join(&self, group: &Group) {
         let id = group.id();
         let own = self.handles.options.node;
-        // The position is read first: it must not include a snapshot that the report does not.
+        // Read the applied position before checking readiness. Otherwise, the position could
+        // include a snapshot that the readiness check did not cover.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
         let request = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
@@ -281,15 +303,15 @@ impl Starter {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
                 }
-                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "not taken in yet"),
+                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "join failed; retrying"),
                 _ => {}
             }
         }
     }
 
-    /// True if this replica has all that a voter needs: the audit log and the key-encryption key.
-    /// One that replaces a lost replica of this node votes at once, because its group lacks that
-    /// vote.
+    /// Returns `true` if this replica has everything that a voter needs: the audit log and the
+    /// key-encryption key. A replica that replaces a lost voter on this node is ready immediately,
+    /// because its group is missing that vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
         replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
             || self.handles.membership.lacks(group.id()).is_none()
@@ -297,8 +319,11 @@ impl Starter {
     }
 }
 
-/// True if a replica's node has a vote in the group. A membership from before the replica was added
-/// does not count: the node may have lost that vote long ago, when the group moved away from it.
+/// Returns `true` if the replica's node already has a voter in the group, which `replica` would
+/// replace.
+///
+/// A membership from before `replica` was added is ignored, because the node may have lost that
+/// vote long ago, when the group moved away from it.
 fn replaces_voter(progress: &Progress, replica: u64, own: NodeId) -> bool {
     progress.replicas.contains_key(&replica) && progress.voting.values().any(|node| *node == own)
 }
@@ -308,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_from_before_a_group_moved_away_is_not_replaced() {
+    fn a_voter_in_an_outdated_membership_does_not_count_as_replaced() {
         let own = NodeId(3);
         let voting = BTreeMap::from([(11, NodeId(1)), (21, NodeId(2)), (31, own)]);
         let mut progress = Progress { replicas: voting.clone(), voting, ..Progress::default() };

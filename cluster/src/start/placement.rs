@@ -1,8 +1,10 @@
-//! Starts and ends this node's replicas as the topology changes.
+//! Starts and deletes this node's replicas as the topology changes.
 //!
-//! A group that is wanted here gets a replica, which joins like one that was lost. A group that has
-//! settled on other nodes is deleted here, and this is reported: until then, erasures still ask
-//! this node for its keys. A partition that was dropped before it opened is deleted too.
+//! When a group is placed on this node, a replica is started, which joins the group in the same way
+//! as the replacement for a lost replica. When a group has finished moving to other nodes, its
+//! local data is deleted and the deletion is reported to the control group. Until that report,
+//! erasures still ask this node about its keys. A partition that was abandoned before it opened is
+//! deleted too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +24,14 @@ use crate::runtime::topology;
 use crate::start::callers::callers;
 use crate::start::{Starter, no_barrier};
 
-/// Seconds for which a starting node tries one kind of addresses.
+/// Seconds after which a starting node switches between the configured and the saved peer
+/// addresses.
 const ADDRESS_SWITCH_S: u64 = 4;
-/// Interval after which unfinished steps are tried again.
+/// Interval between retries of unfinished steps.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Describes the difference if a node is configured for another region or zone than it joined in.
+/// Returns an error message if this node's configured region or zone differs from the one in which
+/// it joined the cluster.
 fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
     let configured = options.own()?;
     let known = topology.member(options.node)?;
@@ -35,18 +39,20 @@ fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
     (known != *configured).then(|| {
         let configured = configured.place();
         let known = known.place();
-        format!("this node is in {configured} by its configuration, but joined in {known}: invite a new node there")
+        format!("this node is configured for {configured}, but joined in {known}; invite a new node there instead")
     })
 }
 
 impl Starter {
-    /// Starts replicas of all groups that this node should have and does not have yet.
+    /// Starts a replica for every group that should run on this node and is not running or starting
+    /// yet.
     pub(super) fn start_placed(self: &Arc<Self>) {
         let own = self.handles.options.node;
         let topology = self.handles.topology.now();
         for placement in &topology.groups {
             let group = placement.group;
-            // A former node only goes on with what it has. If it has deleted that, it has no vote.
+            // If the group is moving away from this node, start its replica only if the data still
+            // exists. A node that has deleted the data is no longer a voter.
             let has_data = self.recovered.lock().contains_key(&group);
             let is_here = placement.wanted.contains(&own) || (placement.runs_on(own) && has_data);
             if !is_here
@@ -60,8 +66,8 @@ impl Starter {
         }
     }
 
-    /// Follows the topology until the node stops: keeps a copy on disk, tells the transport who is
-    /// a member, and starts and ends replicas.
+    /// Reacts to topology changes until the node stops. It saves the topology to disk, updates the
+    /// transport's member list, and starts and deletes replicas.
     pub(super) async fn follow_topology(self: Arc<Self>) {
         let mut changes = self.handles.topology.subscribe();
         let mut saved = changes.borrow().epoch;
@@ -70,13 +76,13 @@ impl Starter {
             if now.epoch != saved {
                 match topology::save(&self.handles.env.disk, &now).await {
                     Ok(()) => saved = now.epoch,
-                    Err(error) => tracing::warn!(%error, "the topology is not kept on disk yet"),
+                    Err(error) => tracing::warn!(%error, "failed to save the topology; retrying"),
                 }
             }
             let env = &self.handles.env;
             let is_current = self.handles.topology.is_current();
-            // All addresses may have changed while this node was down. Tries those in its
-            // configuration in turn with those that it knew.
+            // All peer addresses may have changed while this node was down. Until the topology is
+            // current, alternate between the configured and the saved addresses.
             let turn = env.clock.now().as_secs() / ADDRESS_SWITCH_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
             let configured = if configured { &self.handles.options.addresses[..] } else { &[] };
@@ -90,7 +96,8 @@ impl Starter {
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
             let changed = changes.changed();
-            // The sender lives as long as the node, so only a change or the time ends the wait.
+            // The sender lives as long as the node, so the wait ends only on a topology change or a
+            // timeout.
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
@@ -99,23 +106,24 @@ impl Starter {
         }
     }
 
-    /// Ends this node, because it is not a member any more.
+    /// Destroys the signing seeds and shuts down this node, because it is no longer a member of the
+    /// cluster.
     async fn end_membership(&self) {
         if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
-            tracing::error!(%error, "signing seeds are still on this node's disk: destroy it");
+            tracing::error!(%error, "failed to delete the signing seeds; destroy this node's disk");
         }
         let has_data = !self.recovered.lock().is_empty() || !self.handles.replicas.replicas().is_empty();
         let refusal = if has_data { Refusal::Removed } else { Refusal::Left };
         self.handles.membership.refusal.send_replace(Some(refusal));
     }
 
-    /// Deletes the groups that have settled on other nodes or were dropped. Returns false if one
-    /// must be tried again.
+    /// Deletes the local data of groups that have finished moving to other nodes or were abandoned.
+    /// Returns `false` if any deletion must be retried.
     async fn leave_settled(&self, topology: &Topology) -> bool {
         let own = self.handles.options.node;
         let mut is_done = true;
         let is_early = probe::planted("moved-away-too-early");
-        // A replica that began on an old topology may belong nowhere.
+        // A replica that was started from an outdated topology may not belong on this node at all.
         let is_stray = |one: &Placement| {
             let is_holder = one.holders().any(|holder| holder == own);
             !is_holder && self.handles.topology.is_current() && self.handles.replicas.replica(one.group).is_some()
@@ -124,7 +132,8 @@ impl Starter {
         let gone: Vec<GroupId> =
             topology.groups.iter().filter(moved).map(|placement| placement.group).chain(self.dropped()).collect();
         for group in gone {
-            // A replica that is just starting would run on without its data. Its start ends soon.
+            // A replica that is still starting would keep running after its data was deleted. It
+            // finishes starting soon, so retry later.
             if self.handles.replicas.starting.lock().contains_key(&group) {
                 is_done = false;
                 continue;
@@ -132,14 +141,15 @@ impl Starter {
             let left = self.leave(group).await;
             self.handles.replicas.ending.lock().remove(&group);
             if let Err(fault) = left {
-                tracing::warn!(partition = %group, %fault, "a partition that has moved away is deleted later");
+                tracing::warn!(partition = %group, %fault, "failed to delete a partition that moved away; retrying");
                 is_done = false;
             }
         }
         is_done
     }
 
-    /// The dropped partitions of which this node has something, or is starting a replica.
+    /// Returns the abandoned partitions for which this node has data or a running or starting
+    /// replica.
     fn dropped(&self) -> BTreeSet<GroupId> {
         let replicas = &self.handles.replicas;
         let mut here: BTreeSet<GroupId> = self.recovered.lock().keys().copied().collect();
@@ -149,11 +159,12 @@ impl Starter {
         here
     }
 
-    /// Ends this node's replica of a group, deletes all its data and keys, and reports it.
+    /// Stops this node's replica of a group, deletes all of its data and keys, and reports the
+    /// deletion to the control group.
     async fn leave(&self, group: GroupId) -> std::io::Result<()> {
         let log = self.handles.topology.now().log(group);
-        tracing::info!(partition = %group, "the partition is not wanted here any more: its data is deleted");
-        // Nobody may start the replica again meanwhile.
+        tracing::info!(partition = %group, "the partition is no longer assigned to this node; deleting its data");
+        // Prevent the replica from being restarted during the deletion.
         self.handles.replicas.starting.lock().remove(&group);
         self.handles.replicas.ending.lock().insert(group);
         self.handles.replicas.end_replica(group).await;
@@ -161,7 +172,8 @@ impl Starter {
         self.handles.replicas.drop_replica(group);
         self.handles.replicas.backup.remove_backup_check(group);
         let mut identity = self.identity.lock().await;
-        // If the group returns, it begins a new incarnation here, also after a crash halfway.
+        // Mark the incarnation as lost first. If the group moves back to this node, it then starts
+        // a new incarnation, even after a crash during the deletion.
         identity.lose(group);
         identity.save(&self.handles.env.disk).await?;
         drop(identity);
@@ -176,7 +188,7 @@ impl Starter {
         }
         self.handles.reader.texts.remove_log(log).await?;
         self.handles.keys.ring_keys.forget(group).await?;
-        // An earlier attempt may have removed files, and failed to sync that.
+        // An earlier attempt may have removed files and then failed to sync the directories.
         super::sync_directories(&self.handles.env).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
         if self.handles.topology.was_dropped(group) {

@@ -1,10 +1,11 @@
-//! Alarms about coordinated behaviour of many agents, collected from all nodes. The segment writers
-//! supply the data, so no request waits for it.
+//! Collects alarms about coordinated agent behaviour from all nodes. The audit segment writers feed
+//! the correlation in the background, so it never delays a request.
 //!
-//! Each node correlates the leaves of its groups and remembers a bounded number of alarms. A query
-//! asks every node and merges alarms about the same event. Alarms are advisory and never change a
-//! verdict. A node misses events from before its start or while it catches up from a snapshot; this
-//! only means fewer alarms.
+//! Each node correlates the audit leaves of its own partitions and stores a limited number of
+//! alarms. A query contacts every node and merges the alarms that describe the same incident.
+//! Alarms are advisory and never change a verdict. A node misses the activity from before it
+//! started, and any activity that it skips by catching up from a snapshot. The only consequence is
+//! that fewer alarms are raised.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,11 +23,11 @@ use crate::agents::listing::{self, ANSWER_MAX};
 use crate::runtime::message::message;
 use crate::stats::Stats;
 
-/// Time limit for a node's answer.
+/// Timeout for each node's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 message! {
-    /// Asks for a node's alarms.
+    /// Requests a node's alarms.
     struct AlarmsRequestV1 {}
 
     /// All alarms of a node.
@@ -37,7 +38,8 @@ message! {
 }
 
 impl AlarmsRequestV1 {
-    /// Answers with all alarms. Their counts are global, but their agents stay within their homes.
+    /// Returns all of this node's alarms. The counts are sent to any node, but the sample of agents
+    /// is omitted if data residency forbids sending it to the requesting node.
     pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> AlarmsResponseV1 {
         let mut alarms = stats.segment_writer.correlation.lock().alarms();
         let view = stats.rules.view();
@@ -52,10 +54,10 @@ impl AlarmsRequestV1 {
     }
 }
 
-/// Alarms of all nodes, for one tenant or all.
+/// Lists the alarms from all nodes, for one tenant or for all tenants.
 pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Problem> {
     let only = stats.rules.tenant_filter(query.tenant.as_deref())?;
-    // A node within the tenant's home can show the agents as well.
+    // Prefer a node within the tenant's home, because it can also list the agents.
     stats.replicas.reach(query.tenant.as_deref(), None)?;
     let (answers, missing_nodes) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let view = stats.rules.view();
@@ -66,13 +68,14 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let reported = reported.map(|(node, alarm)| alarm_view(tenant_name(alarm.tenant), node, alarm)).collect();
     let mut alarms = merged(reported);
     for alarm in alarms.iter_mut().filter(|alarm| alarm.sample.is_empty()) {
-        alarm.explanation.push_str("; only nodes within the residency of their home show them");
+        alarm.explanation.push_str("; to see the agents, query a node within their home's data residency regions");
     }
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, missing_nodes })
 }
 
-/// Replaces keyed ids by names, as far as the directory knows them. Newest alarms come first.
+/// Replaces the agents' keyed ids with their names, where the agent directory has them. The number
+/// of lookups is limited, and the newest alarms have priority.
 async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
     let id = |text: &String| <[u8; 16]>::from_hex(text).ok().map(KeyedId);
     let ids: Vec<KeyedId> = alarms.iter().rev().flat_map(|alarm| &alarm.sample).filter_map(id).collect();
@@ -105,25 +108,29 @@ fn alarm_view(tenant: String, node: u64, alarm: Alarm) -> AlarmView {
 fn explain(alarm: &Alarm) -> String {
     let Alarm { agents, usual, needed, .. } = alarm;
     let what = match alarm.pattern {
-        Pattern::SybilProbing => "agents that are new tried the same deed",
+        Pattern::SybilProbing => "new agents attempted the same action",
         Pattern::HookBypassed => {
-            return "a coding agent's hook was removed, or a tool ran without asking; run `nethical doctor` there"
+            return "a coding agent's hook was removed, or a tool ran without authorization; \
+                    run `nethical doctor` on the agent's host"
                 .into();
         }
         Pattern::Tampering => {
-            return "an agent tried to reach Nethical's commands, data, keys or hooks; `nethical audit query --rule built-in-protect-nethical` shows how".into();
+            return "an agent tried to access Nethical's commands, data, keys or hooks; \
+                    run `nethical audit query --rule built-in-protect-nethical` for details"
+                .into();
         }
-        Pattern::CoordinatedAttack => "agents violated at once",
-        Pattern::DistributedReconnaissance => "agents were each refused at several resources that are new to them",
-        Pattern::LockstepAgents => "agents did exactly the same, again and again",
+        Pattern::CoordinatedAttack => "agents had violations at the same time",
+        Pattern::DistributedReconnaissance => "agents were each denied access to several unfamiliar resources",
+        Pattern::LockstepAgents => "agents repeatedly performed identical actions",
         Pattern::PayloadEntropyShift => {
-            "agents sent payloads of another entropy than each of them usually does with the same tool"
+            "agents sent payloads whose entropy differs from their own baseline for the same tool"
         }
     };
-    format!("{agents} {what}; {usual} are usual, {needed} were needed")
+    format!("{agents} {what} (baseline {usual}, alarm threshold {needed})")
 }
 
-/// Merges alarms that several nodes raised within one window. Keeps the newest ones, oldest first.
+/// Merges the alarms that different nodes raised within the same window. Returns the newest
+/// `ALARMS_MAX` alarms, oldest first.
 fn merged(mut reported: Vec<AlarmView>) -> Vec<AlarmView> {
     reported.sort_by(|left, right| (left.first_ns, &left.nodes).cmp(&(right.first_ns, &right.nodes)));
     let mut alarms: Vec<AlarmView> = Vec::new();
@@ -142,7 +149,8 @@ fn merged(mut reported: Vec<AlarmView>) -> Vec<AlarmView> {
     alarms.split_off(alarms.len().saturating_sub(ALARMS_MAX))
 }
 
-/// True if two alarms are about the same event. Alarms of one node are already distinct.
+/// Returns `true` if two alarms describe the same incident. Alarms from the same node are always
+/// distinct incidents.
 fn is_same(before: &AlarmView, alarm: &AlarmView) -> bool {
     let until = before.last_ns.saturating_add(u64::from(before.window_s) * 1_000_000_000);
     alarm.first_ns <= until && alarm.nodes.iter().all(|node| !before.nodes.contains(node))
@@ -185,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn what_several_nodes_noticed_is_told_once() {
+    fn an_incident_detected_by_several_nodes_is_reported_once() {
         let reported = vec![alarm(2, 1_000, 9), alarm(1, 1_003, 12), alarm(3, 999, 7), alarm(1, 5_000, 6)];
         let alarms = merged(reported);
         let short: Vec<_> =
             alarms.iter().map(|alarm| (alarm.agents, alarm.nodes.clone(), alarm.sample.len())).collect();
         assert_eq!(short, [(12, vec![3, 2, 1], 3), (6, vec![1], 1)]);
         assert_eq!((alarms[0].tenant.as_str(), alarms[0].pattern.as_str()), ("airline", "coordinated-attack"));
-        assert_eq!(alarms[1].explanation, "6 agents violated at once; 1 are usual, 6 were needed");
+        assert_eq!(alarms[1].explanation, "6 agents had violations at the same time (baseline 1, alarm threshold 6)");
     }
 }

@@ -1,33 +1,33 @@
-//! Messages about refused calls.
+//! RPC messages for listing refused calls.
 
 use nethical_protocol::api::RefusedCall;
 
 use crate::runtime::message::message;
 
 message! {
-    /// Asks for the calls that a node has refused.
+    /// Requests the calls that a node has refused.
     struct RefusalsRequestV1 {
-        /// Returns only those of this tenant.
+        /// If set, only this tenant's calls are returned.
         pub tenant: Option<String>,
-        /// Maximum number.
+        /// Maximum number of entries to return.
         pub count: u64,
     }
 
-    /// Refused calls of a node, the newest first.
+    /// The calls that a node has refused, newest first.
     struct RefusalsResponseV1 {
-        /// The calls.
+        /// One entry for each group of similar calls.
         pub refusals: Vec<RefusalV1>,
     }
 
-    /// Refused calls of one kind.
+    /// A group of similar refused calls.
     struct RefusalV1 {
-        /// The last call.
+        /// The most recent call in the group.
         pub call: RefusedCall,
         /// Number of calls.
         pub count: u64,
-        /// Time of the first call, nanoseconds since 1970.
+        /// Time of the first call, in nanoseconds since the Unix epoch.
         pub first_ns: u64,
-        /// Time of the last call, nanoseconds since 1970.
+        /// Time of the last call, in nanoseconds since the Unix epoch.
         pub last_ns: u64,
     }
 }

@@ -1,14 +1,16 @@
-//! Answers `POST /v1/stats`: decision counts with ε-differential privacy (the Laplace mechanism).
+//! Handles `POST /v1/stats`, which exports decision counts with ε-differential privacy, using the
+//! Laplace mechanism.
 //!
-//! The steps have a fixed order:
+//! The steps run in a fixed order:
 //!
-//! 1. **Count.** Each partition reads its hourly sums and bounds every agent's contribution. The
-//!    set of groups comes from the request, never from the data.
-//! 2. **Charge.** The export is decided as an action of a reserved agent, with ε as its cost.
+//! 1. **Count.** Each partition reads its hourly aggregates and caps every agent's contribution.
+//!    The set of groups comes from the request, never from the data.
+//! 2. **Charge.** The export is submitted as an action of a reserved agent, with ε as its cost.
 //!    Policies, holds, limits and approvals therefore apply, and the audit trail records it.
-//! 3. **Add noise**, derived from the tenant's key and the audit record of the charge.
+//! 3. **Add noise.** The noise is derived from the tenant's key and the audit record of the charge.
 //!
-//! Exact counts never leave this module. `docs/concepts/differential-privacy.md` states the guarantee.
+//! Exact counts never leave this module. `docs/concepts/differential-privacy.md` states the
+//! guarantee.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,16 +45,16 @@ use noise::Scale;
 pub mod bound;
 mod noise;
 
-/// Time limit for counting in all partitions.
+/// Timeout for collecting the counts from all partitions.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time limit for the decision on the export.
+/// Timeout for the decision that authorizes the export.
 const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counts decisions, charges the privacy budget and returns the counts with noise.
 ///
 /// # Errors
-/// `malformed-request`, `no-privacy-budget` or `export-denied`. After `outcome-unknown` the budget
-/// may have been charged. No error contains a count.
+/// Returns `malformed-request`, `no-privacy-budget` or `export-denied`. If the error is
+/// `outcome-unknown`, the budget may have been charged. No error contains a count.
 pub async fn answer(
     stats: Arc<Stats>,
     decider: Decider,
@@ -126,8 +128,9 @@ fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
 
 /// Checks that the counts before `end_hour` can no longer change.
 ///
-/// A repeated request is free and draws the same noise. If its counts could change, the difference
-/// between two responses, or the resulting `request-conflict`, would reveal new decisions exactly.
+/// A repeated request is not charged again and gets the same noise. If the counts could change, the
+/// difference between two responses, or the resulting `request-conflict`, would reveal the new
+/// decisions exactly.
 fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
     if end_hour > final_hour {
@@ -140,7 +143,7 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
 /// The rows of a response. They depend only on the request.
 #[derive(Debug)]
 struct Groups {
-    /// The key of each row in the hourly sums.
+    /// The key of each row in the hourly aggregates.
     keys: Vec<GroupKey>,
     /// The label of each key, followed by [`OTHER_GROUP`] if the keys do not cover every decision.
     labels: Vec<String>,
@@ -151,7 +154,7 @@ impl Groups {
         let total = GroupKey { tenant: tenant.id.0, ..GroupKey::default() };
         let keys: Vec<GroupKey> = match by {
             [] | [StatsBy::Verdict] if !names.is_empty() => {
-                return Err(malformed("groups can be named only when counting by tool, model, rule or region"));
+                return Err(malformed("groups can be specified only when counting by tool, model, rule or region"));
             }
             [] => return Ok(Self { keys: vec![total], labels: vec!["total".to_owned()] }),
             [StatsBy::Verdict] => {
@@ -169,20 +172,21 @@ impl Groups {
                 let grounds = names.iter().map(|name| VerdictCause::Rule(nethical_policy::rule_hash(name)));
                 grounds.map(|ground| GroupKey { ground: Some(ground), ..total }).collect()
             }
-            _ => return Err(malformed("with differential privacy, by is one of verdict, tool, model, rule or region")),
+            _ => return Err(malformed("with differential privacy, by must be verdict, tool, model, rule or region")),
         };
         if keys.is_empty() {
-            return Err(malformed("name the groups to count: a list of those that occur would not be private"));
+            return Err(malformed("name the groups to count; deriving them from the data would leak information"));
         }
         if keys.iter().sorted().dedup().count() < keys.len() {
-            return Err(malformed("a group is named twice"));
+            return Err(malformed("the list of groups contains a duplicate"));
         }
         let labels = names.iter().cloned().chain([OTHER_GROUP.to_owned()]).collect();
         Ok(Self { keys, labels })
     }
 }
 
-/// True if the limit counts the ε of all the tenant's exports in one counter.
+/// Returns `true` if the limit is a valid privacy budget, which means that it is enforced and
+/// counts the ε of all the tenant's exports in one counter.
 fn is_budget(limit: &LimitSpec) -> bool {
     let only = |named: &str, own: &str| named.is_empty() || named == own;
     limit.unit == EPSILON_UNIT
@@ -192,8 +196,8 @@ fn is_budget(limit: &LimitSpec) -> bool {
         && limit.tools_named().all(|tool| tool == EXPORT_ACTION)
         && limit.except.is_empty()
         && limit.cohort.is_empty()
-        // An export belongs to the region of the leader. With the region in its key, the limit
-        // would give each region its own budget.
+        // An export is attributed to the leader's region, so a limit keyed by region would give
+        // each region its own budget.
         && !limit.key.contains(&KeyPart::Region)
 }
 
@@ -202,8 +206,8 @@ fn no_budget(tenant: &str) -> Problem {
     Problem::new(Code::NoPrivacyBudget, detail)
 }
 
-/// Adds up the bounded counts of the tenant's partitions: one for each key, and a last one for all
-/// other decisions. Fails unless every partition responds.
+/// Sums the capped counts from the tenant's partitions. The result has one count per key, followed
+/// by a count of all other decisions. Fails unless every partition responds.
 async fn count(
     stats: &Stats,
     tenant: &Tenant,
@@ -228,11 +232,12 @@ async fn count(
     Ok(sums)
 }
 
-/// Describes the export as an action. Its request id is empty unless the client chose one.
+/// Builds the action that represents the export. Its request id is empty unless the client supplied
+/// one.
 ///
-/// A request that can be repeated also carries a keyed digest of the counts. If the counts differ
-/// on a repeat, for example after a restore, the result is `request-conflict` instead of different
-/// counts with the same noise.
+/// A request with an id can be repeated, so its action also contains a keyed digest of the counts.
+/// If the counts have changed when it is repeated, for example after a restore, the client gets
+/// `request-conflict` instead of different counts with the same noise.
 fn action_of(tenant: &Tenant, asked: &StatsQuery, hours: (u64, u64), request: &NoiseRequest, counts: &[u64]) -> Action {
     let mut args = serde_json::json!({
         "by": asked.by,

@@ -1,6 +1,6 @@
-//! Calls that this node's listeners refused: the newest kinds for each tenant, with counts. They
-//! leave no record in the log, so this is where an investigator finds them. Starts over with the
-//! process.
+//! Counts the calls that this node's listeners refused. Similar calls are grouped, and the most
+//! recent groups are kept for each tenant. Refused calls leave no audit record, so this is where an
+//! investigator can find them. The counts reset when the process restarts.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,15 @@ use nethical_protocol::size::page_len;
 
 use crate::stats::messages::RefusalV1;
 
-/// Refused calls by tenant. Calls without a known tenant are together under the empty name.
+/// Refused calls, keyed by tenant. Calls without a known tenant are stored together under the empty
+/// name.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<String, Vec<RefusalV1>>>);
 
 impl Refusals {
-    /// Counts a refused call at a wall-clock time. `is_known` says if its tenant exists: unknown
-    /// names must not push known tenants out.
+    /// Counts a call that was refused at the wall-clock time `now_ns`. `is_known` specifies whether
+    /// the call's tenant exists. Unknown tenants share one entry, so that they cannot evict known
+    /// tenants.
     pub fn note(&self, now_ns: u64, call: &RefusedCall, is_known: bool) {
         let place = if is_known { call.tenant.as_str() } else { "" };
         let mut tenants = self.0.lock();
@@ -35,7 +37,8 @@ impl Refusals {
         held.push(RefusalV1 { call: call.clone(), count, first_ns, last_ns: now_ns });
     }
 
-    /// The newest refused calls of one tenant or of all, the newest first.
+    /// Returns up to `count` groups of refused calls for one tenant or for all tenants, newest
+    /// first.
     pub fn newest(&self, tenant: Option<&str>, count: usize) -> Vec<RefusalV1> {
         let tenants = self.0.lock();
         let fits = |held: &&RefusalV1| tenant.is_none_or(|tenant| held.call.tenant == tenant);
@@ -47,7 +50,7 @@ impl Refusals {
     }
 }
 
-/// Forgets the tenant whose last refused call is the oldest, if all places are taken.
+/// If the map is full, evicts the tenant whose most recent refused call is the oldest.
 fn make_space(tenants: &mut BTreeMap<String, Vec<RefusalV1>>) {
     if tenants.len() < REFUSALS_TENANTS_MAX {
         return;
@@ -68,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn like_calls_are_counted_and_a_flood_pushes_out_its_own_tenants_alone() {
+    fn similar_calls_are_grouped_and_a_noisy_tenant_evicts_only_its_own_entries() {
         let refusals = Refusals::default();
         for (at, id) in (1..).zip(["r1", "r2", "r3"]) {
             refusals.note(at, &call("bank", "a", id), true);

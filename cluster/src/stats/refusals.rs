@@ -12,13 +12,14 @@ use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 use crate::stats::Stats;
 use crate::stats::messages::{RefusalV1, RefusalsRequestV1, RefusalsResponseV1};
 
-/// Time limit for a node.
+/// Timeout for each node's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Default number of refused calls.
+/// Number of entries to return if the query sets no limit.
 const COUNT_DEFAULT: usize = 50;
 
 impl RefusalsRequestV1 {
-    /// Answers with the newest refused calls. Who has made them stays within the tenant's homes.
+    /// Returns this node's newest refused calls. Details that identify the caller are withheld if
+    /// data residency forbids sending them to the requesting node.
     pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> RefusalsResponseV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
         let mut refusals = stats.refusals.newest(self.tenant.as_deref(), count);
@@ -33,7 +34,8 @@ impl RefusalsRequestV1 {
     }
 }
 
-/// Replaces what a refused call says about an agent or its machine, for a node outside its home.
+/// Redacts the agent name, client address and request id of a refused call, so that a node outside
+/// the agent's home may receive it.
 pub(super) fn withhold(call: &mut RefusedCall) {
     for text in [&mut call.agent, &mut call.address, &mut call.request_id] {
         if !text.is_empty() {
@@ -42,11 +44,11 @@ pub(super) fn withhold(call: &mut RefusedCall) {
     }
 }
 
-/// Refused calls of all nodes that answer, the newest first.
+/// Lists the refused calls from all nodes that respond, newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
     if let Some(tenant) = query.tenant.as_deref().and_then(|name| stats.rules.tenant(name).ok()) {
-        // A node within the tenant's home can show who has made the calls.
+        // Redirect to a node within the tenant's home, which is allowed to show who made the calls.
         stats.replicas.residency().reach_or_redirect(Some(&tenant.spec), None)?;
     }
     let request = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };

@@ -1,9 +1,9 @@
-//! Accuracy of risk scorers compared with the rules' verdicts. Each node counts after a decision is
-//! applied; a query adds up the counts.
+//! Reports the accuracy of the risk scorers, measured against the rule-based verdicts. Each node
+//! updates its counts after a decision is applied, and a query sums the counts of all nodes.
 //!
-//! These counts influence no command, answer, leaf or state. They restart with the process. The
-//! heuristic scorer sees neither the policy verdict nor the action's own effect on the history,
-//! because that would reveal the result it must predict.
+//! These counts never affect a command, response, audit leaf or replicated state. They reset when
+//! the process restarts. The heuristic scorer sees neither the policy verdict nor the action's own
+//! effect on the agent's history, because either would reveal the outcome that it has to predict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::decide::observers::scores::SCORERS;
 use crate::runtime::message::message;
 use crate::stats::Stats;
 
-/// Time limit for a peer.
+/// Timeout for each node's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 message! {
-    /// Asks a node for its counts.
+    /// Requests a node's scorer accuracy counts.
     struct ScoresRequestV1 {
-        /// Tenant to report. `None` reports all together.
+        /// The tenant to report on, or `None` for the total over all tenants.
         pub tenant: Option<KeyedId>,
     }
 
-    /// Counts of a node.
+    /// A node's scorer accuracy counts.
     struct ScoresResponseV1 {
-        /// One per scorer, in the order of [`SCORERS`].
+        /// One tally per scorer, in the order of [`SCORERS`].
         pub tallies: Vec<Tally>,
     }
 }
@@ -40,10 +40,10 @@ impl ScoresRequestV1 {
     }
 }
 
-/// Counts of all nodes, for one tenant or all.
+/// Reports scorer accuracy across all nodes, for one tenant or for all tenants.
 ///
 /// # Errors
-/// `unknown-tenant` if the cluster does not know the named tenant.
+/// Returns `unknown-tenant` if the requested tenant does not exist.
 pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
     let tenant = query.tenant.as_deref().map(|name| stats.rules.tenant(name)).transpose()?;
     let request = ScoresRequestV1 { tenant: tenant.as_ref().map(|tenant| tenant.id) };
@@ -88,9 +88,9 @@ fn confusion_view(of: Confusion) -> ConfusionView {
 
 fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
     let detail = match name {
-        "false-positives" => format!("{found} ‰ of negatives, the rules' score {bound} ‰; at most 50 ‰ apart"),
-        "true-positives" => format!("{found}, the rules' score {bound}; more are needed"),
-        _ => format!("{found} in the gray zone; {bound} are needed"),
+        "false-positives" => format!("{found} ‰ of negatives (baseline {bound} ‰); may differ by at most 50 ‰"),
+        "true-positives" => format!("{found} true positives; must exceed the baseline of {bound}"),
+        _ => format!("{found} samples in the gray zone; at least {bound} are required"),
     };
     CheckView { name: name.to_owned(), passed: holds, detail }
 }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_names_what_a_promotion_lacks() {
+    fn a_report_shows_which_promotion_checks_fail() {
         let mut tally = Tally::default();
         for _ in 0..3 {
             tally.note(900, 0, ScoreReference { rule: 500, refused: true });
@@ -111,7 +111,7 @@ mod tests {
         let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.passed)).collect();
         assert_eq!(rows, [("false-positives", true), ("true-positives", true), ("gray-samples", false)]);
         assert!(!view.promotion.passes && view.confidence.is_none());
-        assert_eq!(view.promotion.checks[2].detail, "3 in the gray zone; 100 are needed");
+        assert_eq!(view.promotion.checks[2].detail, "3 samples in the gray zone; at least 100 are required");
         assert_eq!(view.calibration.iter().map(|bin| bin.from).collect::<Vec<_>>(), [0, 200, 400, 600, 800]);
     }
 }

@@ -1,9 +1,10 @@
-//! Service levels: answers of this node to each tenant in sliding windows, and the totals of all
-//! nodes.
+//! Reports service levels. Each node counts its responses to each tenant in sliding windows, and a
+//! query can sum the counts of all nodes.
 //!
-//! The counters restart with the process; the permanent record is in the leaves. They are bounded
-//! in tenants, slots and bins. They use monotonic time, so setting the wall clock does not move a
-//! window. Tenant names are sent only to peers and administrators.
+//! The counters reset when the process restarts; the audit leaves are the permanent record. The
+//! numbers of tenants, time slots and histogram bins are all limited. The windows use monotonic
+//! time, so adjusting the wall clock does not shift them. Tenant names are sent only to peers and
+//! administrators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::stats::sla_counts::{SlaCountsV1, SlaRequestV1, judge};
 
 pub use crate::stats::sla_counts::judge::WindowTotals;
 
-/// Time limit for a peer.
+/// Timeout for each node's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SlaRequestV1 {
@@ -28,10 +29,10 @@ impl SlaRequestV1 {
     }
 }
 
-/// One page of service levels, from this node or from all nodes that answer.
+/// Returns one page of service levels, either for this node or summed over all nodes that respond.
 ///
 /// # Errors
-/// `unknown-tenant` if the named tenant is unknown to the cluster and in no counter.
+/// Returns `unknown-tenant` if the requested tenant does not exist and has no counters.
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
     let request = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
@@ -51,8 +52,9 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
     Ok(SlaList { tenants, nodes, missing_nodes, cursor })
 }
 
-/// Adds up the counts of all nodes. Returns the first page of names, and true if there are more.
-/// Each node sends its first names, so the overall first names are complete.
+/// Sums the pages from all nodes. Returns the first page of tenants in name order, and whether
+/// there are more. Each node sends its own first page in the same order, so the totals of the
+/// returned tenants are complete.
 fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, WindowTotals>, bool) {
     let mut sums: BTreeMap<String, WindowTotals> = BTreeMap::new();
     for counts in pages.iter().flatten() {
@@ -70,8 +72,8 @@ fn view(stats: &Stats, name: String, counted: &WindowTotals) -> SlaView {
     judge::judge(name, counted, targets)
 }
 
-/// Sets the gauges from this node's counts: the largest used budget, and the number of tenants by
-/// status.
+/// Updates the metrics gauges from this node's counts: the highest error budget usage of any
+/// tenant, and the number of tenants with each status.
 pub fn publish(stats: &Stats) {
     let mut used = 0;
     let mut by_status = [0u32; SlaStatus::ALL.len()];

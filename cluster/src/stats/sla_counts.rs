@@ -1,4 +1,4 @@
-//! Counts the listeners' answers to each tenant in sliding windows.
+//! Counts the listeners' responses to each tenant in sliding windows.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,7 +25,7 @@ pub(crate) const SLOTS: [(usize, u64); WINDOWS] = [(10, 30), (12, 300), (30, 86_
 /// Length of each window in seconds.
 pub const WINDOWS_S: [u64; WINDOWS] = [300, 3_600, 2_592_000];
 
-/// A tenant with an answer within this time cannot lose its place.
+/// A tenant that received a response within this period is never evicted from the monitor.
 const IDLE: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
@@ -46,21 +46,23 @@ impl Tenant {
     }
 }
 
-/// Counts of this node.
+/// This node's per-tenant response counters.
 #[derive(Debug, Default)]
 pub struct Monitor(pub(crate) Mutex<BTreeMap<String, Tenant>>);
 
 impl Monitor {
-    /// Counts answers at a monotonic time. If all places are taken, a known tenant replaces the one
-    /// that has been idle longest. An unknown tenant only gets a free place. Returns false if there
-    /// was no place.
+    /// Counts responses at the monotonic time `now`. Returns `false` if there is no room to track
+    /// the tenant.
+    ///
+    /// If the monitor is full, a `known` tenant evicts the tenant that has been idle the longest.
+    /// An unknown tenant never evicts another tenant.
     pub fn note(&self, now: Duration, answered: &Answered, known: bool) -> bool {
         let Answered { tenant, decided, failed, took } = answered;
         let mut tenants = self.0.lock();
         if !tenants.contains_key(tenant) && !make_space(&mut tenants, now, known) {
             return false;
         }
-        // First looks up the name by reference, so that it is copied only once per tenant.
+        // Look up the name by reference first, so that it is cloned only once per tenant.
         if !tenants.contains_key(tenant) {
             tenants.insert(tenant.clone(), Tenant::new(now));
         }
@@ -72,7 +74,8 @@ impl Monitor {
         true
     }
 
-    /// One page of tenants after a name, or a single tenant.
+    /// Returns the counts of the requested tenant, or one page of tenants whose names sort after
+    /// `request.after`.
     pub(crate) fn page(&self, now: Duration, request: &SlaRequestV1) -> Vec<SlaCountsV1> {
         if let Some(name) = &request.tenant {
             let counted = self.0.lock().get(name).map(|tenant| tenant.counted(now));
@@ -87,8 +90,8 @@ impl Monitor {
         page
     }
 
-    /// Next tenant after a name, with its counts. Returns only one, so that no listener waits long
-    /// for the lock.
+    /// Returns the first tenant whose name sorts after `after`, with its counts. Reading one tenant
+    /// at a time keeps listeners from waiting long for the lock.
     pub(crate) fn next(&self, now: Duration, after: &str) -> Option<(String, WindowTotals)> {
         let tenants = self.0.lock();
         let mut behind = tenants.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
@@ -106,15 +109,15 @@ fn make_space(tenants: &mut BTreeMap<String, Tenant>, now: Duration, known: bool
 }
 
 message! {
-    /// Asks a node for its counts.
+    /// Requests a node's service level counts.
     struct SlaRequestV1 {
-        /// Tenant to report. `None` reports all.
+        /// The tenant to report on, or `None` for all tenants.
         pub tenant: Option<String>,
-        /// Returns only names after this one.
+        /// Pagination cursor: only tenants whose names sort after this name are returned.
         pub after: String,
     }
 
-    /// Counts of a node for one tenant.
+    /// A node's service level counts for one tenant.
     struct SlaCountsV1 {
         /// Name of the tenant.
         pub tenant: String,
@@ -124,13 +127,14 @@ message! {
         pub windows: Vec<SlaWindowV1>,
     }
 
-    /// Counts of a node in one window.
+    /// A node's counts in one window.
     struct SlaWindowV1 {
         /// Number of decisions and failures.
         pub answered: u64,
         /// Number of failures.
         pub failed: u64,
-        /// The non-empty bins, each as its highest latency in microseconds and its count.
+        /// The non-empty histogram bins, as pairs of the bin's highest latency in microseconds and
+        /// its count.
         pub bins: Vec<(u64, u64)>,
     }
 }

@@ -1,6 +1,8 @@
-//! Answers `GET /v1/stats` from the hourly sums of all partitions, and keeps those sums up to date.
+//! Handles `GET /v1/stats` using the hourly aggregates of all partitions, and keeps those
+//! aggregates up to date.
 //!
-//! Leaders answer in keyed ids. This node merges the groups, and then names those that it shows.
+//! Partition leaders return groups that are identified by keyed ids. This node merges the groups
+//! and then resolves names for the groups that it returns.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,53 +33,55 @@ use names::Group;
 
 mod names;
 
-/// Time limit for a partition's answer.
+/// Timeout for each partition's response.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for another replica to give the file of an hour.
+/// Timeout for fetching an hour's aggregate file from another replica.
 const HOUR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that a leader spends on leaves that are not summed up yet, before it answers without them.
+/// Maximum time that a leader spends aggregating outstanding audit leaves before it responds
+/// without them.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
-/// Interval at which leaders sum up new leaves.
+/// Interval at which leaders aggregate new audit leaves.
 const LEADER_INTERVAL: Duration = Duration::from_secs(30);
-/// Followers do so once in this many intervals, so that they are not far behind when they lead.
+/// Followers aggregate once per this many leader intervals, so that they are not far behind when
+/// they become leader.
 const FOLLOWER_INTERVALS: u64 = 60;
-/// Pause between two steps of that work.
+/// Pause between two steps of background aggregation.
 const PAUSE: Duration = Duration::from_millis(5);
-/// Most groups in a partition's answer. It has the largest ones.
+/// Maximum number of groups in a partition's response. The largest groups are returned.
 const GROUPS_MAX: usize = 3_000;
-/// Most units in one group of it.
+/// Maximum number of cost units per group in a partition's response.
 const UNITS_MAX: usize = 16;
 const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 1_000;
 
 message! {
-    /// Asks for the sums of a partition.
+    /// Requests a partition's aggregates.
     struct SumsRequestV1 {
-        /// The group.
+        /// The partition to query.
         pub group: GroupId,
-        /// The question.
+        /// The period, filters and grouping.
         pub query: SumsQuery,
     }
 
-    /// The sums of a partition.
+    /// A partition's aggregates for one query.
     struct SumsV1 {
-        /// Its log.
+        /// Id of the partition's audit log.
         pub log: LogId,
         /// The largest groups.
         pub groups: Vec<(GroupKey, Totals)>,
         /// The totals by tenant.
         pub totals: Vec<(Id, Totals)>,
-        /// True if there are more groups.
+        /// Whether further groups were omitted.
         pub more: bool,
-        /// True if all leaves are summed up.
+        /// Whether the aggregates cover all audit leaves.
         pub is_complete: bool,
     }
 
-    /// Asks a replica for the file of a closed hour.
+    /// Requests the aggregate file of a completed hour from a replica.
     struct HourRequestV1 {
-        /// The log.
+        /// Id of the audit log.
         pub log: LogId,
-        /// First leaf of the hour.
+        /// Index of the hour's first leaf.
         pub first: u64,
     }
 }
@@ -85,17 +89,18 @@ message! {
 encoded!(HourFile);
 
 leader_responses! {
-    /// The sums.
+    /// The partition's aggregates.
     SumsResponseV1 = SumsV1;
 }
 
-/// Sums up new leaves of this node's replicas. Runs until the node ends.
+/// Periodically aggregates the new audit leaves of this node's replicas. Runs until the node shuts
+/// down.
 pub async fn run(stats: Arc<Stats>) {
     for round in 1u64.. {
         stats.env.clock.tick(LEADER_INTERVAL).await;
         for replica in stats.replicas.partitions() {
             if replica.leader_state().is_some() || round.is_multiple_of(FOLLOWER_INTERVALS) {
-                // A replica that lacks leaves tries again in the next round.
+                // If the replica is missing leaves, it tries again in the next round.
                 let end = stats.env.clock.now() + LEADER_INTERVAL;
                 while stats.env.clock.now() < end && copy_hour(&stats, &replica.store).await {}
                 while stats.env.clock.now() < end
@@ -108,8 +113,8 @@ pub async fn run(stats: Arc<Stats>) {
     }
 }
 
-/// Copies the next hour from another replica, if its leaves would have to come from the backup.
-/// Returns true if it did.
+/// Copies the next hour's aggregates from another replica if computing them locally would require
+/// reading leaves from the backup. Returns `true` if an hour was copied.
 async fn copy_hour(stats: &Stats, store: &AuditStore) -> bool {
     let Some(first) = store.offloaded_hour().await else { return false };
     let request = HourRequestV1 { log: store.log(), first };
@@ -129,7 +134,8 @@ impl HourRequestV1 {
 }
 
 impl SumsRequestV1 {
-    /// Answers from this replica's sums, if this node leads the group.
+    /// Runs the query against this replica's aggregates. Fails unless this node leads the
+    /// partition.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> SumsResponseV1 {
         let (replica, _) = local_leader(&stats.replicas, self.group)?;
         let (grouped, is_complete) = read_local(&stats, &replica.store, self.query.clone()).await?;
@@ -146,7 +152,8 @@ impl SumsRequestV1 {
     }
 }
 
-/// Brings a replica's sums up to date and queries them. The flag is true if they cover the whole log.
+/// Brings a replica's aggregates up to date and queries them. The returned flag is `true` if the
+/// aggregates cover the whole audit log.
 pub(super) async fn read_local(
     stats: &Stats,
     store: &AuditStore,
@@ -159,15 +166,17 @@ pub(super) async fn read_local(
         advanced = store.advance_sums(pool).await;
     }
 
-    let failed = |error| Problem::new(Code::Internal, format!("the sums of partition {}: {error}", store.log().group));
+    let failed =
+        |error| Problem::new(Code::Internal, format!("cannot read stats of partition {}: {error}", store.log().group));
     let grouped = store.query_sums(pool, query).await.map_err(failed)?;
     Ok((grouped, matches!(advanced, Ok(true))))
 }
 
-/// Counts over a period.
+/// Returns exact decision counts for a period.
 ///
 /// # Errors
-/// `malformed-request` or `unknown-tenant`; `forbidden` for a tenant whose counts need noise.
+/// Returns `malformed-request` for an invalid query, `unknown-tenant` if the tenant does not exist,
+/// and `forbidden` if the tenant requires differential privacy.
 pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, Problem> {
     let view = stats.rules.view();
     let (tenants, withheld) = tenants_of(&stats, &view, asked.tenant.as_deref())?;
@@ -213,7 +222,8 @@ pub(super) fn malformed(detail: impl Into<String>) -> Problem {
     Problem::new(Code::MalformedRequest, detail)
 }
 
-/// The tenants that are counted, and the names of those that are withheld.
+/// Returns the tenants to count, and the names of the tenants that are withheld because they
+/// require differential privacy.
 fn tenants_of(
     stats: &Stats,
     view: &ControlView,
@@ -238,12 +248,13 @@ pub(super) fn query_of(
     now_ns: u64,
 ) -> Result<SumsQuery, Problem> {
     let words = asked.by.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|word| !word.is_empty());
-    let unknown =
-        |word: &str| malformed(format!("by has {word:?}; known are {}", StatsBy::ALL.map(StatsBy::as_str).join(", ")));
+    let unknown = |word: &str| {
+        malformed(format!("cannot group by {word:?}; use {}", StatsBy::ALL.map(StatsBy::as_str).join(", ")))
+    };
     let by = words.map(|word| StatsBy::from_word(word).ok_or_else(|| unknown(word))).collect::<Result<_, _>>()?;
     let keyed = |purpose: &str, name: Option<&str>| match (name, tenants.first().filter(|_| asked.tenant.is_some())) {
         (Some(name), Some(tenant)) => Ok(Some(tenant.keys.keyed_id(purpose, name).0)),
-        (Some(_), None) => Err(malformed(format!("{purpose} is a name within a tenant: give both"))),
+        (Some(_), None) => Err(malformed(format!("filtering by {purpose} also requires a tenant"))),
         (None, _) => Ok(None),
     };
     // Log time may be a little ahead of this node's clock.

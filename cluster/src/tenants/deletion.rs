@@ -1,9 +1,10 @@
-//! Finds all agents with records of tenants that have ended, and has their keys destroyed.
+//! Completes tenant deletion by finding every agent that has audit records and requesting the
+//! destruction of its encryption key.
 //!
-//! The control group's leader asks the leader of every partition in the tenant's homes. A partition
-//! answers only once it decides nothing for the tenant any more, so the list is complete when all
-//! logs were read to their ends. A new leader begins again; agents that were found before are not
-//! listed twice.
+//! The control group's leader queries the leader of every partition in the tenant's homes. A
+//! partition responds only after it has stopped deciding actions for the tenant, so the list of
+//! agents is complete once every audit log has been read to the end. A new control group leader
+//! restarts the search, but agents that were already found are not listed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,42 +27,45 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::{LeaderError, leader_responses};
 use crate::tenants::Tenants;
 
-/// Interval between two looks for ended tenants.
+/// Interval between checks for deleted tenants.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for a partition's leader.
+/// Timeout for the response of a partition leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of records looked at for one answer.
+/// Maximum number of audit records examined for one response.
 const RECORDS_MAX: usize = 1_000;
-/// Maximum bytes of these records.
+/// Maximum total size of the audit records examined for one response, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of agents in one change. Partitions take many changes at once.
+/// Maximum number of agents in one control change. The limit is small because partitions apply many
+/// changes in one batch.
 const AGENTS_MAX: usize = 256;
 
 message! {
-    /// Asks which agents of an ended tenant have records that can still be decrypted.
+    /// Asks a partition which agents of a deleted tenant have records that can still be decrypted.
     struct AgentsLeftRequestV1 {
-        /// The group.
+        /// The partition to search.
         pub group: GroupId,
         /// Keyed id of the tenant.
         pub tenant: KeyedId,
-        /// Revision that ended it.
+        /// The control revision at which the tenant was deleted.
         pub ended: ControlRevision,
-        /// First leaf to look at.
+        /// Index of the first audit leaf to examine.
         pub from: u64,
     }
 }
 
 leader_responses! {
-    /// Agents, first leaf that was not looked at, and whether that was the whole log.
+    /// The agents found, the index of the first leaf that was not examined, and whether the search
+    /// reached the end of the log.
     AgentsLeftResponseV1 = (Vec<KeyedId>, u64, bool);
 }
 
-/// First leaf that is still to be searched, by the revision that ended a tenant and by partition. A
-/// search continues there, because an offloaded segment may take longer than one call.
+/// The index of the next leaf to search, keyed by the tenant's deletion revision and the partition.
+/// Searches resume from this index, because reading an offloaded segment may take longer than one
+/// call allows.
 type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
 
-/// Completes the ends of tenants while this node leads the control group. Runs until the node
-/// stops.
+/// Completes pending tenant deletions whenever this node leads the control group. Runs until the
+/// node stops.
 pub async fn run(tenants: Arc<Tenants>) {
     let mut cursors = Cursors::new();
     loop {
@@ -70,12 +74,13 @@ pub async fn run(tenants: Arc<Tenants>) {
             continue;
         }
         let view = tenants.rules.view();
-        // Every partition that was open at one of these ends must be asked.
+        // Refresh the topology first: every partition that was serving when one of these tenants
+        // was deleted must be queried.
         view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
         cursors.retain(|(ended, _), _| view.ended().all().any(|one| one.revision == *ended && one.last.is_none()));
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
             if let Err(problem) = complete(&tenants, ending, &mut cursors).await {
-                tracing::debug!(tenant = ending.event.tenant, %problem, "a tenant's records are given up later");
+                tracing::debug!(tenant = ending.event.tenant, %problem, "tenant erasure failed; will retry");
             }
         }
     }
@@ -83,7 +88,8 @@ pub async fn run(tenants: Arc<Tenants>) {
 
 async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut Cursors) -> Result<(), Problem> {
     let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
-    // A partition that is down must not keep the keys in the others alive.
+    // Continue after an error, so that one unavailable partition does not delay key destruction in
+    // the others.
     let mut result = Ok(());
     for group in partitions {
         let from = cursors.entry((ending.revision, group)).or_default();
@@ -127,7 +133,8 @@ async fn give_up(
 }
 
 impl AgentsLeftRequestV1 {
-    /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
+    /// Lists the agents of a deleted tenant whose keys still exist. Only the partition's leader
+    /// responds.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
         let (replica, _) = confirmed_local_leader(&tenants.replicas, self.group, TIMEOUT).await?;
         if replica.machine.lock().ledger.control_revision() < self.ended {
@@ -137,9 +144,10 @@ impl AgentsLeftRequestV1 {
     }
 }
 
-/// The group may still decide for the tenant, or its records cannot be read now.
+/// Returns the retryable error used when the partition may still be deciding actions for the
+/// tenant, or when its records cannot be read at the moment.
 fn retry_later_error() -> LeaderError {
-    Problem::new(Code::NotReady, "a partition cannot tell yet which agents it has").into()
+    Problem::new(Code::NotReady, "a partition cannot list the deleted tenant's agents yet").into()
 }
 
 async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {

@@ -1,7 +1,7 @@
-//! Contribution bounding: limits what one agent adds to the counts of a partition.
+//! Contribution bounding, which caps how much one agent can add to a partition's counts.
 //!
-//! The noise is calibrated to this bound (the L1 sensitivity), so the leader refuses any period for
-//! which it cannot enforce it.
+//! The noise is calibrated to this cap (the L1 sensitivity), so the leader refuses any period for
+//! which it cannot enforce the cap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,11 +25,11 @@ message! {
     struct BoundedSumsRequestV1 {
         /// The partition.
         pub group: GroupId,
-        /// The query, for one tenant and not grouped by agent.
+        /// The query. It must cover a single tenant and must not group by agent.
         pub query: SumsQuery,
         /// The groups to count separately.
         pub keys: Vec<GroupKey>,
-        /// The reserved agent of exports, whose decisions are not counted.
+        /// Keyed id of the reserved agent that submits exports. Its decisions are not counted.
         pub exporter: Id,
         /// Maximum contribution of one agent to all counts together.
         pub per_agent_max: u32,
@@ -37,12 +37,13 @@ message! {
 }
 
 leader_responses! {
-    /// One count for each key, and a last one for all other decisions.
+    /// One count per key, followed by a count of all other decisions.
     BoundedSumsResponseV1 = Vec<u64>;
 }
 
 impl BoundedSumsRequestV1 {
-    /// Responds from this replica's hourly sums, if this node leads the partition.
+    /// Computes the counts from this replica's hourly aggregates. Fails unless this node leads the
+    /// partition.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> BoundedSumsResponseV1 {
         let (replica, _) = local_leader(&stats.replicas, self.group)?;
         let mut by_agent = self.query.clone();
@@ -50,7 +51,7 @@ impl BoundedSumsRequestV1 {
         let (grouped, is_complete) = sums::read_local(&stats, &replica.store, by_agent).await?;
 
         if !is_complete {
-            let detail = format!("partition {} is still computing its hourly sums", self.group);
+            let detail = format!("partition {} is still computing its hourly aggregates", self.group);
             return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000).into());
         }
         if grouped.has_overflowed {
@@ -62,7 +63,8 @@ impl BoundedSumsRequestV1 {
         Ok(self.bounded_counts(&grouped.groups))
     }
 
-    /// Adds up groups that are split by agent, after scaling down each agent that exceeds the bound.
+    /// Sums the per-agent counts of each group. The counts of an agent that exceeds `per_agent_max`
+    /// are first scaled down proportionally.
     fn bounded_counts(&self, groups: &BTreeMap<GroupKey, Totals>) -> Vec<u64> {
         let other = self.keys.len();
         let mut by_agent: BTreeMap<Id, BTreeMap<usize, u128>> = BTreeMap::new();
@@ -77,7 +79,8 @@ impl BoundedSumsRequestV1 {
         for own in by_agent.values() {
             let total: u128 = own.values().sum();
             let bounded = total.min(u128::from(self.per_agent_max));
-            // Rounding the running total, not each share, makes the shares add up to `bounded`.
+            // Rounding the running total instead of each scaled count ensures that the scaled
+            // counts add up to exactly `bounded`.
             let mut running: u128 = 0;
             let mut added: u128 = 0;
             for (position, decisions) in own {
@@ -91,10 +94,11 @@ impl BoundedSumsRequestV1 {
     }
 }
 
-/// Refuses a period in which agents arrived from another partition. Both partitions would apply the
-/// bound separately, so such an agent could contribute twice as much as the noise hides.
+/// Fails if agents moved here from another partition during the period. Each partition applies the
+/// cap separately, so such an agent could contribute twice as much as the noise is calibrated to
+/// hide.
 ///
-/// The hour before the period is checked too, because the previous partition may record an agent's
+/// The hour before the period is also checked, because the previous partition may record an agent's
 /// repeated denials shortly after the move.
 fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Problem> {
     let checked = hours.0.saturating_sub(1)..hours.1;
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_period_in_which_agents_arrived_is_refused_with_the_time() {
+    fn a_period_with_a_handoff_is_refused_and_the_error_gives_its_time() {
         let arrivals_ns = [5 * HOUR_NS + 1_000_000_000];
         for hours in [(0, 5), (7, 100)] {
             assert_eq!(check_no_arrival(&arrivals_ns, hours), Ok(()));

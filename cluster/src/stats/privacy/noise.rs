@@ -1,13 +1,15 @@
-//! Discrete Laplace noise, drawn exactly with integers. Implements algorithms 1 and 2 of Canonne,
-//! Kamath, Steinke, *The Discrete Gaussian for Differential Privacy* (NeurIPS 2020).
+//! Samples discrete Laplace noise exactly, using integer arithmetic. This implements algorithms 1
+//! and 2 of Canonne, Kamath and Steinke, *The Discrete Gaussian for Differential Privacy* (NeurIPS
+//! 2020).
 //!
-//! No floats are used for drawing, because their gaps can reveal the true value (Mironov, CCS
-//! 2012). The duration of a draw does depend on its value. This is accepted: whoever can time a
-//! node so precisely does not need the noisy counts.
+//! Sampling avoids floating-point numbers, because the gaps between representable values can reveal
+//! the true count (Mironov, CCS 2012). The time taken to draw a sample does depend on its value.
+//! This side channel is accepted, because an attacker who can time a node that precisely has no
+//! need for the noisy counts.
 
 use rand::Rng;
 
-/// Scale of the noise: sensitivity divided by ε, as a fraction.
+/// The scale of the noise, which is the sensitivity divided by ε, stored as a fraction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
     numerator: u64,
@@ -15,20 +17,20 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// Scale for counts to which one agent adds at most `per_agent_max`, at a cost in millionths of
-    /// ε. Neither may be 0.
+    /// Returns the scale for counts to which one agent contributes at most `per_agent_max`.
+    /// `epsilon_micros` is ε in millionths. Panics if either argument is 0.
     pub fn new(per_agent_max: u32, epsilon_micros: u64) -> Self {
         assert!(per_agent_max > 0 && epsilon_micros > 0, "bounds are checked before a scale is made");
         Self { numerator: u64::from(per_agent_max) * 1_000_000, denominator: epsilon_micros }
     }
 
-    /// Scale in thousandths, rounded down, for people.
+    /// Returns the scale in thousandths, rounded down, for display.
     pub fn thousandths(self) -> u64 {
         (u128::from(self.numerator) * 1_000 / u128::from(self.denominator)) as u64
     }
 
-    /// Smallest whole number that at least 95 % of all draws do not exceed in size. The scale is
-    /// public, so floats are safe here.
+    /// Returns the smallest integer m such that at least 95 % of samples lie between -m and m. The
+    /// scale is public, so floating-point arithmetic is safe here.
     pub fn half_width_95(self) -> u64 {
         let scale = self.numerator as f64 / self.denominator as f64;
         // P(|x| > m) = 2 α^(m + 1) / (1 + α), where α = exp(-1 / scale).
@@ -40,8 +42,8 @@ impl Scale {
     /// Draws a number x with probability proportional to exp(-|x| / scale).
     pub fn draw(self, rng: &mut impl Rng) -> i64 {
         loop {
-            // Draws a geometric number with ratio exp(-1 / numerator): an accepted remainder plus
-            // whole turns.
+            // Sample from a geometric distribution with ratio exp(-1 / numerator). The sample is
+            // `rest + numerator * turns`, where `rest` is found by rejection sampling.
             let rest = below(rng, self.numerator);
             if !exp_of_minus(rng, rest, self.numerator) {
                 continue;
@@ -53,7 +55,8 @@ impl Scale {
             let steps = u128::from(rest) + u128::from(self.numerator) * u128::from(turns);
             let size = i64::try_from(steps / u128::from(self.denominator)).unwrap_or(i64::MAX);
             let is_negative = below(rng, 2) == 1;
-            // Zero has no sign. Without this, it would be drawn twice as often.
+            // Reject negative zero, because zero would otherwise be drawn twice as often as it
+            // should be.
             if is_negative && size == 0 {
                 continue;
             }
@@ -62,7 +65,7 @@ impl Scale {
     }
 }
 
-/// True with probability exp(-numerator / denominator). The fraction must be at most 1.
+/// Returns `true` with probability exp(-numerator / denominator). The fraction must be at most 1.
 fn exp_of_minus(rng: &mut impl Rng, numerator: u64, denominator: u64) -> bool {
     let mut turn = 1u64;
     while below(rng, denominator.saturating_mul(turn)) < numerator {
@@ -71,9 +74,9 @@ fn exp_of_minus(rng: &mut impl Rng, numerator: u64, denominator: u64) -> bool {
     turn % 2 == 1
 }
 
-/// Uniformly distributed whole number below `end`.
+/// Returns a uniformly distributed integer in `0..end`.
 fn below(rng: &mut impl Rng, end: u64) -> u64 {
-    // The last `surplus` of all 2^64 numbers are rejected, since they would favour small results.
+    // Reject the highest `surplus` of the 2^64 possible values to avoid modulo bias.
     let surplus = (u64::MAX % end + 1) % end;
     loop {
         let drawn = rng.next_u64();
@@ -98,8 +101,8 @@ mod tests {
         (1.0 - alpha) / (1.0 + alpha) * alpha.powi(x.unsigned_abs() as i32)
     }
 
-    /// Pearson's chi-square statistic and the number of cells. Values expected fewer than ten times
-    /// share one cell.
+    /// Returns Pearson's chi-square statistic and its degrees of freedom. Values that are expected
+    /// fewer than ten times are pooled in one cell.
     fn chi_square(scale: Scale, seed: u8, draws: usize) -> (f64, usize) {
         let mut rng = ChaCha12Rng::from_seed([seed; 32]);
         let mut seen: BTreeMap<i64, f64> = BTreeMap::new();
@@ -122,7 +125,7 @@ mod tests {
 
     #[test]
     fn draws_follow_the_exact_distribution() {
-        // Scales below, at and above one, and one that is not a whole number.
+        // Test scales below, equal to and above one, including a non-integer scale.
         for (per_agent, micros, seed) in [(1, 3_000_000, 1), (1, 1_000_000, 2), (10, 1_000_000, 3), (7, 1_300_000, 4)] {
             let scale = Scale::new(per_agent, micros);
             let (statistic, freedom) = chi_square(scale, seed, 100_000);
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_that_is_a_little_off_is_found_out() {
+    fn a_slightly_wrong_scale_is_detected() {
         let mut rng = ChaCha12Rng::from_seed([9; 32]);
         let scale = Scale::new(10, 1_000_000);
         let wrong = Scale::new(11, 1_000_000);
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn nineteen_of_twenty_draws_stay_within_the_half_width_and_fewer_one_below_it() {
+    fn the_half_width_is_the_smallest_that_covers_95_percent_of_draws() {
         for (per_agent, micros) in [(1, 10_000_000), (1, 1_000_000), (10, 500_000), (1_000, 1_000)] {
             let scale = Scale::new(per_agent, micros);
             let width = scale.half_width_95();
@@ -165,20 +168,20 @@ mod tests {
     }
 
     #[test]
-    fn the_same_rng_give_the_same_draws_at_either_end_of_the_bounds() {
+    fn the_same_seed_gives_the_same_draws_at_the_smallest_and_largest_scale() {
         for scale in [Scale::new(1, 10_000_000), Scale::new(1_000, 1_000)] {
             let draws = |seed| {
                 let mut rng = ChaCha12Rng::from_seed([seed; 32]);
                 (0..200).map(|_| scale.draw(&mut rng)).collect::<Vec<_>>()
             };
             assert_eq!(draws(1), draws(1));
-            // At the highest cost, nearly every draw is zero.
+            // At the highest ε, nearly every sample is zero.
             assert_eq!(draws(1) != draws(2), scale.thousandths() > 1_000, "{scale:?}");
         }
     }
 
     #[test]
-    fn numbers_below_an_end_are_all_reached() {
+    fn uniform_sampling_covers_the_whole_range() {
         let mut rng = ChaCha12Rng::from_seed([3; 32]);
         let mut seen = [0u32; 5];
         (0..5_000).for_each(|_| seen[below(&mut rng, 5) as usize] += 1);

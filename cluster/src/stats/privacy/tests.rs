@@ -32,7 +32,7 @@ fn limit() -> LimitSpec {
 }
 
 #[test]
-fn a_budget_is_enforced_and_binds_every_export() {
+fn a_privacy_budget_must_be_enforced_and_apply_to_every_export() {
     let lasting = LimitKind::Lifetime { cap: 5 };
     let rolling = LimitKind::Rolling { cap: 5, window_s: 60 };
     for kind in [lasting, rolling, limit().kind] {
@@ -90,8 +90,8 @@ fn only_a_period_that_has_ended_can_be_requested_repeatably() {
     assert!(check_final(6, final_ns).is_err());
 }
 
-/// A repeated request must give the same action in every byte. Anything that changes the response
-/// must give a different action.
+/// A repeated request must produce a byte-identical action. Any difference that changes the
+/// response must produce a different action.
 #[test]
 fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
     let tenant = tenant();
@@ -121,7 +121,8 @@ fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
     assert!(!action.args_json.contains("[1,2]"), "counts are not in the clear: {}", action.args_json);
 }
 
-/// Otherwise, the audit record or a mismatch with an approval would reveal that the counts changed.
+/// If the action depended on the counts, its audit record or a mismatch with an approval would
+/// reveal that the counts had changed.
 #[test]
 fn the_action_of_a_request_without_an_id_does_not_depend_on_the_counts() {
     let request = NoiseRequest { request_id: None, ..request() };

@@ -1,5 +1,5 @@
-//! Tests the monitor against a model that keeps every sample: sliding windows, clock jumps and
-//! bounds.
+//! Tests the service level monitor against a model that stores every sample. The tests cover
+//! sliding windows, clock jumps and capacity limits.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ fn counted(monitor: &Monitor, at_s: u64, tenant: &str) -> WindowTotals {
     monitor.0.lock().get(tenant).expect("it was counted").counted(Duration::from_secs(at_s))
 }
 
-/// Expected counts of a window, computed from all samples in the current slot and the slots before
-/// it.
+/// Returns the expected counts of a window, computed from all samples in the current slot and the
+/// preceding slots of the window.
 fn model(samples: &[Sample], now_s: u64, (slots, width_s): (usize, u64)) -> (u64, u64, Vec<u64>) {
     let inside = |sample: &&Sample| sample.at_s / width_s + slots as u64 > now_s / width_s;
     let held: Vec<&Sample> = samples.iter().filter(inside).collect();
@@ -60,7 +60,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_window_is_that_of_a_model_with_all_samples(steps in samples(), later in 0..5_000u64) {
+    fn every_window_matches_a_model_that_stores_all_samples(steps in samples(), later in 0..5_000u64) {
         let monitor = Monitor::default();
         let mut kept = Vec::new();
         let mut at_s = 7;
@@ -107,7 +107,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_a_peer_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_from_a_peer_never_cause_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = SlaRequestV1::from_bytes(&bytes);
         if let Ok(page) = Vec::<SlaCountsV1>::from_bytes(&bytes) {
             merge(&[page.clone(), page]);
@@ -125,7 +125,7 @@ fn an_empty_window_has_no_percentile_and_huge_counts_do_not_overflow() {
 }
 
 #[test]
-fn windows_slide_by_a_slot_and_end() {
+fn windows_slide_one_slot_at_a_time_and_old_samples_expire() {
     let monitor = Monitor::default();
     note(&monitor, "t", 10, 1, 0, 100);
     note(&monitor, "t", 40, 1, 1, 100);
@@ -139,7 +139,7 @@ fn windows_slide_by_a_slot_and_end() {
 }
 
 #[test]
-fn a_time_that_goes_back_counts_in_the_newest_slot_and_a_leap_empties_the_rest() {
+fn an_earlier_time_counts_in_the_newest_slot_and_a_forward_jump_clears_old_slots() {
     let monitor = Monitor::default();
     note(&monitor, "t", 1_000, 5, 0, 100);
     note(&monitor, "t", 3, 0, 5, 100);
@@ -152,7 +152,7 @@ fn a_time_that_goes_back_counts_in_the_newest_slot_and_a_leap_empties_the_rest()
 }
 
 #[test]
-fn counters_stop_at_their_end_instead_of_beginning_again() {
+fn counters_saturate_instead_of_wrapping() {
     let monitor = Monitor::default();
     note(&monitor, "t", 1, u64::MAX, u64::MAX, 100);
     note(&monitor, "t", 1, u64::MAX, 1, 100);
@@ -164,7 +164,7 @@ fn counters_stop_at_their_end_instead_of_beginning_again() {
 }
 
 #[test]
-fn tenants_are_bounded_and_only_a_known_one_takes_an_idle_ones_place() {
+fn tenants_are_bounded_and_only_a_known_tenant_evicts_an_idle_tenant() {
     let monitor = Monitor::default();
     for number in 0..SLA_TENANTS_MAX as u64 {
         assert!(note(&monitor, &format!("t{number:04}"), number, 1, 0, 100));
@@ -174,7 +174,7 @@ fn tenants_are_bounded_and_only_a_known_one_takes_an_idle_ones_place() {
         let sample = Sample { at_s, decided: 1, failed: 0, us: 100 };
         monitor.note(Duration::from_secs(at_s), &answered(name, &sample), known)
     };
-    // The first tenant was counted at 0 and is idle from 300 on.
+    // The first tenant was last counted at 0 s, so it becomes idle at 300 s.
     assert!(!full(299, "new", true), "nobody is idle");
     assert!(!full(busy, "unheard-of", false), "unknown names take free places only");
     assert!(full(busy, "new", true));
@@ -184,7 +184,7 @@ fn tenants_are_bounded_and_only_a_known_one_takes_an_idle_ones_place() {
 }
 
 #[test]
-fn pages_follow_each_other_through_all_names_of_all_nodes() {
+fn pagination_covers_all_tenants_of_all_nodes() {
     let nodes = [Monitor::default(), Monitor::default()];
     for number in 0..350u64 {
         note(&nodes[(number % 3 == 0) as usize], &format!("t{number:03}"), 1, 1, 0, 100);
@@ -207,7 +207,8 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
     assert_eq!(seen, all);
 }
 
-/// A tenant with these answers in each window. All decisions have the same latency.
+/// Returns a tenant's totals with the given (answered, failed) counts in each window. All decisions
+/// have a latency of `us` microseconds.
 fn with(month: (u64, u64), hour: (u64, u64), short: (u64, u64), us: u64) -> WindowTotals {
     let counts = |(answered, failed): (u64, u64)| {
         let mut counts = Counts::default();
@@ -218,7 +219,7 @@ fn with(month: (u64, u64), hour: (u64, u64), short: (u64, u64), us: u64) -> Wind
 }
 
 #[test]
-fn a_promise_stands_as_its_budget_says() {
+fn availability_status_follows_the_error_budget() {
     let judged = |month, hour, short| judge::judge("t".into(), &with(month, hour, short, 1_000), SlaTargets::default());
     let status = |month| judged(month, (0, 0), (0, 0)).availability;
     assert_eq!(status((99, 99)), SlaStatus::Unknown, "too few to say");
@@ -233,8 +234,8 @@ fn a_promise_stands_as_its_budget_says() {
     assert_eq!(status((100_000, 76)), SlaStatus::Warning);
     assert_eq!(status((100_000, 100)), SlaStatus::Warning, "used up exactly");
     assert_eq!(status((100_000, 101)), SlaStatus::Breached);
-    // 1.44 % of failures use up a budget of 0.1 % 14.4 times too fast. Both windows must exceed
-    // this rate.
+    // A failure rate of 1.44 % consumes an error budget of 0.1 % at a burn rate of 14.4. Both
+    // windows must reach this rate to trigger a warning.
     let fast = judged((10_000_000, 1_000), (10_000, 144), (10_000, 144));
     assert_eq!((fast.budget.burn_1h_permille, fast.availability), (14_400, SlaStatus::Warning));
     assert_eq!(judged((10_000_000, 1_000), (10_000, 143), (10_000, 144)).availability, SlaStatus::Ok);
@@ -242,15 +243,15 @@ fn a_promise_stands_as_its_budget_says() {
 }
 
 #[test]
-fn latency_is_broken_only_where_it_is_so_for_certain() {
+fn a_latency_target_is_breached_only_if_the_whole_bin_exceeds_it() {
     let status =
         |hour, us| judge::judge("t".into(), &with((1_000, 0), hour, (0, 0), us), SlaTargets::default()).latency;
     assert_eq!(status((99, 0), 9_000_000), SlaStatus::Unknown);
     assert_eq!(status((150, 100), 9_000_000), SlaStatus::Unknown, "failures are not decisions");
     assert_eq!(status((100, 0), 150_000), SlaStatus::Ok);
     assert_eq!(status((100, 0), 190_000), SlaStatus::Warning);
-    // 200 ms lies inside a bin. Its samples may be above or below the target, so they give only a
-    // warning.
+    // The 200 ms target lies inside a histogram bin. Samples in that bin may be above or below the
+    // target, so they cause only a warning.
     assert_eq!((status((100, 0), 200_000), status((100, 0), 203_000)), (SlaStatus::Warning, SlaStatus::Warning));
     assert_eq!(status((100, 0), 205_000), SlaStatus::Breached);
     let mut slow = with((1_000, 0), (98, 0), (0, 0), 10_000);

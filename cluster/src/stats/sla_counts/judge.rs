@@ -1,22 +1,23 @@
-//! Compares the counts with the promised service levels. A latency near the edge of a bin
-//! counts as a breach only if it is certain.
+//! Compares a tenant's counts with its SLO targets. Latencies are recorded in histogram bins, so a
+//! latency target is reported as breached only if the percentile's whole bin is above the target.
 
 use nethical_protocol::settings::sla::{SlaBudget, SlaStatus, SlaTargets, SlaView, SlaWindow};
 
 use crate::stats::sla_counts::ring::Counts;
 use crate::stats::sla_counts::{WINDOWS, WINDOWS_S};
 
-/// Minimum number of answers for a result. For percentiles, of decisions.
+/// Minimum number of samples needed to report a status. Availability counts all responses, and
+/// latency percentiles count only decisions.
 pub const SAMPLES_MIN: u64 = 100;
-/// Used share of the error budget that gives a warning, in thousandths.
+/// A warning is reported when more than this fraction of the error budget is used, in thousandths.
 const USED_WARNING: u64 = 750;
-/// Burn rate that gives a warning if the last hour and the last 5 minutes both reach it. It uses a
-/// fiftieth of a month's budget in one hour.
+/// A warning is reported when the burn rate, in thousandths, reaches this value over both the last
+/// hour and the last 5 minutes. This rate consumes 2 % of the monthly error budget per hour.
 const BURN_WARNING: u64 = 14_400;
-/// Percentage of the promised latency that gives a warning.
+/// A warning is reported when latency exceeds this percentage of its target.
 const LATENCY_WARNING_PERCENT: u64 = 90;
 
-/// Counts of a tenant, and the time that they cover.
+/// A tenant's counts in each window, and the length of time that they cover.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WindowTotals {
     /// Windows of 5 minutes, 1 hour and 30 days.
@@ -25,7 +26,7 @@ pub struct WindowTotals {
     pub since_s: u64,
 }
 
-/// Service level of one tenant.
+/// Evaluates a tenant's counts against its SLO targets.
 pub fn judge(tenant: String, counted: &WindowTotals, targets: SlaTargets) -> SlaView {
     let [short, hour, month] = &counted.windows;
     let budget = SlaBudget {
@@ -48,7 +49,8 @@ pub fn judge(tenant: String, counted: &WindowTotals, targets: SlaTargets) -> Sla
     }
 }
 
-/// Used share of the error budget in thousandths, rounded up. The budget is at least one failure.
+/// Returns the used fraction of the error budget in thousandths, rounded up. The budget always
+/// allows at least one failure.
 fn used_permille(counts: &Counts, targets: SlaTargets) -> u64 {
     let allowed_ppm = 1_000_000u32.saturating_sub(targets.availability_ppm);
     let allowed = (u128::from(counts.answered) * u128::from(allowed_ppm)).max(1_000_000);

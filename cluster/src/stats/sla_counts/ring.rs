@@ -1,7 +1,8 @@
-//! Sliding window: a ring of time slots with equal width. The caller provides the time.
+//! A sliding window, implemented as a ring buffer of equally long time slots. The caller supplies
+//! the time.
 //!
-//! A time before the newest slot counts in the newest slot, so windows never go back. A jump
-//! forward clears at most the whole ring.
+//! A sample that is older than the newest slot is counted in the newest slot, so the window never
+//! moves backwards. A forward jump in time clears each slot at most once.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use nethical_protocol::limits::DEADLINE_MAX_MS;
 
 /// Width of the narrowest histogram bin.
 const RESOLUTION_US: u64 = 64;
-/// Highest latency that is measured. Higher latencies count as this one.
+/// The highest latency that the histogram can record, in microseconds. Higher latencies are clamped
+/// to this value.
 pub const LATENCY_MAX_US: u64 = (1 << 25) - 1;
 
 // The histogram must cover the slowest response of a listener, including its grace period.
@@ -24,12 +26,12 @@ fn histogram<T: Counter>() -> Histogram<T> {
     Histogram::new_with_bounds(RESOLUTION_US, LATENCY_MAX_US, 1).expect("the bounds are constant and valid")
 }
 
-/// Returns the non-empty bins, each as its highest latency and its count.
+/// Returns the non-empty bins, as pairs of the bin's highest latency and its count.
 fn bins_of<T: Counter>(histogram: &Histogram<T>) -> impl Iterator<Item = (u64, u64)> {
     histogram.iter_recorded().map(|bin| (bin.value_iterated_to(), bin.count_at_value().as_u64()))
 }
 
-/// Counts of answers.
+/// Response counts and a latency histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Counts {
     /// Number of decisions and failures.
@@ -47,12 +49,14 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Adds the counts of another window or node. Each bin is a latency in microseconds and a count.
+    /// Adds the counts of another window or node. Each bin is a pair of a latency in microseconds
+    /// and a count.
     pub fn add(&mut self, answered: u64, failed: u64, bins: impl IntoIterator<Item = (u64, u64)>) {
         self.answered = self.answered.saturating_add(answered);
         self.failed = self.failed.saturating_add(failed);
         for (us, count) in bins {
-            // Counts can come from a peer, and the histogram sums its bins without saturating.
+            // Clamp the count, because it may come from a peer and the histogram sums its bins
+            // without overflow protection.
             let count = count.min(u64::MAX - self.latency_us.len());
             self.latency_us.saturating_record_n(us, count);
         }
@@ -63,8 +67,8 @@ impl Counts {
         bins_of(&self.latency_us)
     }
 
-    /// Returns the range of microseconds that contains a percentile (by nearest rank), or `None` if
-    /// there were no decisions.
+    /// Returns the latency range in microseconds that contains the percentile (by the nearest-rank
+    /// method), or `None` if there were no decisions.
     pub fn percentile_us(&self, percent: u8) -> Option<RangeInclusive<u64>> {
         if self.latency_us.is_empty() {
             return None;
@@ -74,7 +78,7 @@ impl Counts {
     }
 }
 
-/// One time slot. Its histogram takes one kilobyte after the first decision.
+/// One time slot. Its histogram is allocated for the first decision and takes one kilobyte.
 #[derive(Debug, Default)]
 struct Slot {
     answered: u64,
@@ -91,12 +95,13 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// An empty window.
+    /// Creates an empty window with `slots` slots of `width_s` seconds each.
     pub fn new(slots: usize, width_s: u64) -> Self {
         Self { width_s, newest: 0, slots: (0..slots).map(|_| Slot::default()).collect() }
     }
 
-    /// Counts answers with one latency. Failures have none.
+    /// Records `decided` decisions with a latency of `us` microseconds, and `failed` failures. No
+    /// latency is recorded for failures.
     pub fn note(&mut self, now: Duration, decided: u64, failed: u64, us: u64) {
         self.turn(self.tick(now));
         let position = self.place(self.newest);
@@ -109,7 +114,7 @@ impl Ring {
         }
     }
 
-    /// Counts of the window at a given time.
+    /// Returns the totals of the window that ends at `now`.
     pub fn counts(&self, now: Duration) -> Counts {
         let newest = self.tick(now).max(self.newest);
         let oldest = (newest + 1).saturating_sub(self.slots.len() as u64);
@@ -129,7 +134,7 @@ impl Ring {
         (tick % self.slots.len() as u64) as usize
     }
 
-    /// Clears the slots between the newest and a later one.
+    /// Advances the window to `tick` and clears the slots that it passes.
     fn turn(&mut self, tick: u64) {
         let passed = tick.saturating_sub(self.newest).min(self.slots.len() as u64);
         for tick in (tick + 1 - passed)..=tick {

@@ -1,7 +1,8 @@
-//! Turns groups of keyed ids into rows with names.
+//! Converts groups that are identified by keyed ids into rows with readable names.
 //!
-//! A name comes from the body of one of the group's decisions, or for an agent from the directory.
-//! Both end with an erasure, so no row names anybody who was erased.
+//! A name is read from the body of one of the group's decisions or, for an agent, from the agent
+//! directory. An erasure removes the name from both sources, so a row never reveals the name of an
+//! erased data subject.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,36 +28,38 @@ use crate::decide::reply::unit_name;
 use crate::rules::view::{ControlView, Tenant};
 use crate::stats::Stats;
 
-/// Time limit for the directory of agents.
+/// Timeout for lookups in the agent directory.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Most groups that are named in order to merge those of several tenants.
+/// Maximum number of groups whose names are resolved so that groups from different tenants can be
+/// merged.
 const NAMED_MAX: usize = 4_000;
-/// Decisions that are tried for one name.
+/// Maximum number of decision records that are read to resolve one name.
 const ATTEMPTS: usize = 3;
 
-/// A group of all partitions.
+/// A group's totals, merged across all partitions.
 #[derive(Default)]
 pub struct Group {
     pub totals: Totals,
-    /// Some of its decisions.
+    /// Sample decisions from the group, whose records are read to resolve names.
     pub examples: Vec<DecisionId>,
 }
 
 type Groups = BTreeMap<GroupKey, Group>;
 
-/// What the records say of keyed ids and hashes.
+/// The names that have been resolved for keyed ids and rule hashes.
 #[derive(Default)]
 struct Names {
     tenants: BTreeMap<Id, Arc<Tenant>>,
-    /// Agents, tools and regions.
+    /// Names of agents, tools and regions.
     ids: BTreeMap<Id, String>,
-    /// Why an id has no name.
+    /// For each id that could not be resolved, a placeholder that gives the reason, such as
+    /// `(erased)`.
     missing: BTreeMap<Id, &'static str>,
     units: BTreeMap<KeyedId, String>,
     rules: BTreeMap<[u8; 8], String>,
 }
 
-/// The total, at most `limit` rows, and true if there are more.
+/// Returns the overall total, at most `limit` rows, and whether further rows were omitted.
 pub async fn rows(
     stats: &Stats,
     view: &ControlView,
@@ -64,7 +67,7 @@ pub async fn rows(
     (totals, groups): (Groups, Groups),
     limit: usize,
 ) -> (StatsCounts, Vec<StatsRow>, bool) {
-    // Groups of several tenants merge by their names. Those of agents never do.
+    // Groups from different tenants are merged by name, except when grouping by agent.
     let merges = query.tenants.len() > 1 && !query.by.contains(&StatsBy::Agent);
     let count = groups.len();
     let named = if merges { NAMED_MAX } else { limit };
@@ -109,7 +112,7 @@ impl Names {
         for attempt in 0..ATTEMPTS {
             let mut sought = BTreeSet::new();
             let all = groups.iter().map(|(key, group)| (key, group)).chain(totals);
-            // One record is read for each unknown name, however many groups have it.
+            // Read only one record per unresolved name, even if many groups share that name.
             let unnamed =
                 all.filter(|(key, group)| names.unknown(key, group).filter(|id| sought.insert(*id)).count() > 0);
             let wanted = unnamed.filter_map(|(_, group)| group.examples.get(attempt).copied()).unique().collect();
@@ -118,7 +121,8 @@ impl Names {
         names
     }
 
-    /// The ids of a group that have no name yet. A rule's hash is padded to the length of an id.
+    /// Returns the group's ids that have not been resolved to names yet. A rule hash is padded to
+    /// the length of an id.
     fn unknown<'a>(&'a self, key: &'a GroupKey, group: &'a Group) -> impl Iterator<Item = Id> + 'a {
         let ids = [key.agent, key.tool, key.region]
             .into_iter()
@@ -152,7 +156,8 @@ impl Names {
             };
             return self.missing.extend([decided.agent.0, decided.tool.0, decided.region.0].map(|id| (id, why)));
         };
-        // Spellings of a tool share an id. A model's name must stay as its price has it.
+        // All spellings of a tool share one id, so show the canonical name. A model name is left
+        // unchanged, so that it matches the price table.
         let is_model = action.kind == nethical_protocol::action::ActionKind::ModelCall;
         let tool = if is_model { action.name.clone() } else { canonical(&action.name) };
         let names =
@@ -166,7 +171,7 @@ impl Names {
         self.ids.get(id).map_or(missing, String::as_str).to_owned()
     }
 
-    /// A row without its counts.
+    /// Builds the labels of a row and leaves its counts at zero.
     fn row(&self, view: &ControlView, query: &SumsQuery, key: &GroupKey) -> StatsRow {
         let by = |by: StatsBy| query.by.contains(&by);
         let rule = || match key.ground {
