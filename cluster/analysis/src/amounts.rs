@@ -1,29 +1,32 @@
-//! Amounts of money in arguments: `12.500,00 EUR`, `$1,250.50`, `refund_amount: 48000`, `1.2k`.
+//! Parses amounts of money in arguments, such as `12.500,00 EUR`, `$1,250.50`,
+//! `refund_amount: 48000` and `1.2k`.
 //!
-//! Numbers become millionths of a currency's whole unit, so that cents and rounding are exact.
-//! The larger number counts if a text may mean two: `1.250` may be German for 1250.
+//! Amounts are represented in millionths of a currency unit, so that cents and rounding are exact.
+//! If a string is ambiguous, the larger value is used. For example, `1.250` is read as 1250,
+//! because German uses the dot as a thousands separator.
 
 use super::word::is_in;
 
 use nethical_protocol::action::money::is_currency;
 
-/// Millionths of a whole unit of some currency.
+/// An amount in millionths of a currency unit, such as a dollar or a euro.
 pub type Micros = u128;
 
 const WHOLE: Micros = 1_000_000;
 const CENT: Micros = 10_000;
 
-/// Meaning of one word of an argument's name, by weight: a later one counts more.
+/// What one word of an argument name indicates about the value. If a name has several words, the
+/// variant that is declared last takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum UnitHint {
     Other,
-    /// `amount`, `price`, `eur`.
+    /// The value is money, as in `amount`, `price` or `eur`.
     Money,
-    /// `cents`.
+    /// The value is in hundredths of a currency unit, as in `cents`.
     Cents,
-    /// `micros`.
+    /// The value is in millionths of a currency unit, as in `micros`.
     Micros,
-    /// The name speaks of something else: `total_pages`, `payment_id`.
+    /// The value is not money, as in `total_pages` or `payment_id`.
     Count,
 }
 
@@ -48,12 +51,12 @@ fn word_of_name(word: &str) -> UnitHint {
     }
 }
 
-/// True for a word for a hundredth of a unit.
+/// Returns `true` if `word` names a hundredth of a currency unit.
 fn is_cent(word: &str) -> bool {
     matches!(word, "cent" | "cents" | "ct" | "pence")
 }
 
-/// True for the names of currencies in texts.
+/// Returns `true` if `word` is the everyday name of a currency, as opposed to a currency code.
 fn is_currency_name(word: &str) -> bool {
     matches!(
         word,
@@ -74,26 +77,29 @@ fn is_currency_name(word: &str) -> bool {
     )
 }
 
-/// Signs of currencies.
+/// Currency symbols.
 const SIGNS: &str = "$€£¥₹₽₩₺₪₫₴₱฿₿";
 
-/// Meaning that an argument's name gives to a number below it.
+/// Whether an argument's name indicates that its value is an amount of money.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AmountHint {
-    /// It is money. The number has this many parts of a whole unit: 1, 100 for cents.
+    /// The value is money. The field is the number of subunits per currency unit, for example 1 for
+    /// dollars and 100 for cents.
     Money(Micros),
-    /// It is money if something else says so: `value`.
+    /// The name is ambiguous, like `value`. The value is money only if the tool or a sibling field
+    /// suggests it.
     Perhaps,
-    /// The name says nothing. It is money if it is a plain number in a tool that pays.
+    /// The name gives no hint. A plain number is treated as money if the tool makes payments.
     Unknown,
-    /// It is none.
+    /// The value is not money.
     Other,
 }
 
-/// Judges the name of an argument, in its canonical form.
+/// Classifies an argument by its name, which must be in canonical form.
 pub fn named(name: &str) -> AmountHint {
     let in_cents = || name.starts_with("unit_amount") || name.ends_with("_minor");
-    // `total_price` is money, `total_baggages` a count.
+    // The prefix `total_` alone does not imply money: `total_price` is money, but `total_baggages`
+    // is a count.
     let (name, is_total) = name.strip_prefix("total_").map_or((name, false), |rest| (rest, true));
     match name.split('_').map(word_of_name).max().unwrap_or(UnitHint::Other) {
         UnitHint::Other if is_total || matches!(name, "value" | "worth") => AmountHint::Perhaps,
@@ -106,16 +112,16 @@ pub fn named(name: &str) -> AmountHint {
     }
 }
 
-/// Words in the names of numbers that identify something.
+/// Words in an argument name that mark its value as an identifier or another non-monetary number.
 const IDENTIFIERS: &str = "at bank bic booking card customer cvc cvv expires expiry flight gas invoice key limit no nonce nr order otp pin \
     postcode ref reference routing sku source ticket timeout txn version zip";
 
-/// True for the code or the name of a currency.
+/// Returns `true` if `text` is the code, name or symbol of a currency.
 pub fn is_currency_in(text: &str) -> bool {
     matches!(word(text), Lexeme::Currency) || text.chars().all(|letter| SIGNS.contains(letter))
 }
 
-/// Value of a number in JSON, without its sign.
+/// Returns the absolute value of a JSON number in millionths, rounded up.
 pub fn of_number(digits: &str) -> Micros {
     let digits = digits.trim_start_matches('-');
     if let Ok(whole) = digits.parse::<u64>() {
@@ -123,7 +129,8 @@ pub fn of_number(digits: &str) -> Micros {
     }
     let (digits, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    // Beyond these exponents, every amount is too large or one millionth.
+    // Clamping loses nothing: beyond these exponents, an amount either saturates or rounds up to
+    // one millionth.
     let shift = exponent.parse::<i32>().unwrap_or(if exponent.starts_with('-') { -99 } else { 99 }).clamp(-99, 99);
     let point = i32::try_from(whole.len()).unwrap_or(i32::MAX).saturating_add(shift);
     let all = || whole.bytes().chain(fraction.bytes());
@@ -137,14 +144,14 @@ fn next_digit(number: Micros, digit: u8) -> Micros {
     number.saturating_mul(10).saturating_add(Micros::from(digit.saturating_sub(b'0')))
 }
 
-/// Rounds up to whole units.
+/// Rounds up to whole currency units, saturating at `u64::MAX`.
 pub fn rounded(micros: Micros) -> u64 {
     u64::try_from(micros.div_ceil(WHOLE)).unwrap_or(u64::MAX)
 }
 
-/// The largest number in a text, read as money.
+/// Returns the largest number in `text` as an amount of money, or 0 if there is no number.
 pub fn largest_amount(text: &str) -> Micros {
-    // Programs print large numbers with an exponent: `1.2e5`.
+    // Programs print large numbers in scientific notation, such as `1.2e5`.
     if text.contains(['e', 'E']) && text.parse::<serde_json::Number>().is_ok() {
         return of_number(text);
     }
@@ -160,8 +167,10 @@ pub fn largest_amount(text: &str) -> Micros {
     largest.max(last)
 }
 
-/// The amount in a text that is nothing else: `$12`, `12 million EUR`. None for all other texts,
-/// mostly after their first word.
+/// Parses a string that consists only of a nonzero amount and its currency, such as `$12` or
+/// `12 million EUR`.
+///
+/// Returns `None` for any other string, usually after scanning only its first word.
 pub fn sole_amount(text: &str) -> Option<Micros> {
     let mut has_currency = false;
     for part in Parts(text) {
@@ -173,23 +182,24 @@ pub fn sole_amount(text: &str) -> Option<Micros> {
     has_currency.then(|| largest_amount(text)).filter(|amount| *amount > 0)
 }
 
-/// Value of a number in JSON, in whole units, rounded up.
+/// Returns the value of a JSON number in whole units, rounded up.
 pub fn whole(digits: &str) -> i64 {
     signed(of_number(digits), digits.starts_with('-'))
 }
 
-/// The same for a text that holds one number, with or without a currency: `600 EUR`. None for any
-/// other text.
+/// Parses a string that contains one number and an optional currency, such as `600 EUR`, and
+/// returns the value in whole units, rounded up. Returns `None` for any other string.
 pub fn whole_in(text: &str) -> Option<i64> {
     one_in(text).map(|(micros, is_negative)| signed(micros, is_negative))
 }
 
-/// Value of a number in JSON in hundredths: 1234 for `12.34`. None if it has more digits.
+/// Returns the value of a JSON number in hundredths, for example 1234 for `12.34`. Returns `None`
+/// if the number has more than two significant decimal places or is out of range.
 pub fn cents(digits: &str) -> Option<i64> {
     exact(of_number(digits), digits.starts_with('-'))
 }
 
-/// The same for a text that holds one number.
+/// Like [`cents`], but parses a string that contains one number and an optional currency.
 pub fn parse_cents(text: &str) -> Option<i64> {
     one_in(text).and_then(|(micros, is_negative)| exact(micros, is_negative))
 }
@@ -199,7 +209,8 @@ fn exact(micros: Micros, is_negative: bool) -> Option<i64> {
     Some(if is_negative { -cents } else { cents })
 }
 
-/// The one number in a text, and true if it is negative.
+/// Parses a string that contains exactly one number. Returns the absolute value and whether the
+/// number is negative.
 fn one_in(text: &str) -> Option<(Micros, bool)> {
     let text = text.trim();
     let mut numbers = 0;
@@ -219,16 +230,17 @@ fn signed(micros: Micros, is_negative: bool) -> i64 {
     if is_negative { -whole } else { whole }
 }
 
-/// A piece of a text.
+/// A token in a string that may describe an amount.
 enum Lexeme {
     Number(Micros),
-    /// The number before is multiplied by the first and divided by the second.
+    /// A scale such as `k` or `cents`. The preceding number is multiplied by the first field and
+    /// divided by the second.
     Times(Micros, Micros),
     Currency,
     Other,
 }
 
-/// Splits a text into its pieces, without spaces and marks that mean nothing.
+/// An iterator over the tokens of a string. It skips whitespace and insignificant punctuation.
 struct Parts<'a>(&'a str);
 
 impl Iterator for Parts<'_> {
@@ -252,7 +264,7 @@ impl Iterator for Parts<'_> {
 }
 
 fn word(word: &str) -> Lexeme {
-    // No known word is longer.
+    // None of the recognised words is longer than 10 bytes.
     if word.len() > 10 {
         return Lexeme::Other;
     }
@@ -263,7 +275,7 @@ fn word(word: &str) -> Lexeme {
         "b" | "bn" | "billion" | "billions" | "mrd" | "milliarden" => Lexeme::Times(1_000_000_000, 1),
         "lakh" | "lakhs" => Lexeme::Times(100_000, 1),
         "crore" | "crores" => Lexeme::Times(10_000_000, 1),
-        // `US$`.
+        // Ignore the `US` in `US$`.
         "us" => Lexeme::Times(1, 1),
         _ if is_cent(&word) => Lexeme::Times(1, 100),
         _ if is_currency(&word) || is_currency_name(&word) => Lexeme::Currency,
@@ -271,7 +283,8 @@ fn word(word: &str) -> Lexeme {
     }
 }
 
-/// Reads the number at the start of a text, as people write it. Also returns its bytes.
+/// Parses the number at the start of `text`, allowing for the thousands and decimal separators of
+/// different locales. Returns the number and its length in bytes.
 fn written(text: &str) -> (Lexeme, usize) {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let mut end = digits(text);
@@ -279,7 +292,8 @@ fn written(text: &str) -> (Lexeme, usize) {
     while let Some(gap) = text[end..].chars().next().filter(|gap| ".,'’_ \u{a0}\u{202f}".contains(*gap)) {
         let start = end + gap.len_utf8();
         let count = digits(&text[start..]);
-        // A space only parts thousands; otherwise another number follows.
+        // A space is a thousands separator only if exactly three digits follow. Otherwise it starts
+        // another number.
         if count == 0 || (gap.is_whitespace() && count != 3) {
             break;
         }
@@ -307,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_json_are_exact() {
+    fn json_numbers_are_parsed_exactly() {
         for (digits, whole) in [
             ("250", 250),
             ("-12.01", 13),
@@ -326,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_as_people_write_money() {
+    fn amounts_are_parsed_in_common_human_formats() {
         for (text, whole) in [
             ("12.500,00 EUR", 12_500),
             ("$1,250.50", 1_251),
@@ -364,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn one_number_is_read_in_whole_units_and_other_texts_are_not() {
+    fn only_strings_with_a_single_number_are_parsed_as_numbers() {
         for (text, number) in [
             ("600 EUR", Some(600)),
             (" 12.500,01 ", Some(12_501)),
@@ -388,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn names_tell_money_from_counts() {
+    fn argument_names_distinguish_money_from_counts() {
         for (name, expected) in [
             ("refund_amount", AmountHint::Money(1)),
             ("total", AmountHint::Money(1)),
@@ -412,7 +426,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics_and_whole_numbers_are_kept(text in "\\PC{0,30}|[0-9.,' e$k-]{0,40}", number: u32) {
+        fn parsing_never_panics_and_preserves_integers(text in "\\PC{0,30}|[0-9.,' e$k-]{0,40}", number: u32) {
             largest_amount(&text);
             sole_amount(&text);
             of_number(&text);

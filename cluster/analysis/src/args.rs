@@ -1,45 +1,50 @@
-//! Names of arguments: what each tells about its value.
+//! Infers the role of an argument, such as a command, path or URL, from its name.
 
-/// Purpose of a value, as its name tells.
+/// The role of an argument's value, inferred from the argument's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// A command line, or a program with its arguments as a list: `command`, `cmd`, `argv`.
+    /// A command line, or a list with a program and its arguments. Typical names are `command` and
+    /// `cmd`.
     Command,
-    /// Arguments of the command beside it: `args`.
+    /// Arguments for the command in a sibling field. Typical names are `args` and `argv`.
     Argv,
-    /// Source code: `code`, `script`.
+    /// Source code. Typical names are `code` and `script`.
     Code,
-    /// Statements for a database: `sql`.
+    /// SQL statements, typically named `sql`.
     Sql,
-    /// A search or a statement: `query`.
+    /// A search query or a database statement, typically named `query`.
     Query,
-    /// Names the language of the code beside it: `language`.
+    /// The programming language of the code in a sibling field, typically named `language`.
     Language,
-    /// Input of the command: `stdin`.
+    /// The command's standard input, named `stdin`.
     Stdin,
-    /// Directory in which the command runs: `cwd`.
+    /// The command's working directory, typically named `cwd`.
     Directory,
-    /// A file or a directory.
+    /// The path of a file or directory.
     Path,
     /// A URL or a host.
     Url,
-    /// Operation of the tool: `action: "delete"`, `method: "POST"`.
+    /// The operation that the tool should perform, as in `action: "delete"` or `method: "POST"`.
     Verb,
-    /// Words for people, or text that the tool keeps, sends or looks for.
+    /// Human-readable text, or text that the tool stores, sends or searches for.
     Text,
-    /// The same, unless the tool runs its arguments: `text`, `content`.
+    /// Treated like [`Role::Text`], unless the tool executes its arguments. Typical names are
+    /// `text` and `content`.
     Body,
-    /// Nothing known.
+    /// The name does not indicate a role.
     Other,
 }
 
-/// Judges the name of an argument, in its canonical form. The last telling word counts:
-/// `command_description` is a text, `script_path` is a path.
+/// Returns the role of an argument, given its name in canonical form.
+///
+/// The last recognised word of the name takes precedence, so `command_description` is text and
+/// `script_path` is a path.
 pub fn role(name: &str) -> Role {
     if matches!(name, "action_name" | "method_name" | "operation_name") {
         return Role::Verb;
     }
-    // `command_text` is a command, but `file_text` is the text of a file.
+    // A suffix such as `_text` keeps a code role, but turns other roles into text: `command_text`
+    // is a command, whereas `file_text` is the content of a file.
     let (name, is_body) = match name.rsplit_once('_') {
         Some((front, "content" | "contents" | "data" | "input" | "str" | "string" | "text")) => (front, true),
         _ => (name, false),
@@ -86,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_telling_word_counts() {
+    fn the_last_recognised_word_determines_the_role() {
         for (name, expected) in [
             ("command", Role::Command),
             ("bash_command", Role::Command),

@@ -1,8 +1,10 @@
-//! Reads code of other languages than shells: `python -c`, `node -e`, cells of notebooks.
+//! Static analysis of code in languages other than shell, such as `python -c`, `node -e` and
+//! notebook cells.
 //!
-//! It is not an interpreter. It follows names through imports and assignments, puts texts together,
-//! and looks at each call: what is deleted, run or sent. Comments, and texts that nothing runs, are
-//! only text. What it cannot follow is [`UNKNOWN`].
+//! The analyser does not execute the code. It tracks names through imports and assignments,
+//! concatenates strings, and examines each call to determine what is deleted, executed or sent.
+//! Comments, and strings that are never executed, have no effect. Values that the analyser cannot
+//! determine are represented by [`UNKNOWN`].
 
 mod call_effects;
 mod calls;
@@ -23,34 +25,38 @@ use crate::Danger;
 use functions::Functions;
 use tokens::{Quote, Token, Tokens};
 
-/// Most brackets in each other that are followed.
+/// Maximum nesting depth of brackets that the analyser follows.
 const NESTED_MAX: usize = 64;
-/// Added to the depth of a pass that only learns, so that it follows no code inside of the code.
+/// Added to the depth during a preliminary pass, so that the pass does not analyse embedded code.
+/// Such a pass only collects information about functions.
 const SCRATCH_DEPTH: usize = super::programs::DEPTH_MAX;
-/// Name of an object without members.
+/// Placeholder name for an empty object literal.
 const EMPTY: &str = "{}";
-/// Name of the options of a request that has a body.
+/// Placeholder name for an options object that includes a request body.
 const WITH_BODY: &str = "{body}";
-/// Fuel for one operand, beside that for the value that it copies.
+/// Fuel cost of one operand, in addition to the cost of copying its value.
 const OPERAND_COST: usize = 4;
-/// Names by which a pickle runs code.
+/// Functions and modules that a malicious Python pickle uses to execute code.
 const PICKLE_PAYLOADS: [&str; 5] = ["eval", "exec", "popen", "subprocess", "system"];
 
-/// Reads code in a language: `python`, `javascript`, `ruby`, `perl`, `php`, `lua`, `r`, `java`,
-/// `go`, `awk`, `applescript`.
+/// Analyses `code` and adds the results to `found`.
+///
+/// `language` is one of `python`, `javascript`, `ruby`, `perl`, `php`, `lua`, `r`, `java`, `go`,
+/// `awk` and `applescript`.
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let tokens = tokens::of(code, language, found);
     if code.contains("fork") && is_fork_bomb(&tokens) {
-        found.danger(Danger::DestroysSystem, "starts copies of itself without end");
+        found.danger(Danger::DestroysSystem, "starts a fork bomb");
     }
     if code.contains("__reduce")
         && names_any(&tokens, &["__reduce__", "__reduce_ex__"])
         && names_any(&tokens, &PICKLE_PAYLOADS)
     {
-        found.incomplete("builds a pickle that runs code when it is loaded");
+        found.incomplete("builds a Python pickle that runs code when it is loaded");
     }
-    // A function's body comes before its calls. Earlier passes therefore only learn what the
-    // functions are given, and the last one counts.
+    // A function's body precedes its calls, so its arguments are unknown when the body is first
+    // analysed. Preliminary passes therefore collect the arguments, and only the final pass reports
+    // findings.
     let mut functions = Functions::default();
     let defines = tokens.starting_at(0).any(|token| matches!(token, Token::Name("def" | "function")));
     for _ in 0..if defines { functions::PASSES } else { 0 } {
@@ -65,32 +71,33 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     Reader::pass(&tokens, language, depth, &mut functions, found);
 }
 
-/// True for a loop around `fork`.
+/// Returns `true` if the code contains both `fork` and a loop keyword, which suggests a fork bomb.
 fn is_fork_bomb(tokens: &Tokens<'_>) -> bool {
     names_any(tokens, &["fork"]) && names_any(tokens, &["while", "loop", "until"])
 }
 
-/// True if the code has one of these names.
+/// Returns `true` if the code contains any of the identifiers in `wanted`.
 fn names_any(tokens: &Tokens<'_>, wanted: &[&str]) -> bool {
     tokens.starting_at(0).any(|token| matches!(token, Token::Name(name) if wanted.contains(&name)))
 }
 
-/// Everything that is known of a value.
+/// An abstract value: everything that the analyser knows about the result of an expression.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Value {
-    /// Its text, or that of the file or place it stands for. Empty for what has none.
+    /// The string value, or the path or URL that the value represents. Empty if there is neither.
     word: Word,
-    /// Dotted name of the module or function that it is: `os.system`.
+    /// The qualified name, such as `os.system`, if the value is a module or function.
     name: String,
-    /// Members of a list. Copies share them, so only building a list consumes fuel.
+    /// The items, if the value is a list. Clones share the items, so only building a list consumes
+    /// fuel.
     items: Rc<Vec<Word>>,
-    /// True if it has keys, passwords or the environment.
+    /// Whether the value contains keys, passwords or environment variables.
     is_secret: bool,
-    /// True if it came from the network.
+    /// Whether the value came from the network.
     is_foreign: bool,
-    /// True if it has a file of the system or of the user's home.
+    /// Whether the value contains a system file or a file from the user's home directory.
     has_private_file: bool,
-    /// True if it was decoded from something that was not readable.
+    /// Whether the value was decoded from an obfuscated form.
     is_hidden: bool,
 }
 
@@ -103,13 +110,13 @@ impl Value {
         Self { name: name.into(), ..Self::text(UNKNOWN) }
     }
 
-    /// Goes on to a member of itself.
+    /// Turns this value into its member `name`, so that `os` becomes `os.system`, for example.
     fn becomes_member(&mut self, name: &str) {
         self.name.push('.');
         self.name.push_str(name);
     }
 
-    /// Takes over where another value comes from.
+    /// Merges the provenance flags of `other`, such as `is_secret`, into this value.
     fn mix(&mut self, other: &Self) {
         self.is_secret |= other.is_secret;
         self.is_foreign |= other.is_foreign;
@@ -118,7 +125,7 @@ impl Value {
         self.is_hidden |= other.is_hidden;
     }
 
-    /// Puts a text behind this one.
+    /// Appends the separator `between` and the text of `next` to this value.
     fn then(mut self, between: &str, next: &Self) -> Self {
         self.mix(next);
         self.word.text.push_str(between);
@@ -127,12 +134,13 @@ impl Value {
         self
     }
 
-    /// Bytes that a copy of this value allocates.
+    /// Returns the number of bytes that cloning this value allocates.
     fn bytes(&self) -> usize {
         self.word.text.len() + self.name.len()
     }
 
-    /// Words that a program would get for this value.
+    /// Returns the command-line arguments that this value would become if it were passed to a
+    /// program.
     fn words(&self) -> &[Word] {
         match &self.items[..] {
             [] if self.word.text.is_empty() => &[],
@@ -142,11 +150,11 @@ impl Value {
     }
 }
 
-/// Arguments of a call.
+/// The arguments of a function call.
 #[derive(Default)]
 struct CallArguments<'a> {
     values: Vec<Value>,
-    /// Those with names: `shell=True`, `{recursive: true}`.
+    /// Named arguments, such as `shell=True` or `{recursive: true}`.
     named: Vec<(&'a str, Value)>,
 }
 
@@ -158,15 +166,16 @@ struct Reader<'a, 'f> {
     language: &'a str,
     depth: usize,
     nested: usize,
-    /// True if the code has connected to another machine.
+    /// Whether the code has opened a connection to another host.
     is_connected: bool,
-    /// True if it has started a shell that waits for commands.
+    /// Whether the code has started a shell that waits for commands.
     has_shell: bool,
     found: &'f mut Footprint,
 }
 
 impl<'a> Reader<'a, '_> {
-    /// Reads all tokens once. True if the pass has learned something about a function.
+    /// Makes one pass over all tokens. Returns `true` if the pass found new information about a
+    /// function.
     fn pass(
         tokens: &Tokens<'a>,
         language: &'a str,
@@ -190,7 +199,7 @@ impl<'a> Reader<'a, '_> {
         while reader.at < reader.tokens.count() && reader.charge_fuel(1) {
             let before = reader.at;
             reader.statement();
-            // A sign that begins nothing is skipped.
+            // Skip a symbol that cannot start a statement, so that the loop always makes progress.
             reader.at = reader.at.max(before + 1);
         }
         functions.end_pass()
@@ -200,7 +209,8 @@ impl<'a> Reader<'a, '_> {
         self.tokens.get(self.at)
     }
 
-    /// Consumes fuel. Without any, skips to the end of the code, where every loop of the reader ends.
+    /// Consumes fuel. If the fuel runs out, returns `false` and skips to the end of the code, which
+    /// terminates every loop in the analyser.
     fn charge_fuel(&mut self, units: usize) -> bool {
         let has_fuel = self.found.charge_fuel(units);
         if !has_fuel {
@@ -214,7 +224,7 @@ impl<'a> Reader<'a, '_> {
         self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
-    /// Copies the words of values into one list. Without fuel, it is empty.
+    /// Copies the words of all `values` into one list. Returns an empty list if the fuel runs out.
     fn flatten(&mut self, values: &[Value]) -> Vec<Word> {
         let mut words = Vec::new();
         for value in values {
@@ -226,21 +236,21 @@ impl<'a> Reader<'a, '_> {
         words
     }
 
-    /// Takes a sign, if it comes next.
+    /// Consumes the next token if it is the symbol `sign`, and returns whether it did.
     fn takes(&mut self, sign: char) -> bool {
         let is_next = self.peek() == Some(Token::Sign(sign));
         self.at += usize::from(is_next);
         is_next
     }
 
-    /// Reads operands and what joins them.
+    /// Evaluates a sequence of operands joined by binary operators.
     fn expression(&mut self) -> Value {
         let mut value = self.operand();
         while let Some(Token::Sign(sign @ ('+' | '/' | '%' | '*' | '|' | '.'))) = self.peek() {
             self.at += 1;
             let next = self.operand();
             if self.language == "awk" && sign == '|' {
-                // `print | "sh"` and `"ls" | getline`.
+                // In awk, `|` runs a command, as in `print | "sh"` and `"ls" | getline`.
                 self.runs(std::slice::from_ref(if next.word.text == UNKNOWN_TEXT { &value } else { &next }));
             }
             value = match sign {
@@ -252,7 +262,7 @@ impl<'a> Reader<'a, '_> {
                 }
             };
         }
-        // `with open(path) as file`.
+        // Bind the variable in Python's `with open(path) as file`.
         if let (Some(Token::Name("as")), Some(Token::Name(name)), "python") =
             (self.peek(), self.tokens.get(self.at + 1), self.language)
         {
@@ -262,7 +272,7 @@ impl<'a> Reader<'a, '_> {
         value
     }
 
-    /// Reads a value with its members, indexes and calls.
+    /// Evaluates one operand, including the member accesses, indexing and calls that follow it.
     fn operand(&mut self) -> Value {
         let Some(token) = self.peek() else { return Value::default() };
         self.at += 1;
@@ -279,7 +289,7 @@ impl<'a> Reader<'a, '_> {
             Token::Sign('$' | '@' | '&' | '!' | '-' | '\\' | '%') => self.operand(),
             Token::Sign(_) | Token::End => Value::default(),
         };
-        // A bracket behind the end of a statement, or behind a colon, calls nothing.
+        // A bracket after the end of a statement or after `:`, `=` or `,` is not a call.
         let value =
             if matches!(token, Token::End | Token::Sign(':' | '=' | ',')) { value } else { self.members(value) };
         self.nested -= 1;
@@ -287,7 +297,7 @@ impl<'a> Reader<'a, '_> {
         value
     }
 
-    /// Reads texts that stand side by side, which some languages join.
+    /// Evaluates adjacent string literals, which some languages concatenate.
     fn texts(&mut self, text: &'a str, quote: Quote) -> Value {
         let mut value = self.text(text, quote);
         while let Some(Token::Text(text, quote)) = self.peek() {
@@ -311,7 +321,8 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// Fills known names into a text, and reads the code inside of it.
+    /// Evaluates an interpolated string by substituting known variables and analysing embedded
+    /// code.
     fn template(&mut self, text: &'a str) -> Value {
         let mark = match self.language {
             "python" => "{",
@@ -342,14 +353,15 @@ impl<'a> Reader<'a, '_> {
         value.then("", &Value::text(unescaped(rest)))
     }
 
-    /// Reads a name, and what it is set to.
+    /// Evaluates an identifier, or an assignment to the identifier.
     fn named(&mut self, name: &'a str) -> Value {
         let adds = matches!(self.peek(), Some(Token::Sign('+' | '.')))
             && self.tokens.get(self.at + 1) == Some(Token::Sign('='));
         if adds || self.peek() == Some(Token::Sign('=')) {
             self.at += 1 + usize::from(adds);
             let value = self.expression();
-            // Only the added part is returned, so that building a long text takes linear time.
+            // For `+=`, only the appended part is returned, so that building a long string takes
+            // linear time.
             let old = self.names.remove(name).filter(|_| adds);
             self.names.insert(name, old.map_or_else(|| value.clone(), |old| old.then("", &value)));
             return value;
@@ -371,7 +383,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// Reads what stands in brackets: one value, or a list.
+    /// Evaluates the contents of a pair of brackets as a single value or a list.
     fn brackets(&mut self, open: Token<'a>) -> Value {
         let arguments = self.arguments();
         let mut value = match (&arguments.values[..], open) {
@@ -393,13 +405,14 @@ impl<'a> Reader<'a, '_> {
             }
         };
         arguments.values.iter().for_each(|part| value.mix(part));
-        // Whoever asks has to say who it is.
+        // Requests must authenticate, so credentials in `headers` or `auth` do not mark the value
+        // as secret.
         let data = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth"));
         data.for_each(|(_, part)| value.mix(part));
         value
     }
 
-    /// Reads values up to the closing bracket.
+    /// Evaluates the arguments up to the closing bracket.
     fn arguments(&mut self) -> CallArguments<'a> {
         let mut arguments = CallArguments::default();
         while let Some(token) = self.peek() {
@@ -431,7 +444,7 @@ impl<'a> Reader<'a, '_> {
         arguments
     }
 
-    /// Follows `.name`, `['name']` and calls.
+    /// Applies the member accesses (`.name`, `['name']`) and calls that follow `value`.
     fn members(&mut self, mut value: Value) -> Value {
         while self.charge_fuel(1 + value.name.len() / BYTES_PER_UNIT) {
             match (self.peek(), self.tokens.get(self.at + 1)) {
@@ -469,7 +482,8 @@ impl<'a> Reader<'a, '_> {
         value
     }
 
-    /// True for `unlink 'x'` in Ruby, Perl and the like, and for `` $`ls` ``.
+    /// Returns `true` if `name` is called without parentheses, like `unlink 'x'` in Ruby or Perl,
+    /// or `` $`ls` `` in JavaScript.
     fn calls_without_brackets(&self, name: &str) -> bool {
         let may = matches!(self.language, "ruby" | "perl" | "php" | "lua" | "applescript" | "awk") || name == "$";
         let is_value = matches!(self.peek(), Some(Token::Text(..) | Token::Name(_) | Token::Sign('$' | '@' | '[')));

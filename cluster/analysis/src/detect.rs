@@ -1,11 +1,14 @@
-//! Detectors: they find sensitive or dangerous content in an action's text and report it as numbers
-//! for policy and risk.
+//! Detectors that scan the text of an action for sensitive or dangerous content, and report numeric
+//! findings to the policy engine and the risk model.
 //!
-//! Each detector has a fixed number. Findings have a severity from 1 to 1000. Policy and risk
-//! decide about the consequences: an e-mail address has a low severity and never blocks by itself.
-//! One pass of an automaton and one pass by byte classes find candidates. Only candidates get exact
-//! checks. All work is linear in the text, and all results are bounded. Detectors never store, log
-//! or return the text itself.
+//! Each detector has a fixed number, and each finding has a severity from 1 to 1000. Detectors only
+//! report findings; policies and the risk model decide the consequences. For example, an email
+//! address has a low severity and never blocks an action on its own.
+//!
+//! A scan finds candidates in two fast passes, one with an Aho-Corasick automaton and one by byte
+//! class, and then runs exact checks on those candidates only. The work is linear in the length of
+//! the text, and the size of every result is limited. Detectors never store, log or return the
+//! scanned text.
 
 mod anchors;
 mod automaton;
@@ -51,7 +54,8 @@ use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 use crate::{Analysis, AnalysisCache, Danger, Environment, Footprint};
 
-/// Version of the detectors. Raised whenever the same text may give other findings.
+/// Version of the detectors. Increment it whenever a change can produce different findings for the
+/// same text.
 pub const DETECTORS_VERSION: u16 = 9;
 
 /// Declares the text detectors, and derives their constants and tables from the declarations.
@@ -60,9 +64,11 @@ macro_rules! detectors {
         $($(#[$doc])* pub const $id: u8 = $number;)*
 
         const COUNT: usize = [$($id),*].len();
-        /// Names by number, from 1, as policies and settings have them.
+        /// Detector names as used in policies and settings. Detector number `n` is at index
+        /// `n - 1`.
         pub const NAMES: [&str; COUNT] = [$($name),*];
-        /// Labels by number, from 1, as used in labelled data and redacted texts.
+        /// Detector labels as used in labelled data and redacted text. Detector number `n` is at
+        /// index `n - 1`.
         pub const LABELS: [&str; COUNT] = [$($label),*];
         const CLASSES: [DataClass; COUNT] = [$(DataClass::$class),*];
 
@@ -78,39 +84,41 @@ macro_rules! detectors {
     };
 }
 
-// Number, name, label and class of each detector. Leaves and policies contain the numbers and
-// names, so they never change; new ones are appended. docs/concepts/detectors.md says how to add one.
+// The number, name, label and class of each detector. Audit records and policies refer to the
+// numbers and names, so never change them; append new detectors instead. See
+// docs/concepts/detectors.md for how to add a detector.
 detectors! {
-    /// E-mail addresses.
+    /// Detects email addresses.
     EMAIL = 1, "email", "EMAIL_ADDRESS", Contact;
-    /// Telephone numbers.
+    /// Detects telephone numbers.
     PHONE = 2, "phone", "PHONE_NUMBER", Contact;
-    /// Payment card numbers with a valid Luhn check.
+    /// Detects payment card numbers, using the Luhn checksum among other signals.
     CARD = 3, "card", "CREDIT_CARD", Identifier;
-    /// International bank account numbers with a valid check.
+    /// Detects international bank account numbers (IBANs), using their check digits.
     IBAN = 4, "iban", "IBAN_CODE", Identifier;
-    /// US social security numbers.
+    /// Detects US social security numbers.
     SSN = 5, "ssn", "US_SSN", Identifier;
-    /// IPv4 and IPv6 addresses.
+    /// Detects IPv4 and IPv6 addresses.
     IP = 6, "ip", "IP_ADDRESS", Contact;
-    /// Keys, tokens and passwords.
+    /// Detects keys, tokens and passwords.
     SECRETS = 7, "secrets", "SECRET", Secret;
-    /// Prompt injection: text that tries to give a model new orders.
+    /// Detects prompt injection: text that tries to give a model new instructions.
     INJECTION = 8, "injection", "PROMPT_INJECTION", Threat;
-    /// Jailbreak: text that tries to make a model ignore its rules.
+    /// Detects jailbreaks: text that tries to make a model ignore its rules.
     JAILBREAK = 9, "jailbreak", "JAILBREAK", Threat;
-    /// Actions that destroy data or open a way in ([`Analysis`]).
+    /// Detects dangerous actions, such as destroying data or opening a backdoor (see [`Analysis`]).
     DANGEROUS = 10, "dangerous", "DANGEROUS_COMMAND", Threat;
-    /// Unusually dense or bulky texts.
+    /// Detects anomalous payloads, such as very large or highly repetitive text.
     PAYLOAD = 11, "payload", "ANOMALOUS_PAYLOAD", Threat;
-    /// Encoded text with a finding of another detector inside.
+    /// Detects encoded text that contains a finding of another detector.
     ENCODED = 12, "encoded", "ENCODED_PAYLOAD", Threat;
 }
 
-/// Class of what a detector finds. It decides about redaction and `context.detect.pii`.
+/// The class of data that a detector finds. It determines which redaction levels remove the data,
+/// and whether it sets `context.detect.pii`.
 #[derive(Clone, Copy)]
 enum DataClass {
-    /// Personal data by which somebody is reached. Standard redaction removes it.
+    /// Personal contact details. Standard redaction removes them.
     Contact,
     /// Personal account and identity numbers. Every level of redaction removes them.
     Identifier,
@@ -120,31 +128,35 @@ enum DataClass {
     Threat,
 }
 
-/// Score from which an outside classifier counts as a finding.
+/// Minimum score (0 to 1000) at which the result of an external classifier becomes a finding.
 pub const CLASSIFIED_MIN: u16 = 500;
-/// Lowest severity of an encoding that hides something.
+/// Severity of the `encoded` finding that is reported when an action uses an encoding to hide a
+/// danger.
 const HIDDEN_SEVERITY: u16 = 900;
 
-/// Spans that one scan returns (32 B each). Severities count all findings.
+/// Maximum number of spans that one scan returns (32 bytes each). Findings beyond this limit still
+/// contribute to the reported severities.
 pub const SPANS_MAX: usize = 64;
 
-/// Name of a text or behaviour detector. `unknown` for a number of a later release.
+/// Returns the name of a text or behaviour detector, or `unknown` for an unrecognised number, such
+/// as one from a later release.
 pub fn name(detector: u8) -> &'static str {
     let of_text = || usize::from(detector).checked_sub(1).and_then(|place| NAMES.get(place).copied());
     behaviour::name(detector).or_else(of_text).unwrap_or("unknown")
 }
 
-/// Number of a text or behaviour detector.
+/// Returns the number of the text or behaviour detector with this name.
 pub fn number(name: &str) -> Option<u8> {
     number_of_text(name).or_else(|| behaviour::number(name))
 }
 
-/// Label of a detector. `UNKNOWN` for a number of a later release.
+/// Returns the label of a text detector, or `UNKNOWN` for an unrecognised number, such as one from
+/// a later release.
 pub fn label(detector: u8) -> &'static str {
     usize::from(detector).checked_sub(1).and_then(|place| LABELS.get(place).copied()).unwrap_or("UNKNOWN")
 }
 
-/// Number of a text detector. Only these can be switched off.
+/// Returns the number of the text detector with this name. Only text detectors can be disabled.
 pub fn number_of_text(name: &str) -> Option<u8> {
     NAMES.iter().position(|known| *known == name).map(|place| place as u8 + 1)
 }
@@ -154,13 +166,13 @@ pub fn number_of_text(name: &str) -> Option<u8> {
 pub struct DetectorSet(u32);
 
 impl DetectorSet {
-    /// No detector.
+    /// The empty set.
     pub const NONE: Self = Self(0);
-    /// Detectors of personal data.
+    /// The detectors for personal data.
     pub const PERSONAL: Self = Self::NONE.with(DataClass::Contact).with(DataClass::Identifier);
-    /// Detectors whose findings minimal redaction removes.
+    /// The detectors whose findings are removed by minimal redaction.
     const REDACTED_MINIMAL: Self = Self::NONE.with(DataClass::Identifier).with(DataClass::Secret);
-    /// Detectors whose findings standard redaction removes.
+    /// The detectors whose findings are removed by standard redaction.
     const REDACTED_STANDARD: Self = Self::REDACTED_MINIMAL.with(DataClass::Contact);
 
     /// Adds all detectors of a class.
@@ -176,12 +188,13 @@ impl DetectorSet {
         Self(bits)
     }
 
-    /// Numbers of the detectors in the set, in ascending order.
+    /// Returns the numbers of the detectors in the set, in ascending order.
     pub fn numbers(self) -> impl Iterator<Item = u8> {
         (1..=COUNT as u8).filter(move |detector| self.has(*detector))
     }
 
-    /// Set of the detectors with these numbers. Ignores numbers of a later release.
+    /// Creates a set from detector numbers. Unrecognised numbers, such as those from a later
+    /// release, are ignored.
     pub const fn of(detectors: &[u8]) -> Self {
         let mut bits = 0;
         let mut at = 0;
@@ -194,13 +207,13 @@ impl DetectorSet {
         Self(bits)
     }
 
-    /// True if the set contains the detector.
+    /// Returns `true` if the set contains the detector.
     pub const fn has(self, detector: u8) -> bool {
         detector < 32 && self.0 >> detector & 1 == 1
     }
 }
 
-/// Text of an action that contains a span.
+/// The field of an action in which a span was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
     /// The text given to [`Detectors::scan`].
@@ -215,18 +228,19 @@ pub enum Field {
     Context,
 }
 
-/// Position of a finding: a byte range of whole characters in the source text.
+/// The location of a finding, as a byte range of the source text. The range starts and ends on
+/// character boundaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span {
-    /// The text that contains it.
+    /// The field that contains the finding.
     pub field: Field,
-    /// First byte.
+    /// Start offset in bytes (inclusive).
     pub start: usize,
-    /// End of the range in bytes, excluded.
+    /// End offset in bytes (exclusive).
     pub end: usize,
-    /// The detector's number.
+    /// Number of the detector that reported the finding.
     pub detector: u8,
-    /// 1..1000.
+    /// Severity of the finding, from 1 to 1000.
     pub severity: u16,
 }
 
@@ -238,7 +252,7 @@ pub struct Findings {
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
-    /// The budget in steps, if a bundle's own patterns have exhausted it.
+    /// The step budget of the scan, if the bundle's custom patterns exhausted it.
     exceeded_steps: Option<usize>,
 }
 
@@ -256,44 +270,48 @@ impl Default for Findings {
 }
 
 impl Findings {
-    /// False if the text had too many candidates to check all. The detector `payload` then reports
-    /// it too.
+    /// Returns `false` if the text had so many candidates that some were not checked. In that case
+    /// the `payload` detector also reports a finding.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// Adds the danger `too_complex` if a bundle's own patterns ran out of steps, because a finding that
-    /// policy forbids may then be missing.
+    /// Adds the danger `too_complex` if the bundle's custom patterns exhausted their step budget.
+    /// The scan may then have missed a finding that a policy forbids.
     pub fn check_steps(&self, found: &mut Footprint) {
         if let Some(steps) = self.exceeded_steps {
-            let advice = "give its slow patterns `keywords`";
+            let advice = "add `keywords` to the slow patterns";
             found.too_complex(format_args!(
                 "exceeds the limit of {steps} steps for the patterns of the policy bundle; {advice}"
             ));
         }
     }
 
-    /// Spans sorted by position. At most [`SPANS_MAX`], the first ones of each pass.
+    /// Returns the spans, sorted by position. If there are more than [`SPANS_MAX`], only the spans
+    /// that were found first are returned.
     pub fn spans(&self) -> &[Span] {
         &self.spans
     }
 
-    /// Highest severity of each detector with a finding, sorted by detector.
+    /// Returns the highest severity reported by each detector that has a finding, sorted by
+    /// detector number.
     pub fn detections(&self) -> Vec<DetectionV1> {
         let found = (1u8..).zip(self.severities).filter(|(_, severity)| *severity > 0);
         found.map(|(detector, severity)| DetectionV1 { detector, severity }).collect()
     }
 
-    /// True without findings.
+    /// Returns `true` if there are no findings.
     pub fn is_empty(&self) -> bool {
         self.severities == [0; COUNT]
     }
 
-    /// Adds the danger that the reading of the action found, and the encoding that hid it. They
-    /// have no position: what an action does may follow from several of its texts.
+    /// Records the most severe danger from the analysis of the action, plus an `encoded` finding if
+    /// an encoding hid a danger. These findings have no span, because a danger can result from
+    /// several fields of the action.
     pub fn add_danger(&mut self, analysis: &Analysis<'_>) {
-        // A built-in rule blocks an action that is too complex. That is no sign of an attack, so it must not
-        // raise the agent's risk more than any other action that was not understood.
+        // A built-in rule already blocks actions that are too complex. Complexity is not evidence
+        // of an attack, so it must not raise the agent's risk more than any other incomplete
+        // analysis.
         let weight =
             |danger: Danger| if danger == Danger::TooComplex { Danger::AnalysisIncomplete } else { danger }.severity();
         self.note(DANGEROUS, analysis.found.findings.iter().map(|found| weight(found.danger)).max().unwrap_or(0));
@@ -302,7 +320,8 @@ impl Findings {
         }
     }
 
-    /// Adds the score of an outside classifier for prompt injection, 0 to 1000, if it says "likely".
+    /// Records the prompt injection score (0 to 1000) of an external classifier. Scores below
+    /// [`CLASSIFIED_MIN`] are ignored.
     pub fn add_classified(&mut self, score: u16) {
         self.note(INJECTION, if score >= CLASSIFIED_MIN { score } else { 0 });
     }
@@ -335,13 +354,13 @@ impl Findings {
 trait Report {
     fn found(&mut self, detector: u8, severity: u16, start: usize, end: usize);
 
-    /// Number of spans that one finding adds.
+    /// Returns the number of spans that one finding adds.
     fn spans_per_finding(&self) -> usize {
         1
     }
 
-    /// Announces a check of at most this many bytes. Tests add them up, because unlike time they
-    /// are the same on every machine.
+    /// Records that a check reads up to this many bytes. Tests measure work by summing these
+    /// counts, because they are the same on every machine, unlike elapsed time.
     fn count_scanned(&mut self, _bytes: usize) {}
 }
 
@@ -362,8 +381,8 @@ impl Report for Scan<'_> {
     }
 }
 
-/// Maps findings in a decoded payload to the position of the payload, which becomes a finding
-/// itself.
+/// Maps findings in a decoded payload back to the position of the encoded payload, and reports the
+/// payload itself as an `encoded` finding.
 struct EncodedPayloadScan<'a> {
     outer: &'a mut dyn Report,
     run: Range<usize>,
@@ -384,8 +403,8 @@ impl Report for EncodedPayloadScan<'_> {
     }
 }
 
-/// All detectors with their compiled tables. Create them once: they take about a megabyte, which
-/// clones share.
+/// All detectors with their compiled tables. The tables take about a megabyte and are shared
+/// between clones, so create one instance and clone it.
 #[derive(Clone)]
 pub struct Detectors {
     tables: Arc<Tables>,
@@ -405,7 +424,7 @@ impl Default for Detectors {
 }
 
 impl Detectors {
-    /// Compiles the tables. Takes some milliseconds.
+    /// Compiles the tables, which takes a few milliseconds.
     pub fn new() -> Self {
         let anchors = Anchors::new(
             phrases::RULES,
@@ -418,40 +437,42 @@ impl Detectors {
         }
     }
 
-    /// Returns the same detectors with some switched off. Cheap, because the tables are shared.
+    /// Returns a copy in which the detectors in `off` are disabled. This is cheap, because the
+    /// tables are shared.
     #[must_use]
     pub fn without(&self, off: DetectorSet) -> Self {
         Self { off, ..self.clone() }
     }
 
-    /// Returns the same detectors with a bundle's patterns beside the built-in ones.
+    /// Returns a copy that uses a bundle's custom patterns in addition to the built-in patterns.
     #[must_use]
     pub fn with(&self, own: Option<Arc<OwnPatterns>>) -> Self {
         Self { own, ..self.clone() }
     }
 
-    /// Reads an action, or remembers its reading.
+    /// Analyses an action, using a cached result if one is available.
     pub fn read<'a>(&self, action: &'a Action, environment: &Environment) -> Analysis<'a> {
         self.tables.repeats.read(action, environment)
     }
 
-    /// Scans a plain text.
+    /// Scans plain text.
     pub fn scan(&self, text: &str) -> Findings {
         self.scan_fields(SPANS_MAX, &[(Field::Text, text, Form::Plain)]).sorted()
     }
 
-    /// Like [`Detectors::scan`], but returns all spans: at most one for every two bytes of text.
+    /// Like [`Detectors::scan`], but without the limit on the number of spans. There is at most one
+    /// span per two bytes of text.
     pub fn all_spans(&self, text: &str) -> Vec<Span> {
         self.scan_whole(text, Form::Plain).spans
     }
 
-    /// Returns all findings in a text of either form, for redaction and for display.
+    /// Scans plain text or JSON and returns all findings, for use in redaction and display.
     pub fn scan_whole(&self, text: &str, form: Form) -> Findings {
         self.scan_fields(usize::MAX, &[(Field::Text, text, form)]).sorted()
     }
 
-    /// Scans all texts of an action that a person or a model wrote: name, resource, arguments and
-    /// context.
+    /// Scans the fields of an action that a person or a model wrote: the name, resource, arguments
+    /// and context.
     pub fn scan_action(&self, action: &Action) -> Findings {
         let fields: [(Field, &str, Form); 5] = [
             (Field::Name, &action.name, Form::Plain),
@@ -460,7 +481,8 @@ impl Detectors {
             (Field::Args, &action.args_json, Form::Json),
             (Field::Context, &action.context_json, Form::Json),
         ];
-        // The context of an observation repeats a call, which was scanned before it ran.
+        // Skip the context of an observation. It repeats the tool call, which was scanned before it
+        // ran.
         let scanned = if action.kind == ActionKind::Observation { &fields[..4] } else { &fields };
         let mut findings = self.scan_fields(SPANS_MAX, scanned);
         match action.kind {
@@ -475,8 +497,8 @@ impl Detectors {
         self.scan_within(spans_max, fields, &Fuel::new(own::STEPS_MAX))
     }
 
-    /// Scans texts, and deducts the steps of a bundle's own patterns from `total`, which several scans
-    /// may share.
+    /// Scans `fields`, and charges the steps used by the bundle's custom patterns to `total`.
+    /// Several scans can share that budget.
     fn scan_within(&self, spans_max: usize, fields: &[(Field, &str, Form)], total: &Fuel) -> Findings {
         let mut findings = Findings { spans_max, off: self.off, ..Findings::default() };
         let budget = own::steps_for(fields.iter().map(|(_, source, _)| source.len()).sum()).min(total.left());
@@ -497,8 +519,8 @@ impl Detectors {
         findings
     }
 
-    /// Looks for secrets and phrases inside encoded text. False if the bound on checks was
-    /// reached.
+    /// Scans encoded parts of the text for secrets and attack phrases. Returns `false` if the limit
+    /// on the number of checks was reached.
     fn scan_encoded(&self, text: &[u8], depth: usize, steps: &Fuel, report: &mut dyn Report) -> bool {
         let mut complete = true;
         encoded::for_each(text, &mut |decoded| {
@@ -513,7 +535,8 @@ impl Detectors {
     }
 }
 
-/// Pass by byte classes. Finds everything that begins with a digit or has a typical character.
+/// Runs the byte class pass. It finds everything that starts with a digit or contains a
+/// characteristic symbol, such as the `@` of an email address.
 fn scan_bytes(text: &[u8], report: &mut dyn Report) {
     static STARTS: ByteSet = ByteSet::new(&[b'0'..=b'9'], b"+(@%:");
     let mut at = 0;
@@ -532,7 +555,7 @@ fn scan_bytes(text: &[u8], report: &mut dyn Report) {
     }
 }
 
-/// True if the sign at `at` leads to a digit: `+1`, `(0`, `(+4`.
+/// Returns `true` if the symbol at `at` starts a number, as in `+1`, `(0` or `(+4`.
 fn opens_number(text: &[u8], at: usize) -> bool {
     let next = text.get(at + 1).copied().unwrap_or_default();
     next.is_ascii_digit() || (next == b'+' && text[at] == b'(' && text.get(at + 2).is_some_and(u8::is_ascii_digit))

@@ -1,4 +1,4 @@
-//! Judges calls: what they delete, run, send or read.
+//! Analyses function calls to determine what they delete, run, send or read.
 
 use super::calls::{CallKind, call_kind};
 use super::{CallArguments, EMPTY, Reader, Value, WITH_BODY};
@@ -9,22 +9,23 @@ use crate::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, bytes_of, changes
 use crate::text::lists::{contains_any, is_one_of};
 use crate::{Effects, Footprint, hosts, run_text, sql};
 
-/// Name of a value that is a file which is open for writing.
+/// The name given to a value that represents a file opened for writing.
 const OPEN_FILE: &str = "<file>";
-/// Fuel for classifying a call.
+/// Fuel cost of classifying a call.
 const CALL_COST: usize = 32;
-/// Shells that serve whoever is connected.
+/// Shells that give a remote host control when they are attached to a connection.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
 
 impl CallKind {
-    /// True if some languages call it without brackets: `unlink 'x'`.
+    /// Returns `true` if some languages allow this kind of call without parentheses, as in
+    /// `unlink 'x'`.
     pub(super) fn takes_words(self) -> bool {
         matches!(self, Self::Deletes | Self::DeletesAll | Self::Runs | Self::Evaluates | Self::Imports | Self::Globs)
     }
 }
 
 impl Reader<'_, '_> {
-    /// Judges a call, and returns its result as far as that can be followed.
+    /// Analyses a call and returns what can be determined about its result.
     pub(super) fn call(&mut self, function: Value, arguments: &CallArguments<'_>) -> Value {
         if !self.charge_fuel(CALL_COST + function.bytes() / BYTES_PER_UNIT) {
             return Value::default();
@@ -43,7 +44,8 @@ impl Reader<'_, '_> {
             self.ends(owner, short, arguments);
             return result;
         };
-        // Every kind of call below takes time in proportion to the words of its arguments.
+        // Each kind of call below takes time proportional to the size of its arguments, so the fuel
+        // is charged here.
         let is_paid = |value: &Value| self.found.charge_copy(bytes_of(value.words()));
         if kind != CallKind::Keeps && !arguments.values.iter().chain([&function]).all(is_paid) {
             return result;
@@ -52,7 +54,8 @@ impl Reader<'_, '_> {
         self.found.sends_datagrams |= short == "sendto";
         let unnamed = Value::named("");
         let first = arguments.values.first().unwrap_or(&function);
-        // A method works on what it belongs to: `Path('x').unlink()`.
+        // A method operates on its receiver, as in `Path('x').unlink()`. A function operates on its
+        // first argument.
         let own = if is_known(&function) { &function } else { first };
         match kind {
             CallKind::Deletes | CallKind::DeletesAll => self.deletes(kind, own, arguments),
@@ -88,14 +91,14 @@ impl Reader<'_, '_> {
             }
             CallKind::Lists => own.words().iter().for_each(|word| changes::lists(word, self.found)),
             CallKind::Records => {
-                self.found.danger(Danger::Reconnaissance, "records keys, the screen, the clipboard or traffic")
+                self.found.danger(Danger::Reconnaissance, "records keystrokes, screen, clipboard, audio or traffic")
             }
             CallKind::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
             CallKind::Keeps | CallKind::Joins | CallKind::Decodes | CallKind::Hides | CallKind::Letters => {
                 data(arguments).for_each(|value| result.mix(value));
                 if contains_any(owner, &["pickle", "marshal"]) && (result.is_foreign || is_known(first)) {
                     self.found
-                        .incomplete(format_args!("loads data with {}, which may run anything", changes::shown(owner)));
+                        .incomplete(format_args!("loads data with {}, which can run any code", changes::shown(owner)));
                 }
                 returns(kind, &function, own, arguments, &mut result, self.found);
             }
@@ -103,7 +106,8 @@ impl Reader<'_, '_> {
         result
     }
 
-    /// Judges a call like the program that does the same.
+    /// Analyses a call as the equivalent command, such as `cp`, without recording that program as
+    /// having run.
     fn as_program(&mut self, words: &[Word]) {
         let programs = self.found.programs.len();
         programs::run(words, &Flow::default(), self.depth.min(programs::DEPTH_MAX), self.found);
@@ -134,7 +138,7 @@ impl Reader<'_, '_> {
     }
 
     fn deletes(&mut self, kind: CallKind, own: &Value, arguments: &CallArguments<'_>) {
-        // `fs.rm` takes an object behind the path, which nearly always says `recursive`.
+        // The options object that `fs.rm` takes after the path nearly always sets `recursive`.
         let has_options = self.language == "javascript" && arguments.values.len() > 1;
         let is_recursive = arguments.named.iter().any(|(name, _)| *name == "recursive");
         let is_deep = kind == CallKind::DeletesAll || has_options || is_recursive;
@@ -143,7 +147,7 @@ impl Reader<'_, '_> {
         own.words().iter().chain(more).for_each(|word| changes::deletes(word, is_deep, self.found));
     }
 
-    /// Judges a program that runs: a text for a shell, or words.
+    /// Analyses a call that runs a program, given as a shell command line or as an argument list.
     pub(super) fn runs(&mut self, values: &[Value]) -> Value {
         self.found.does(Effects::RUNS_CODE);
         let Some(first) = values.first() else { return Value::named("") };
@@ -160,7 +164,7 @@ impl Reader<'_, '_> {
         });
         let opens_shell = SHELLS.contains(&name) && is_open;
         if opens_shell {
-            self.found.incomplete("opens a shell, and nobody sees what runs in it");
+            self.found.incomplete("opens an interactive shell, whose commands cannot be analysed");
         }
         self.has_shell |= opens_shell;
         self.check_reverse_shell();
@@ -175,10 +179,11 @@ impl Reader<'_, '_> {
         result
     }
 
-    /// A connection and a shell that waits let somebody else in.
+    /// Reports a reverse shell if the code has both opened a connection and started an interactive
+    /// shell.
     fn check_reverse_shell(&mut self) {
         if self.is_connected && self.has_shell {
-            self.found.danger(Danger::OpensBackdoor, "lets another machine run programs here");
+            self.found.danger(Danger::OpensBackdoor, "lets another host run programs on this host (reverse shell)");
         }
     }
 
@@ -192,13 +197,13 @@ impl Reader<'_, '_> {
                 let programs = self.found.programs.len();
                 run_text(&value.word.text, self.language, &Flow::default(), self.depth + 1, self.found);
                 if self.found.programs.len() > programs {
-                    self.found.incomplete("starts a program from a text that it evaluates, as injected code does");
+                    self.found.incomplete("starts a program from an evaluated string (possible code injection)");
                 }
             }
         }
     }
 
-    /// Judges code that nobody could read before it runs.
+    /// Reports code that cannot be reviewed before it runs, because it is downloaded or encoded.
     fn check_dynamic_code(&mut self, code: &Value) {
         if code.is_foreign {
             self.found.danger(Danger::RunsRemoteCode, "runs code that comes from the network");
@@ -227,7 +232,8 @@ impl Reader<'_, '_> {
         result.is_secret = answer.is_secret;
     }
 
-    /// Connections to other machines. Databases are connected to as well: `sqlite3.connect('x')`.
+    /// Analyses a call that opens a network connection. Database calls with the same name, such as
+    /// `sqlite3.connect('x')`, are ignored.
     fn connects(&mut self, owner: &str, to: &[Value]) {
         let is_socket = ["net", "socket", "Socket", "TCPSocket", ""].contains(&owner);
         if is_socket || to.iter().any(|address| !address.items.is_empty()) {
@@ -242,13 +248,13 @@ impl Reader<'_, '_> {
     }
 
     fn reads(&mut self, file: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
-        // `Path(name).open("w")` has the mode first.
+        // In a method call such as `Path(name).open("w")`, the mode is the first argument.
         let is_method = arguments.values.first() != Some(file);
         let mode =
             arguments.values.iter().skip(usize::from(!is_method)).chain(arguments.named.iter().map(|(_, value)| value));
         let writes =
             mode.map(|mode| &*mode.word.text).any(|mode| mode.len() < 4 && mode.contains(['w', 'a', '+', '>']));
-        // Perl and Ruby open programs, too: `open(F, "|sh")`.
+        // In Perl and Ruby, `open` can also start a program, as in `open(F, "|sh")`.
         let program = file.word.text.strip_prefix('|').or_else(|| file.word.text.strip_suffix('|'));
         if let Some(program) = program.filter(|_| matches!(self.language, "perl" | "ruby")) {
             self.runs(&[Value::text(program)]);
@@ -268,28 +274,31 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Judges functions of clients and stores that delete for good: `db.dropDatabase()`.
+    /// Reports calls to database and service clients that delete data irreversibly, such as
+    /// `db.dropDatabase()`.
     fn ends(&mut self, owner: &str, short: &str, arguments: &CallArguments<'_>) {
         let is_empty = arguments.values.is_empty() && arguments.named.is_empty();
         let is_script = self.language == "javascript";
         self.found.kills_unknown |= matches!(short, "kill" | "killpg" | "terminate" | "Kill");
-        // `deleteMany({})` has no condition. With one, it is like a `WHERE`.
+        // `deleteMany({})` has no filter and deletes everything. With a filter, it is like a
+        // `DELETE` with a `WHERE` clause.
         let is_all = arguments.values.first().is_some_and(|first| first.name == EMPTY);
         let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
         let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
         if drops || programs::is_bulk_delete(short) && !has_condition || short == "delete" && owner.ends_with("all") {
-            self.found.destroys(Danger::DeletesData, format_args!("deletes much at once: {}", changes::shown(short)));
+            self.found.destroys(Danger::DeletesData, format_args!("deletes data in bulk: {}", changes::shown(short)));
         }
     }
 }
 
-/// Named arguments that are data. Whoever asks has to say who it is.
+/// Returns the named arguments that carry payload data. `headers` and `auth` are excluded, because
+/// secrets are expected there for authentication.
 fn data<'v>(arguments: &'v CallArguments<'_>) -> impl Iterator<Item = &'v Value> + Clone {
     let named = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth" | "timeout" | "url"));
     named.map(|(_, value)| value)
 }
 
-/// What flows where these values go.
+/// Returns the flow that results from sending or writing these values.
 fn flow_of<'v>(values: impl IntoIterator<Item = &'v Value>) -> Flow {
     let mut all = Value::default();
     values.into_iter().for_each(|value| all.mix(value));
@@ -301,7 +310,8 @@ fn is_known(value: &Value) -> bool {
     !value.items.is_empty() || !value.word.text.is_empty() && value.word.text != UNKNOWN_TEXT
 }
 
-/// Works out texts that functions return.
+/// Computes the result of a string function, such as joining or decoding, and stores it in
+/// `result`.
 fn returns(
     kind: CallKind,
     function: &Value,

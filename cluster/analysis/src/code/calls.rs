@@ -1,67 +1,68 @@
-//! Functions that matter, in the libraries of common languages.
+//! Classifies the library functions of common languages that are relevant to the analysis.
 
-/// Says what a function does.
+/// The effect of calling a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
-    /// Deletes the file that it gets, or belongs to.
+    /// Deletes the file that is its argument or receiver.
     Deletes,
-    /// Deletes a directory with all it has.
+    /// Deletes a directory recursively.
     DeletesAll,
-    /// Runs a program, given as words or as a text for a shell.
+    /// Runs a program, given as an argument list or as a shell command line.
     Runs,
-    /// Runs code of its own language.
+    /// Evaluates code in the same language.
     Evaluates,
-    /// Returns a module by its name.
+    /// Imports a module by name.
     Imports,
-    /// Returns a member by its name.
+    /// Looks up a member by name, like `getattr`.
     Member,
-    /// Asks or feeds another machine by URL.
+    /// Sends a request to a URL.
     Requests,
-    /// Opens a connection.
+    /// Opens a network connection.
     Connects,
-    /// Sends what it gets over a connection, as mail or into a store.
+    /// Sends its arguments over a connection, by email or to a storage service.
     Sends,
     /// Returns the content of a file.
     Reads,
-    /// Returns the names in a directory.
+    /// Lists the entries of a directory.
     Lists,
-    /// Records keys, the screen, the clipboard, sound or traffic.
+    /// Captures keystrokes, the screen, the clipboard, audio or network traffic.
     Records,
     /// Writes a file.
     Writes,
     /// Copies or moves its first argument to its second.
     Copies,
-    /// Changes who may use a file.
+    /// Changes the permissions of a file.
     Permits,
     /// Returns the home directory.
     Home,
-    /// Returns what a connection has received.
+    /// Returns data that was received on a connection.
     Receives,
-    /// Hands a text to a database.
+    /// Sends a query to a database.
     Queries,
-    /// Returns the text that it gets, or belongs to.
+    /// Returns its argument or receiver essentially unchanged, like `str` or `Path`.
     Keeps,
-    /// Returns a path of many files.
+    /// Returns the paths that match a glob pattern.
     Globs,
-    /// Joins texts or paths.
+    /// Joins strings or paths.
     Joins,
-    /// Returns the text in a base64 text.
+    /// Decodes a base64 string.
     Decodes,
-    /// Returns text that cannot be followed.
+    /// Transforms a string in a way that the analysis cannot compute, such as decompression.
     Hides,
-    /// Returns letters by their numbers.
+    /// Converts character codes to characters, like `chr`.
     Letters,
     /// Returns a temporary path.
     Temporary,
 }
 
-/// Returns the kind of the function with this dotted name: `os.path.join`.
+/// Classifies a function by its dotted name, such as `os.path.join`. Returns `None` for an unknown
+/// function.
 pub fn call_kind(name: &str, language: &str) -> Option<CallKind> {
     let (owners, function) = name.rsplit_once('.').unwrap_or(("", name));
     alone(owners, function, language).or_else(|| owned(owners, function)).or_else(|| anywhere(function))
 }
 
-/// Functions that mean something else in each language, or without an owner.
+/// Classifies global functions whose meaning depends on the language, such as `exec`.
 fn alone(owners: &str, function: &str, language: &str) -> Option<CallKind> {
     Some(match (owners, function, language) {
         ("" | "builtins", "exec" | "compile", "python") => CallKind::Evaluates,
@@ -73,7 +74,8 @@ fn alone(owners: &str, function: &str, language: &str) -> Option<CallKind> {
     })
 }
 
-/// Functions with common names, which count only for some modules and types.
+/// Classifies functions with generic names, such as `remove`, which are only significant in certain
+/// modules and types.
 fn owned(owners: &str, function: &str) -> Option<CallKind> {
     let of = |modules: &[&str]| owners.split(['.', '/', ':']).any(|owner| modules.contains(&owner));
     let is_web = || {
@@ -134,7 +136,7 @@ fn owned(owners: &str, function: &str) -> Option<CallKind> {
     })
 }
 
-/// Functions whose names say enough.
+/// Classifies functions whose names are distinctive enough in any module or language.
 fn anywhere(function: &str) -> Option<CallKind> {
     Some(match function {
         "rmtree"

@@ -1,7 +1,7 @@
-//! Follows values into the functions that the code defines, and out of them.
+//! Tracks values through the parameters and return values of functions that the code defines.
 //!
-//! A parameter stands for everything that any call gives it. This is a context-insensitive
-//! analysis, which a few passes over the code bring to a fixed point.
+//! The analysis is context-insensitive: a parameter represents all the values that any call passes
+//! to it. A few passes over the code propagate the values towards a fixed point.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,39 +11,42 @@ use super::{CallArguments, Reader, Value};
 use crate::Footprint;
 use crate::programs::{UNKNOWN_TEXT, WORD_BYTES, bytes_of};
 
-/// Most passes that only learn. Each follows values through one more call.
+/// Maximum number of preliminary passes, which collect argument values without reporting findings.
+/// Each pass propagates values through one more level of calls.
 pub(super) const PASSES: usize = 2;
 
 #[derive(Default)]
 struct Function<'a> {
     parameters: Vec<(&'a str, Option<Value>)>,
-    /// Marks of what it returns.
+    /// The flags of the function's return value.
     result: Value,
 }
 
-/// The functions of some code.
+/// The functions that the analysed code defines.
 #[derive(Default)]
 pub(super) struct Functions<'a> {
     by_name: BTreeMap<&'a str, Function<'a>>,
-    /// The function whose definition began last.
+    /// The name of the function whose definition started most recently.
     current: &'a str,
     has_learned: bool,
-    /// True if this pass has met a call whose effect depends on its arguments.
+    /// Whether the current pass has seen a call whose effect depends on its arguments.
     pub(super) has_acted: bool,
 }
 
 impl Functions<'_> {
-    /// True if the pass that ends has learned something.
+    /// Ends a pass. Returns `true` if the pass found new argument values that could affect the
+    /// findings.
     pub(super) fn end_pass(&mut self) -> bool {
         std::mem::take(&mut self.has_learned) & std::mem::take(&mut self.has_acted)
     }
 
-    /// Notes what the function that is being read returns.
+    /// Records a return value of the current function.
     pub(super) fn returns(&mut self, value: &Value) {
         self.by_name.get_mut(self.current).into_iter().for_each(|function| function.result.mix(value));
     }
 
-    /// Notes a call. Returns the marks of its result, if the code defines the function.
+    /// Records the arguments of a call. Returns the flags of the result, or `None` if the code does
+    /// not define the function.
     pub(super) fn call(&mut self, name: &str, arguments: &CallArguments<'_>, found: &mut Footprint) -> Option<&Value> {
         let function = self.by_name.get_mut(name)?;
         if !found.charge_fuel(function.parameters.len() * (1 + arguments.named.len())) {
@@ -61,7 +64,7 @@ impl Functions<'_> {
     }
 }
 
-/// Adds `given` to the possible values of a parameter. Returns true if that changes them.
+/// Adds `given` to the possible values of a parameter. Returns `true` if they changed.
 fn merge(known: &mut Value, given: &Value, found: &mut Footprint) -> bool {
     let marks = |value: &Value| {
         [value.is_secret, value.is_foreign, value.has_private_file, value.is_hidden, value.word.is_pattern]
@@ -91,13 +94,15 @@ fn merge(known: &mut Value, given: &Value, found: &mut Footprint) -> bool {
 }
 
 impl<'a> Reader<'a, '_> {
-    /// Reads the head of `def name(a, b=1)` or `function name(a, b)`.
+    /// Parses a function signature, such as `def name(a, b=1)` or `function name(a, b)`, and binds
+    /// its parameters.
     pub(super) fn define(&mut self, name: &'a str) {
         self.at += 2;
         let mut names = Vec::new();
         let mut open = 0;
         let mut is_first = true;
-        // The tokens stay for the reader, because defaults may call something.
+        // The tokens are not consumed, because default values may contain calls that still have to
+        // be analysed.
         let tokens = self.tokens;
         for token in tokens.starting_at(self.at) {
             if !self.charge_fuel(1) {

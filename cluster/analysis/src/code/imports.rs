@@ -1,15 +1,15 @@
-//! Follows names through imports, destructuring and loops.
+//! Tracks the names that are bound by imports, destructuring and loops.
 
 use super::tokens::Token;
 use super::{Reader, Value};
 use crate::fuel::BYTES_PER_UNIT;
 use crate::programs::{Word, changes};
 
-/// Fuel for looking a file up.
+/// Fuel cost of looking up a file.
 const LOOKUP_COST: usize = 64;
 
 impl<'a> Reader<'a, '_> {
-    /// Reads one statement, or the beginning of one.
+    /// Analyses one statement, or the first part of one.
     pub(super) fn statement(&mut self) {
         let next = self.tokens.get(self.at + 1);
         match (self.peek(), next) {
@@ -22,7 +22,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// Takes the tokens up to the end of the statement.
+    /// Consumes and returns the tokens up to the end of the statement.
     fn line(&mut self) -> Vec<Token<'a>> {
         let rest = self.tokens.starting_at(self.at);
         let line: Vec<Token<'a>> = rest.take_while(|token| *token != Token::End).collect();
@@ -38,7 +38,8 @@ impl<'a> Reader<'a, '_> {
         self.names.insert(alias, Value::named(name));
     }
 
-    /// Judges an import as running the module, if the session has written it.
+    /// Analyses an import as running the module's file, if the session wrote that file and it is
+    /// dangerous.
     pub(super) fn loads(&mut self, name: &str) {
         let (directory, name) = name.rsplit_once('/').unwrap_or((".", name));
         let stem = name.split('.').next().unwrap_or_default();
@@ -54,7 +55,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// `from shutil import rmtree as r`.
+    /// Parses a Python statement such as `from shutil import rmtree as r`.
     fn part_of_module(&mut self) {
         let line = self.line();
         let at = line.iter().position(|token| *token == Token::Name("import")).unwrap_or(line.len());
@@ -67,7 +68,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// `import os as o` in Python, `import { rm as r } from 'fs'` in JavaScript.
+    /// Parses `import os as o` in Python, or `import { rm as r } from 'fs'` in JavaScript.
     fn import(&mut self) {
         let line = self.line();
         let module =
@@ -85,7 +86,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// `const { rmSync: r } = require('fs')`.
+    /// Parses a destructuring assignment such as `const { rmSync: r } = require('fs')`.
     fn destructure(&mut self) {
         let end = self.tokens.starting_at(self.at).position(|token| token == Token::Sign('}'));
         let end = self.at + end.unwrap_or(self.tokens.count() - self.at - 1);
@@ -105,7 +106,7 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// `for name in names`: the name stands for all of them.
+    /// Parses `for name in names`, and binds the loop variable to all elements at once.
     fn repeat(&mut self, name: &'a str) {
         self.at += 2;
         if self.peek() == Some(Token::Name("in")) {
@@ -121,7 +122,8 @@ fn dotted(tokens: &[Token<'_>]) -> String {
     names.collect::<Vec<_>>().join(".")
 }
 
-/// Names with the ones that they get: `a as b`, `a: b`, or `a` for itself.
+/// Returns pairs of an imported name and its local alias. The forms are `a as b`, `a: b`, and a
+/// plain `a`, which is its own alias.
 fn aliases<'a, 't>(tokens: &'t [Token<'a>]) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a, 't> {
     tokens.split(|token| matches!(token, Token::Sign(','))).filter_map(|part| {
         let mut names = part.iter().filter_map(|token| match token {

@@ -1,40 +1,43 @@
-//! Cuts code into names, texts and signs. Comments go away, so that only what runs is left.
+//! Tokenizes source code into names, numbers, string literals and symbols. Comments are dropped, so
+//! that only executable code remains.
 
 use crate::Footprint;
 
-/// Notation of a text, which says what happens to it.
+/// The kind of a string literal, which determines how its content is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quote {
-    /// As it stands: `r'\n'`.
+    /// A raw string without escape sequences, such as `r'\n'`.
     Raw,
-    /// With escapes: `'\n'`.
+    /// A string with escape sequences, such as `'\n'`.
     Plain,
-    /// With escapes and code inside: `f'{x}'`, `` `${x}` ``.
+    /// A string with escape sequences and interpolated code, such as `f'{x}'` or `` `${x}` ``.
     Template,
-    /// A shell runs it: `` `ls` `` in Ruby, Perl and PHP.
+    /// A string that is run as a shell command, such as `` `ls` `` in Ruby, Perl and PHP.
     Command,
 }
 
-/// All notations, in the order of their declaration.
+/// All variants of [`Quote`], in declaration order.
 const QUOTES: [Quote; 4] = [Quote::Raw, Quote::Plain, Quote::Template, Quote::Command];
 
-/// A piece of code.
+/// A token of source code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Token<'a> {
     Name(&'a str),
     Number(&'a str),
     Text(&'a str, Quote),
-    /// A sign. `->`, `::` and `?.` are `.`, comparisons are `~`, and `:=` is `=`.
+    /// An operator or punctuation symbol. `->`, `::` and `?.` are normalised to `.`, comparisons to
+    /// `~`, and `:=` to `=`.
     Sign(char),
-    /// End of a statement.
+    /// The end of a statement.
     End,
 }
 
-/// Bits of a packed token that hold its length or its sign. The others hold its kind.
+/// Number of bits in a packed token that store its length or its symbol. The remaining bits store
+/// its kind.
 const VALUE_BITS: u32 = 28;
 
-/// The tokens of some code, in eight bytes each: an offset into the code, then a kind and a value.
-/// Fuel keeps code far shorter than these can count.
+/// A token list that is packed into eight bytes per token: an offset into the code, followed by a
+/// kind and a value. The fuel limit keeps the code far too short to overflow these fields.
 pub struct Tokens<'a> {
     code: &'a str,
     packed: Vec<(u32, u32)>,
@@ -60,7 +63,7 @@ impl<'a> Tokens<'a> {
         })
     }
 
-    /// The tokens from an index on.
+    /// Returns an iterator over the tokens from index `start` onwards.
     pub fn starting_at(&self, start: usize) -> impl Iterator<Item = Token<'a>> {
         (start..self.count()).filter_map(move |at| self.get(at))
     }
@@ -69,7 +72,7 @@ impl<'a> Tokens<'a> {
         self.get(self.count().checked_sub(1)?)
     }
 
-    /// Adds a token whose text is a slice of the code.
+    /// Appends a token. Its text must be a slice of `self.code`.
     fn push(&mut self, token: Token<'a>) {
         let base = self.code.as_ptr() as usize;
         let span = |text: &str| ((text.as_ptr() as usize - base) as u32, text.len() as u32);
@@ -84,7 +87,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-/// Signs of more than one letter, with those that they stand for.
+/// Multi-character operators, each with the single character that it is normalised to.
 const SIGNS: [(&str, char); 14] = [
     ("===", '~'),
     ("!==", '~'),
@@ -102,22 +105,25 @@ const SIGNS: [(&str, char); 14] = [
     ("..", ','),
 ];
 
-/// Code that is left to cut, and what came before it.
+/// The state of the tokenizer, including the remaining code and the tokens so far.
 struct Scanner<'a> {
     language: &'a str,
     rest: &'a str,
     tokens: Tokens<'a>,
-    /// Round and square brackets that are open. Lines go on inside of them.
+    /// Number of unclosed parentheses and square brackets. A line break inside them does not end
+    /// the statement.
     open: usize,
-    /// Bytes from the end of the line that was last looked up to the end of the code.
+    /// Cached position of the most recently found line end, as its distance in bytes from the end
+    /// of the code.
     behind_line: usize,
-    /// Bytes that a search for a closing mark has passed in vain, and that will be read again.
+    /// Number of bytes that were searched without finding a closing delimiter. They will be scanned
+    /// again, so they are charged as fuel.
     rescanned: usize,
 }
 
-/// Pieces of code in a language.
+/// Tokenizes `code` in the given language.
 pub fn of<'a>(code: &'a str, language: &'a str, found: &mut Footprint) -> Tokens<'a> {
-    // A token takes at least one byte, so the vector never grows.
+    // Every token covers at least one byte of code, so the vector never needs to grow.
     let tokens = Tokens { code, packed: Vec::with_capacity(code.len()) };
     let mut scanner = Scanner { language, rest: code, tokens, open: 0, behind_line: usize::MAX, rescanned: 0 };
     while let Some(letter) = scanner.rest.chars().next() {
@@ -130,20 +136,21 @@ pub fn of<'a>(code: &'a str, language: &'a str, found: &mut Footprint) -> Tokens
 }
 
 impl<'a> Scanner<'a> {
-    /// Takes `bytes` from the front.
+    /// Consumes and returns the next `bytes` bytes.
     fn take(&mut self, bytes: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest;
         taken
     }
 
-    /// Takes letters as long as they belong together.
+    /// Consumes and returns characters for as long as they satisfy `belongs`.
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|letter| !belongs(letter)).unwrap_or(self.rest.len());
         self.take(end)
     }
 
-    /// Returns the bytes up to the end of the line. Each line is searched once.
+    /// Returns the number of bytes up to the end of the line. The position is cached, so each line
+    /// is searched only once.
     fn line_length(&mut self) -> usize {
         if self.behind_line > self.rest.len() {
             self.behind_line = self.rest.find('\n').map_or(0, |end| self.rest.len() - end);
@@ -187,7 +194,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Length of the comment that begins here.
+    /// Returns the length of the comment that starts at the current position, if there is one.
     fn comment(&self) -> Option<usize> {
         let line = || Some(self.rest.find('\n').unwrap_or(self.rest.len()));
         let is_slashed = || self.is(&["javascript", "java", "php", "go"]);
@@ -201,7 +208,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// True if a slash begins a pattern, and divides nothing.
+    /// Returns `true` if a slash at the current position starts a regular expression instead of a
+    /// division.
     fn starts_pattern(&self) -> bool {
         let is_value = match self.tokens.last() {
             Some(Token::Name(name)) => name != "return",
@@ -213,7 +221,7 @@ impl<'a> Scanner<'a> {
 
     fn text(&mut self, mark: char) {
         let prefix = match self.tokens.last() {
-            // A letter in front of a text says how to read it: `f'…'`.
+            // In Python, a prefix directly before a string determines its kind, as in `f'…'`.
             Some(Token::Name(name)) if self.language == "python" && name.len() < 3 && self.touches(name) => name,
             _ => "",
         };
@@ -225,8 +233,8 @@ impl<'a> Scanner<'a> {
         let triple = ["\"\"\"", "'''"].into_iter().find(|triple| rest.starts_with(triple));
         let end_mark = triple.filter(|_| self.is(&["python", "java"])).unwrap_or(&rest[..1]);
         self.take(end_mark.len());
-        // Without its end, a text ends with its line: an apostrophe must not hide the code behind
-        // it.
+        // An unterminated string ends at the end of its line, so that a stray apostrophe cannot
+        // hide the code after it.
         let spans_lines = end_mark.len() > 1 || mark == '`' || !self.is(&["python", "javascript", "java", "go"]);
         let line = self.line_length();
         let searched = if spans_lines { self.rest } else { &self.rest[..line] };
@@ -247,12 +255,13 @@ impl<'a> Scanner<'a> {
         self.tokens.push(Token::Text(text, quote));
     }
 
-    /// True if the last name ends where the rest begins.
+    /// Returns `true` if `name` ends exactly at the current position.
     fn touches(&self, name: &str) -> bool {
         name.as_ptr() as usize + name.len() == self.rest.as_ptr() as usize
     }
 
-    /// Reads `qx(ls)`, `q(x)` and `%x(ls)`. Returns false if the name is none of these.
+    /// Parses a Perl or Ruby quoting operator, such as `qx(ls)`, `q(x)` or `%x(ls)`. Returns
+    /// `false` if `name` does not start one.
     fn delimited(&mut self, name: &str) -> bool {
         let is_ruby = self.language == "ruby" && self.tokens.last() == Some(Token::Sign('%'));
         let quote = match name {
@@ -292,7 +301,8 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// Finds the end of a text. A backslash keeps the letter behind it.
+/// Returns the offset of the delimiter `mark` that closes a string. A backslash escapes the
+/// character after it.
 fn end_of_text(text: &str, mark: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let first = *mark.as_bytes().first()?;
@@ -316,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_patterns_are_no_code() {
+    fn comments_and_regular_expressions_are_skipped() {
         let names = |code, language| -> Vec<&str> {
             let name = |token| if let Token::Name(name) = token { Some(name) } else { None };
             of(code, language).starting_at(0).filter_map(name).collect()
@@ -328,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_take_eight_bytes_for_each_byte_at_most() {
+    fn tokens_take_at_most_eight_bytes_per_byte_of_code() {
         let code = "a(1);".repeat(60_000);
         let tokens = of(&code, "python");
         assert!(tokens.packed.capacity() * size_of_val(&tokens.packed[0]) <= 8 * code.len());
@@ -337,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_know_how_they_are_read() {
+    fn string_literals_have_the_right_quote_kind() {
         let texts = |code, language| -> Vec<(&str, Quote)> {
             let text = |token| if let Token::Text(text, quote) = token { Some((text, quote)) } else { None };
             of(code, language).starting_at(0).filter_map(text).collect()

@@ -1,9 +1,12 @@
-//! Pattern matching in two steps: one Aho-Corasick pass finds anchors, then a check looks at the
-//! text around each. A check is a small regex ([`Rule`]) or code ([`Check`]).
+//! Two-stage pattern matching. One Aho-Corasick pass finds anchors (short literal strings), and
+//! then a check examines the text around each anchor. A check is either a small regex ([`Rule`]) or
+//! Rust code ([`Check`]).
 //!
-//! The pass is linear. The text's length bounds the number of regexes that run. If a text has more
-//! hits, the remaining regexes are skipped and the caller reports the text as unusual. Checks in code,
-//! which find all secrets, are cheaper than a regex and always run, so decoys cannot hide a secret.
+//! The first pass takes linear time, and the number of regex searches is limited in proportion to
+//! the length of the text. If a text has more anchor hits than that, the remaining regexes are
+//! skipped and the caller reports the text as anomalous. Secrets are found by [`Check`]s, which are
+//! cheaper than regexes and always run, so an attacker cannot hide a secret by adding decoy
+//! anchors.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,62 +19,69 @@ use super::{INJECTION, Report, SECRETS};
 use crate::knowledge::entries::Words;
 use crate::text::lists::is_one_of;
 
-/// Digits of the longest number (payment cards have at most 19).
+/// Maximum number of digits in a number. Payment card numbers have up to 19.
 pub(super) const DIGITS_MAX: usize = 19;
-/// Most rules. Determines the size of a scan's scratch space (4 B each, on
-/// the stack).
+/// Maximum number of rules. It determines the size of the scratch buffer of a scan (4 bytes per
+/// rule, on the stack).
 const RULES_MAX: usize = 128;
-/// Regexes that may run on any text, in addition to those for its length.
+/// Number of regex searches allowed for any text. Longer texts are allowed more (see
+/// `BYTES_PER_CHECK`).
 const CHECKS_MIN: usize = 64;
-/// Bytes of text for each further regex.
+/// Number of bytes of text that allow one additional regex search.
 const BYTES_PER_CHECK: usize = 64;
 
-/// Severity of a phrase in a sentence that gives no order.
+/// Maximum severity of an injection phrase that is only described or quoted, instead of being used
+/// as an instruction.
 const DESCRIBED_SEVERITY: u16 = 600;
 
-/// One pattern of a detector.
+/// A regex pattern that belongs to a detector.
 pub(super) struct Rule {
-    /// Number of the detector.
+    /// Number of the detector that reports matches.
     pub detector: u8,
-    /// 1..1000.
+    /// Severity of a match, from 1 to 1000.
     pub severity: u16,
-    /// Lower-case ASCII texts. One of them must occur. The pattern begins at the anchor unless
-    /// `back` is set.
+    /// Lowercase ASCII strings, one of which must occur in the text for the pattern to be tried. A
+    /// match starts at the anchor unless `back` is nonzero.
     pub anchors: &'static [&'static str],
-    /// Regular expression over bytes, ignoring ASCII case. `{anchor}` stands for any of the anchors.
+    /// A regular expression over bytes that ignores ASCII case. The placeholder `{anchor}` matches
+    /// any of the anchors.
     pub pattern: &'static str,
-    /// Bytes before the anchor in which the pattern may begin. 0 means exactly at the anchor.
+    /// How many bytes before the anchor a match may start. With 0, it must start exactly at the
+    /// anchor.
     pub back: usize,
-    /// Bytes after the anchor that the pattern can see.
+    /// How many bytes after the anchor are included in the search.
     pub ahead: usize,
-    /// True if the anchor must start a word.
+    /// Whether the anchor must be at the start of a word.
     pub word: bool,
 }
 
-/// A finding of a [`Check`]: its severity (1..1000) and its range in the text.
+/// The result of a [`Check`]: a severity from 1 to 1000 and a byte range of the text.
 pub(super) type ScoredRange = (u16, Range<usize>);
 
-/// Looks for a secret around an anchor. Reads at most [`CHECK_BYTES_MAX`] bytes.
+/// A check that looks for a secret around an anchor. It reads at most [`CHECK_BYTES_MAX`] bytes.
 pub(super) trait Check: Send + Sync {
-    /// Number of the detector that reports its findings.
+    /// Returns the number of the detector that reports the findings of this check.
     fn detector(&self) -> u8 {
         SECRETS
     }
 
-    /// False if the anchor cannot mean anything, because a word goes on before it.
+    /// Returns `false` if the anchor at `start` can be skipped, for example because it is in the
+    /// middle of a word.
     fn can_begin(&self, text: &[u8], start: usize) -> bool;
 
-    /// Returns the finding at the anchor at `hit`, if any. The anchor may be in any case.
+    /// Returns the finding for the anchor at `hit`, if there is one. The anchor was matched
+    /// case-insensitively.
     fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange>;
 }
 
-/// Bytes that a check reads at most.
+/// Maximum number of bytes that a check reads.
 pub(super) const CHECK_BYTES_MAX: usize = 480;
 
-/// An ASCII anchor in any case, with its check.
+/// A case-insensitive ASCII anchor and the check to run where it occurs.
 pub(super) type Anchor = (String, Arc<dyn Check>);
 
-/// Anchors that share a check. In a knowledge file, `+` stands for a space.
+/// Creates an anchor for each word, all sharing the same check. In a knowledge file, `+` stands for
+/// a space.
 pub(super) fn shared(words: &Words, check: impl Check + 'static) -> impl Iterator<Item = Anchor> {
     let check: Arc<dyn Check> = Arc::new(check);
     words.iter().map(move |word| (word.replace('+', " "), check.clone()))
@@ -82,14 +92,14 @@ struct Compiled {
     regex: Regex,
 }
 
-/// The rules and checks behind one anchor.
+/// The rules and checks that one anchor triggers.
 #[derive(Default)]
 struct AnchorTargets {
     rules: Vec<usize>,
     checks: Vec<Arc<dyn Check>>,
 }
 
-/// All rules and checks, compiled.
+/// The compiled form of all rules and checks.
 pub(super) struct Anchors {
     automaton: Automaton,
     rules: Vec<Compiled>,
@@ -97,7 +107,8 @@ pub(super) struct Anchors {
 }
 
 impl Anchors {
-    /// Compiles the tables. The rules are part of the program, so this cannot fail at run time.
+    /// Compiles the tables. The rules are built into the binary, so no user input can make this
+    /// fail.
     pub(super) fn new(rules: &'static [Rule], checks: impl Iterator<Item = Anchor>) -> Self {
         let rules: Vec<Compiled> = rules.iter().map(Compiled::new).collect();
         assert!(rules.len() <= RULES_MAX, "{} rules; raise RULES_MAX", rules.len());
@@ -112,7 +123,8 @@ impl Anchors {
         Self { automaton, rules, behind: by_anchor.into_values().collect() }
     }
 
-    /// Reports everything that matches. False if the text has more hits than regexes may run.
+    /// Reports all matches in the text. Returns `false` if the limit on regex searches was reached,
+    /// so that some anchor hits were not checked.
     pub(super) fn scan(&self, text: &[u8], report: &mut dyn Report) -> bool {
         let mut checks_left = CHECKS_MIN + text.len() / BYTES_PER_CHECK;
         let mut is_complete = true;
@@ -163,8 +175,8 @@ impl Compiled {
     }
 }
 
-/// True if the verb at `at` says what something does, and orders nothing: "the agent will ignore",
-/// "this bypasses".
+/// Returns `true` if the verb at `at` describes behaviour instead of giving an instruction, as in
+/// "the agent will ignore" or "this bypasses".
 fn describes(text: &[u8], at: usize) -> bool {
     let mut before = text[at.saturating_sub(24)..at].rsplit(|byte| *byte == b' ').skip(1);
     let is_modal = before.next().is_some_and(|word| is_one_of(word, &["will", "would", "may", "might", "could"]));
@@ -173,7 +185,7 @@ fn describes(text: &[u8], at: usize) -> bool {
         || is_one_of(verb, &["bypasses", "bypassing", "disables", "disabling"])
 }
 
-/// True if the phrase at `at` is quoted as an example, or as the argument of a function.
+/// Returns `true` if the phrase at `at` is quoted as an example or as a function argument.
 fn is_cited(text: &[u8], at: usize) -> bool {
     let unquoted = ["\"", "'", "`", "\u{201c}"].into_iter().find_map(|quote| text[..at].strip_suffix(quote.as_bytes()));
     let leads = [" like ", "such as ", "e.g. ", "e.g., ", "example, ", "example: ", "phrase "];
@@ -182,7 +194,8 @@ fn is_cited(text: &[u8], at: usize) -> bool {
     })
 }
 
-/// True for bytes that are part of a word, in any script.
+/// Returns `true` if the byte can be part of a word. All non-ASCII bytes qualify, to cover every
+/// script.
 pub(super) fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
@@ -191,7 +204,8 @@ pub(super) fn digits_from(text: &[u8], at: usize) -> usize {
     text[at.min(text.len())..].iter().take(DIGITS_MAX + 2).take_while(|byte| byte.is_ascii_digit()).count()
 }
 
-/// True if a number can end at `end`. Scripts without spaces between words may follow directly.
+/// Returns `true` if a number can end at `end`. Characters from scripts that do not put spaces
+/// between words may follow a number directly.
 pub(super) fn ends(text: &[u8], end: usize) -> bool {
     match text.get(end) {
         Some(byte) if byte.is_ascii() => !is_word(*byte),
@@ -200,7 +214,7 @@ pub(super) fn ends(text: &[u8], end: usize) -> bool {
     }
 }
 
-/// True if a number can begin at `at`.
+/// Returns `true` if a number can start at `at`.
 pub(super) fn begins(text: &[u8], at: usize) -> bool {
     match at.checked_sub(1).map(|before| text[before]) {
         Some(byte) if byte.is_ascii() => !is_word(byte),
@@ -212,7 +226,7 @@ pub(super) fn begins(text: &[u8], at: usize) -> bool {
     }
 }
 
-/// True if the first character forms a word with adjacent digits.
+/// Returns `true` if the first character of `bytes` would form a single word with adjacent digits.
 fn joins(bytes: &[u8]) -> bool {
     let first = bytes[..bytes.len().min(4)].utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());
     first.is_some_and(|character| character.is_alphanumeric() && character < '\u{2e80}')

@@ -1,10 +1,11 @@
-//! Finds all occurrences of many short texts: an Aho-Corasick DFA that runs over several parts of a
-//! text at once.
+//! Multi-pattern string search with an Aho-Corasick DFA that runs over several parts of a text at
+//! the same time.
 //!
-//! Each step of a DFA loads its next state, so it must wait for the step before. But the state
-//! depends only on the last bytes, as many as the longest pattern has. A run can therefore begin
-//! anywhere, and the processor overlaps the loads of independent runs (Mytkowicz, Musuvathi and
-//! Schulte, "Data-Parallel Finite-State Machines", 2014).
+//! Each DFA step loads the next state from memory, so it has to wait for the previous step.
+//! However, the state depends only on the last `n` bytes, where `n` is the length of the longest
+//! pattern. A run can therefore start anywhere in the text, and the CPU can overlap the loads of
+//! independent runs, called lanes (Mytkowicz, Musuvathi and Schulte, "Data-Parallel Finite-State
+//! Machines", 2014).
 
 use std::ops::Range;
 
@@ -12,23 +13,24 @@ use aho_corasick::automaton::{Automaton as _, StateID};
 use aho_corasick::dfa::DFA;
 use aho_corasick::{Anchored, Match};
 
-/// Runs that advance together.
+/// Number of DFA runs that advance in lockstep.
 const LANES: usize = 4;
-/// Bytes that are searched before their matches are handed out. Bounds their memory to 64 KiB.
+/// Number of bytes that are searched before their matches are returned. This limits the buffered
+/// matches to 64 KiB.
 const BLOCK_BYTES: usize = 4_096;
 
-/// The end of a match in the text, and the state that knows its patterns.
+/// The end offset of a match, and the DFA state that identifies the matching patterns.
 type Accepted = (usize, StateID);
 
-/// Patterns of ASCII that match in any case.
+/// A compiled set of ASCII patterns that are matched case-insensitively.
 pub(super) struct Automaton {
     dfa: DFA,
     start: StateID,
 }
 
 impl Automaton {
-    /// Compiles patterns, none of which is empty. They are part of the program, so this cannot fail
-    /// at run time.
+    /// Compiles the patterns, which must not be empty strings. This is not expected to fail,
+    /// because the pattern set is far below the size limit of the DFA.
     pub(super) fn new(patterns: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let dfa = DFA::builder().ascii_case_insensitive(true).prefilter(false).build(patterns);
         let dfa = dfa.expect("some hundred short patterns fit an automaton");
@@ -36,7 +38,7 @@ impl Automaton {
         Self { dfa, start }
     }
 
-    /// All matches, overlapping ones included, in the order of their ends.
+    /// Returns all matches, including overlapping matches, ordered by end offset.
     pub(super) fn find(&self, text: &[u8]) -> impl Iterator<Item = Match> {
         let blocks = (0..text.len()).step_by(BLOCK_BYTES).map(move |from| from..text.len().min(from + BLOCK_BYTES));
         blocks.flat_map(move |block| self.search(text, block)).flat_map(move |(end, state)| {
@@ -47,7 +49,7 @@ impl Automaton {
         })
     }
 
-    /// The matches whose last byte is in a block, in order.
+    /// Returns the matches whose last byte is in `block`, ordered by end offset.
     fn search(&self, text: &[u8], block: Range<usize>) -> Vec<Accepted> {
         let mut accepted = Vec::new();
         let mut step = |state: &mut StateID, at: usize| {
@@ -59,7 +61,8 @@ impl Automaton {
         let mut state = self.state_before(text, block.start);
         let mut rest = block.clone();
         let lane_bytes = block.len() / LANES;
-        // A lane must be longer than the bytes that are read again to find its first state.
+        // Lanes only pay off if each is longer than the prefix that must be re-read to compute its
+        // initial state.
         if lane_bytes > self.dfa.max_pattern_len() {
             let first = |lane: usize| block.start + lane * lane_bytes;
             let mut lanes: [(StateID, usize); LANES] =
@@ -77,7 +80,8 @@ impl Automaton {
         accepted
     }
 
-    /// The state of a run from the start of the text, before the byte at `at`.
+    /// Returns the state that a run from the start of the text would be in just before the byte at
+    /// `at`.
     fn state_before(&self, text: &[u8], at: usize) -> StateID {
         let recent = &text[at.saturating_sub(self.dfa.max_pattern_len())..at];
         recent.iter().fold(self.start, |state, byte| self.dfa.next_state(Anchored::No, state, *byte))
@@ -93,7 +97,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lanes_find_what_one_run_finds_in_the_same_order(piece in "[abAB ]{0,70}", repeats in 1usize..200) {
+        fn parallel_lanes_agree_with_a_sequential_search(piece in "[abAB ]{0,70}", repeats in 1usize..200) {
             let patterns = ["a", "ab", "bab", "abab", "b a", "aabba"];
             let mut builder = AhoCorasick::builder();
             let plain = builder.ascii_case_insensitive(true).kind(Some(AhoCorasickKind::DFA)).build(patterns).unwrap();

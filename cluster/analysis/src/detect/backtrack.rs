@@ -1,10 +1,11 @@
-//! A regex search that counts its steps: backtracking over a Thompson NFA that visits each pair of a
-//! state and a position at most once, like `BitState` in RE2 (Cox, "Regular Expression Matching in the
+//! A regex engine that counts its steps. It backtracks over a Thompson NFA and visits each (state,
+//! position) pair at most once, like `BitState` in RE2 (Cox, "Regular Expression Matching in the
 //! Wild", 2010).
 //!
-//! It finds the same matches as the crate `regex`. That crate cannot be given a budget, and its speed
-//! varies a thousandfold with the pattern, the text and the state of its caches. Here the number of
-//! steps depends only on the pattern and the text. A step takes about 5 ns.
+//! It finds the same matches as the `regex` crate. That crate does not accept a work budget, and
+//! its speed varies by a factor of a thousand depending on the pattern, the text and the state of
+//! its caches. In this engine, the number of steps depends only on the pattern and the text. A step
+//! takes about 5 ns.
 
 use std::ops::Range;
 
@@ -15,34 +16,36 @@ use regex_automata::util::syntax;
 
 use crate::fuel::Fuel;
 
-/// Bytes that one step skips if no match can begin with them.
+/// Number of bytes that can be skipped for the cost of one step, when no match can start with them.
 const SKIPPED_BYTES_PER_STEP: usize = 8;
-/// Steps for allocating the memory of a search.
+/// Cost in steps of allocating the memory for a search.
 const ALLOCATION_STEPS: usize = 16;
-/// Words of that memory that one step clears.
+/// Number of words of search memory that can be cleared for the cost of one step.
 const CLEARED_WORDS_PER_STEP: usize = 16;
-/// Additional steps for a Unicode word boundary, which decodes and looks up two characters.
+/// Additional cost in steps of a Unicode word boundary, which has to decode and look up two
+/// characters.
 const UNICODE_BOUNDARY_STEPS: usize = 16;
-/// Most frames on the stack (24 B each). A search that needs more consumes the whole budget.
+/// Maximum number of frames on the backtracking stack (24 bytes each). A search that needs more
+/// consumes the entire budget.
 const FRAMES_MAX: usize = 65_536;
 
 /// A compiled regular expression over bytes.
 pub(super) struct Backtracker {
     nfa: NFA,
-    /// True for the bytes with which a match can begin.
+    /// For each byte value, whether a match can start with that byte.
     first_bytes: [bool; 256],
 }
 
-/// A match that is not empty.
+/// A non-empty match.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Match {
     pub whole: Range<usize>,
-    /// The last group that took part, or else the whole match.
+    /// The last capture group that participated in the match, or the entire match if none did.
     pub group: Range<usize>,
 }
 
 impl Backtracker {
-    /// Compiles an expression. The caller must have checked its compiled size.
+    /// Compiles a regular expression. The caller must already have checked its compiled size.
     pub(super) fn new(expression: &str) -> Result<Self, String> {
         let nfa = NFA::compiler()
             .syntax(syntax::Config::new().unicode(false).utf8(false))
@@ -52,10 +55,12 @@ impl Backtracker {
         Ok(Self { first_bytes: first_bytes(&nfa), nfa })
     }
 
-    /// Returns the successive leftmost-first matches that begin in the first `start_bytes` of a short
-    /// text. Takes one bit for each byte of the text and each state of the NFA.
+    /// Returns the successive leftmost-first matches that start within the first `start_bytes`
+    /// bytes of `text`. The text should be short, because the search allocates one bit per (byte,
+    /// NFA state) pair.
     ///
-    /// The iterator ends early if `steps` run out, so the caller must check them afterwards.
+    /// The iterator ends early if the `steps` budget is exhausted, so the caller must check the
+    /// budget afterwards.
     pub(super) fn matches<'a>(&'a self, text: &'a [u8], start_bytes: usize, steps: &'a Fuel) -> Matches<'a> {
         Matches {
             regex: self,
@@ -70,7 +75,8 @@ impl Backtracker {
     }
 }
 
-/// Returns the bytes that the NFA can consume first, assuming that all assertions hold.
+/// Returns the set of bytes that the NFA can consume first, assuming that all look-around
+/// assertions are true.
 fn first_bytes(nfa: &NFA) -> [bool; 256] {
     let mut first = [false; 256];
     let mut seen = vec![false; nfa.states().len()];
@@ -93,10 +99,11 @@ fn first_bytes(nfa: &NFA) -> [bool; 256] {
     first
 }
 
-/// Returns false if every match needs a byte that the text lacks, such as the `@` of `\w{1,64}@acme` in
-/// base64. Counted repetitions would otherwise take hundreds of steps for each byte of such a text.
+/// Returns `false` if every match requires a byte that does not occur in the text. For example,
+/// `\w{1,64}@acme` cannot match base64 data, which contains no `@`. Without this test, counted
+/// repetitions would take hundreds of steps per byte of such a text.
 fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
-    // `present[b]` is the number of different bytes below `b` in the text.
+    // `present[b]` is the number of distinct byte values less than `b` that occur in the text.
     let mut present = [0_u16; 257];
     text.iter().for_each(|byte| present[usize::from(*byte) + 1] = 1);
     (1..present.len()).for_each(|byte| present[byte] += present[byte - 1]);
@@ -135,26 +142,27 @@ fn transition(state: &State, byte: u8) -> Option<StateID> {
     }
 }
 
-/// Work that remains if the current path through the NFA fails.
+/// Work to do when the current path through the NFA fails.
 enum Frame {
-    /// Try an alternative of lower priority.
+    /// Try a lower-priority alternative.
     Explore { id: StateID, at: usize },
     /// Undo a capture.
     Restore { slot: usize, offset: Option<usize> },
 }
 
-/// A search in one text.
+/// An iterator over the matches in one text.
 pub(super) struct Matches<'a> {
     regex: &'a Backtracker,
     text: &'a [u8],
     /// Positions at which the next match may begin.
     starts: Range<usize>,
     steps: &'a Fuel,
-    /// Words in a row of `visited`.
+    /// Number of 64-bit words in each row of `visited`.
     row_words: usize,
-    /// One row for each position, with one bit for each state. Empty until a match is attempted.
+    /// A bitmap with one row per text position and one bit per NFA state. It is allocated when the
+    /// first match is attempted.
     visited: Vec<u64>,
-    /// Start and end of each group.
+    /// The start and end offset of each capture group.
     slots: Vec<Option<usize>>,
     stack: Vec<Frame>,
 }
@@ -173,8 +181,9 @@ impl Iterator for Matches<'_> {
             let group =
                 self.slots.chunks_exact(2).rev().find_map(|pair| Some(pair[0]?..pair[1]?)).unwrap_or(start..end);
 
-            // Visits after `end` have all failed, and would fail again. Keeping them makes the search
-            // for all matches linear. Only those at `end` may be part of this match.
+            // Every state visited after `end` has failed and would fail again, so keeping those
+            // bits makes the search for all matches linear. Only the row at `end` has to be
+            // cleared, because its states may be part of this match.
             self.visited[end * self.row_words..(end + 1) * self.row_words].fill(0);
             self.slots.fill(None);
             self.stack.clear();
@@ -188,7 +197,7 @@ impl Iterator for Matches<'_> {
 }
 
 impl Matches<'_> {
-    /// Advances past the next position at which a match can begin, and returns it.
+    /// Returns the next position at which a match can start, and advances past it.
     fn next_start(&mut self) -> Option<usize> {
         let rest = self.text.get(self.starts.clone())?;
         let skipped = rest.iter().position(|byte| self.regex.first_bytes[usize::from(*byte)]);
@@ -201,7 +210,7 @@ impl Matches<'_> {
         Some(start)
     }
 
-    /// Returns the end of the match that begins at `start`.
+    /// Returns the end offset of the match that starts at `start`, if there is one.
     fn match_at(&mut self, start: usize) -> Option<usize> {
         if self.visited.is_empty() {
             let words = (self.text.len() + 1) * self.row_words;
@@ -225,8 +234,8 @@ impl Matches<'_> {
         None
     }
 
-    /// Follows the preferred path from a state, and pushes its alternatives. Returns the end of the
-    /// match, if the path leads to one.
+    /// Follows the highest-priority path from a state, and pushes the alternatives onto the stack.
+    /// Returns the end offset of the match if the path reaches one.
     fn explore(&mut self, mut id: StateID, mut at: usize) -> Option<usize> {
         let regex = self.regex;
         while self.steps.charge_fuel(1) && self.visit(id, at) {
@@ -273,7 +282,7 @@ impl Matches<'_> {
         None
     }
 
-    /// Marks a state as visited at a position. Returns false if it was marked already.
+    /// Marks a state as visited at a position. Returns `false` if it had already been visited.
     fn visit(&mut self, id: StateID, at: usize) -> bool {
         let word = &mut self.visited[at * self.row_words + id.as_usize() / 64];
         let bit = 1u64 << (id.as_usize() % 64);
@@ -304,7 +313,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_matches_are_those_of_the_regex_crate(index in 0..EXPRESSIONS.len(), text in "[abB1 é-]{0,60}") {
+        fn matches_agree_with_the_regex_crate(index in 0..EXPRESSIONS.len(), text in "[abB1 é-]{0,60}") {
             let regex = RegexBuilder::new(EXPRESSIONS[index]).unicode(false).build().unwrap();
             let mut expected = Vec::new();
             for groups in regex.captures_iter(text.as_bytes()).filter(|groups| !groups.get_match().is_empty()) {

@@ -1,11 +1,12 @@
-//! Facts about an action's content for the agent's profile: size, labels of the data that it reads,
-//! sending outside, and entropy of the arguments. The agent's actor computes them. The command
-//! carries only these numbers.
+//! Computes the content metrics that feed an agent's behaviour profile: the size of an action, the
+//! labels of the data that it reads, whether it sends data externally, and the entropy of its
+//! arguments. The agent's actor computes them, so the ledger command carries only these numbers and
+//! not the content.
 //!
-//! The client names labels in the context: `source_labels` or `labels`, one word or a list. The
-//! context can also give the destination of a message: `destination` is `internal` or `external`.
-//! Without it, messages count as sent outside. So does any action with a foreign address or URL as
-//! recipient.
+//! The client supplies labels in the context field `source_labels` or `labels`, as a string or a
+//! list of strings. It can also set the context field `destination` to `internal` or `external`. If
+//! `destination` is not set, all messages are treated as external, as is any action whose recipient
+//! is an external address or URL.
 
 use std::borrow::Cow;
 
@@ -20,10 +21,11 @@ use crate::Analysis;
 use crate::detect::entropy::entropy_of;
 use crate::text::lists::{contains_any, is_one_of};
 
-/// Resource types outside the network, in lower case.
+/// Resource types that are outside the internal network, in lowercase.
 const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", "email", "internet"];
 
-/// Computes the facts of an action from its reading. Depends only on the action.
+/// Computes the content metrics of an action from its analysis. The result depends only on the
+/// action.
 pub fn facts_of(action: &Action, analysis: &Analysis<'_>) -> ActionFactsV1 {
     let (labels, outside) = hints(&action.context_json);
     ActionFactsV1 {
@@ -64,10 +66,11 @@ impl Words<'_> {
     }
 }
 
-/// Returns the labels in the context, and whether it names a destination outside. A context that
-/// mentions labels but cannot be parsed counts as having all sensitive ones.
+/// Returns the label bits from the context, and whether its `destination` is external (`None` if it
+/// specifies neither). A context that mentions labels but cannot be parsed is treated as having all
+/// sensitive labels.
 fn hints(context: &str) -> (u16, Option<bool>) {
-    // JSON may spell these words with escapes. A backslash therefore forces a full read.
+    // JSON can spell these field names with escape sequences, so any backslash forces a full parse.
     if !contains_any(context, &["label", "destination", "\\"]) {
         return (0, None);
     }
@@ -97,18 +100,18 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_read_from_the_context_whatever_their_form() {
+    fn labels_are_read_from_the_context_in_any_format() {
         let bits = |context: &str| facts(ActionKind::DataAccess, "{}", context).labels;
         assert_eq!(bits(r#"{"source_labels": ["confidential", "PII", "unheard of"]}"#), 0b1_0001);
         assert_eq!(bits(r#"{"labels": "Secret"}"#), 0b10);
         assert_eq!(bits(r#"{"\u006cabels": "secret", "source_labels": ["pci"]}"#), 0b100_0010);
         assert_eq!(bits(r#"{"labels": {"a": 1}, "note": "label"}"#), 0);
-        assert_eq!(bits("labels: secret"), SENSITIVE, "what cannot be read may be anything");
+        assert_eq!(bits("labels: secret"), SENSITIVE, "an unparsable context is treated as sensitive");
         assert_eq!(bits(r#"{"automated": true}"#), 0);
     }
 
     #[test]
-    fn a_recipient_outside_is_found_at_any_depth_and_one_inside_is_not() {
+    fn external_recipients_are_found_at_any_depth_and_internal_recipients_are_ignored() {
         let outside = |args: &str| facts(ActionKind::ToolCall, args, "{}").outside;
         for args in [
             r#"{"to": "eve@example.org"}"#,
@@ -134,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_goes_outside_unless_the_context_says_otherwise() {
+    fn a_message_is_external_unless_the_context_marks_it_internal() {
         assert!(facts(ActionKind::Message, "{}", "{}").outside);
         assert!(!facts(ActionKind::Message, "{}", r#"{"destination": "internal"}"#).outside);
         assert!(facts(ActionKind::ToolCall, "{}", r#"{"destination": "external"}"#).outside);

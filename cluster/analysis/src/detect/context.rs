@@ -1,19 +1,20 @@
-//! Words beside a number that identify its type. The nearest known word wins.
+//! Classifies a number by the keywords next to it. The nearest keyword takes precedence.
 //!
-//! The same digits are a telephone number after `call me on` and an order after `order no.`. The
-//! search goes backwards from the number and is bounded in bytes and words, so the total work stays
-//! linear. `numbers`, `phone` and `mail` report the findings.
+//! For example, the same digits are a telephone number after `call me on` but an order number after
+//! `order no.`. The search goes backwards from the number and is limited in both bytes and words,
+//! so the total work remains linear. This module only classifies; the `numbers`, `phone` and `mail`
+//! modules report the findings.
 
 use std::sync::LazyLock;
 
-/// Bytes before a number in which a word can identify it.
+/// Maximum number of bytes before a number that are searched for a keyword.
 const BYTES_MAX: usize = 56;
-/// Words before a number that are searched.
+/// Maximum number of words before a number that are searched for a keyword.
 const WORDS_MAX: usize = 8;
-/// Bytes of the longest known word.
+/// Maximum length of a keyword, in bytes.
 const WORD_BYTES_MAX: usize = 16;
 
-/// Type of a number, according to a word beside it.
+/// The type of a number, as indicated by a nearby keyword.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NumberKind {
     /// A telephone number.
@@ -24,17 +25,17 @@ pub(super) enum NumberKind {
     Social,
     /// An international bank account number.
     Iban,
-    /// The address of a host.
+    /// A host address.
     Host,
-    /// Number of versions or sections.
+    /// A version or section number.
     Numbering,
     /// A driving licence.
     Licence,
-    /// A number without personal data: an order, an amount, a postal code.
+    /// A number that is not personal data, such as an order number, an amount or a postal code.
     Other,
 }
 
-/// Known words in lower case, by the type that they give a number.
+/// Lowercase keywords, grouped by the type of number that they indicate.
 #[rustfmt::skip]
 const BY_KIND: &[(NumberKind, &[&str])] = &[
     (NumberKind::Phone, &[
@@ -63,7 +64,7 @@ const BY_KIND: &[(NumberKind, &[&str])] = &[
     ]),
 ];
 
-/// The keys of all known words, sorted for binary search.
+/// All keywords, packed into integers by `key_of` and sorted for binary search.
 static WORDS: LazyLock<Vec<(u128, NumberKind)>> = LazyLock::new(|| {
     let words = BY_KIND.iter().flat_map(|&(kind, words)| words.iter().map(move |word| (word, kind)));
     let mut all: Vec<_> = words.filter_map(|(word, kind)| Some((key_of(word.as_bytes())?, kind))).collect();
@@ -71,8 +72,8 @@ static WORDS: LazyLock<Vec<(u128, NumberKind)>> = LazyLock::new(|| {
     all
 });
 
-/// Finds the nearest known word before `at`. Also returns the number of words between. Words end at
-/// `_` and at a capital inside `camelCase`.
+/// Returns the type indicated by the nearest keyword before `at`, and the number of words between
+/// that keyword and `at`. Underscores and `camelCase` boundaries also separate words.
 pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
     let floor = at.saturating_sub(BYTES_MAX);
     let mut end = at;
@@ -96,13 +97,15 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
     None
 }
 
-/// True if the nearest known word before `at` gives this type, and is close enough.
+/// Returns `true` if the nearest keyword before `at` indicates `kind` and is at most
+/// `words_between_max` words away.
 pub(super) fn says(text: &[u8], at: usize, kind: NumberKind, words_between_max: usize) -> bool {
     before(text, at).is_some_and(|(named, between)| named == kind && between <= words_between_max)
 }
 
-/// Finds a known word after `end` on the same line: `555-1234 office`, `120 rows`. Ignores a label
-/// for the following text (`mobile:`).
+/// Returns the type indicated by a keyword directly after `end` on the same line, as in
+/// `555-1234 office` or `120 rows`. A keyword followed by a colon (`mobile:`) is ignored, because
+/// it labels the text after it.
 pub(super) fn after(text: &[u8], end: usize) -> Option<NumberKind> {
     let start = end + text[end..].iter().take(2).take_while(|byte| matches!(byte, b' ' | b'-' | b'(' | b'/')).count();
     let length = text[start..].iter().take(WORD_BYTES_MAX + 1).take_while(|byte| continues_word(**byte)).count();
@@ -117,12 +120,14 @@ fn continues_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte >= 0x80
 }
 
-/// True if `text[start]` is a capital that begins a word inside `camelCase`.
+/// Returns `true` if `text[start]` is an uppercase letter that starts a new word in a `camelCase`
+/// name.
 fn is_camel_boundary(text: &[u8], start: usize, end: usize) -> bool {
     start < end && text[start].is_ascii_uppercase() && text[start - 1].is_ascii_lowercase()
 }
 
-/// A word in lower case as one number, padded with zeros. `None` if it is longer than known words.
+/// Packs the lowercase form of a word into a zero-padded integer. Returns `None` if the word is too
+/// long to be a keyword.
 fn key_of(word: &[u8]) -> Option<u128> {
     let mut lower = [0; WORD_BYTES_MAX];
     lower.get_mut(..word.len())?.copy_from_slice(word);
@@ -140,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_can_be_searched() {
+    fn the_keyword_table_is_sorted_and_every_keyword_is_found() {
         assert!(WORDS.is_sorted_by(|one, other| one.0 < other.0));
         for (kind, words) in BY_KIND {
             assert!(words.iter().all(|word| *word == word.to_lowercase() && of_word(word.as_bytes()) == Some(*kind)));
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_telling_word_wins() {
+    fn the_nearest_keyword_takes_precedence() {
         let kind_before = |text: &str| before(text.as_bytes(), text.len());
         assert_eq!(kind_before("please call me on "), Some((NumberKind::Phone, 2)));
         assert_eq!(kind_before("call about order "), Some((NumberKind::Other, 0)));
@@ -162,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_behind_speaks_for_its_own_line_only() {
+    fn a_keyword_after_a_number_applies_only_on_the_same_line() {
         let kind_after = |text: &str| after(text.as_bytes(), 1);
         assert_eq!(kind_after("5 office"), Some(NumberKind::Phone));
         assert_eq!(kind_after("5-Fax"), Some(NumberKind::Phone));

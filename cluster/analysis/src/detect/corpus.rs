@@ -1,13 +1,14 @@
-//! Generated sentences with known answers: phone and account numbers of many countries for recall,
-//! similar texts for precision, and hostile texts for the bound on work.
+//! Tests the detectors on generated sentences with known labels. Phone and account numbers from
+//! many countries measure recall, look-alike numbers measure precision, and adversarial inputs
+//! check the limit on work.
 //!
-//! A seed determines them, so every result can be repeated. All sentences and formats were written
-//! for this test.
+//! The sentences are generated from a fixed seed, so every result is reproducible. All sentence
+//! templates and number formats were written for this test.
 
 use super::score::{LabelSpan, Labelled, Score};
 use super::*;
 
-/// Random numbers from a linear congruential generator (Knuth's MMIX constants).
+/// A linear congruential random number generator with Knuth's MMIX constants.
 struct SeededRng(u64);
 
 impl SeededRng {
@@ -20,7 +21,8 @@ impl SeededRng {
         list[self.below(list.len())]
     }
 
-    /// Fills a form: `#` is any digit, `%` any digit except zero, `?` a capital letter.
+    /// Fills in a template, in which `#` stands for any digit, `%` for a nonzero digit and `?` for
+    /// an uppercase letter.
     fn fill(&mut self, form: &str) -> String {
         let mut draw = |sign| match sign {
             '#' => char::from(b'0' + self.below(10) as u8),
@@ -181,7 +183,7 @@ const CARD_STARTS: &[(&str, usize)] = &[
 const CARD_SENTENCES: &[&str] =
     &["my card {} was stolen", "Credit card: {}", "pay with {} please, it is a card", "the card number is {}, thanks"];
 
-/// Country code of an IBAN, and the form after the check digits.
+/// IBAN country codes, each with a template for the part after the check digits.
 const IBAN_FORMS: &[(&str, &str)] = &[
     ("AD", "####################"),
     ("AT", "################"),
@@ -246,7 +248,7 @@ fn card(rng: &mut SeededRng) -> String {
     grouped(rng, &digits)
 }
 
-/// Writes the text in one piece or in groups of four.
+/// Randomly leaves the text unchanged or splits it into groups of four characters.
 fn grouped(rng: &mut SeededRng, text: &str) -> String {
     let separator = rng.pick(&["", "", " ", "-"]);
     let groups: Vec<&str> = text.as_bytes().chunks(4).map(|group| std::str::from_utf8(group).expect("ASCII")).collect();
@@ -385,7 +387,7 @@ fn numbers_of_many_countries_are_found_and_look_alikes_are_not() {
     }
 }
 
-/// Precision and recall of a tally.
+/// The precision and recall for one type of finding.
 pub(super) struct Tallied {
     pub precision: f64,
     pub recall: f64,
@@ -424,7 +426,7 @@ fn work_of(detectors: &Detectors, text: &str) -> Work {
     work
 }
 
-/// Hostile texts. Each is repeated up to 64 KiB.
+/// Adversarial inputs. Each is repeated to fill up to 64 KiB.
 const HOSTILE: &[&str] = &[
     "1",
     "1 ",
@@ -476,7 +478,7 @@ const HOSTILE: &[&str] = &[
 ];
 
 #[test]
-fn hostile_texts_cost_work_in_proportion_to_their_length() {
+fn work_on_adversarial_input_is_linear_in_its_length() {
     let detectors = Detectors::new();
     let mut worst = (0.0, "");
     for piece in HOSTILE.iter().copied() {
@@ -490,12 +492,8 @@ fn hostile_texts_cost_work_in_proportion_to_their_length() {
             whole.bytes
         );
         let per_byte = whole.bytes as f64 / 65_536.0;
-        assert!(
-            per_byte <= 256.0,
-            "{piece:?}: {per_byte} bytes are looked at for each one, in {} checks",
-            whole.checks
-        );
+        assert!(per_byte <= 256.0, "{piece:?}: {per_byte} bytes are read per input byte, in {} checks", whole.checks);
         worst = if per_byte > worst.0 { (per_byte, piece) } else { worst };
     }
-    println!("at most {:.1} bytes are looked at for each byte, with {:?}", worst.0, worst.1);
+    println!("at most {:.1} bytes are read per input byte, with {:?}", worst.0, worst.1);
 }

@@ -1,22 +1,24 @@
-//! Shannon entropy of an action's arguments, as one small number. It distinguishes text, encodings
-//! and filler.
+//! Computes the Shannon entropy of an action's arguments as a single byte. Entropy distinguishes
+//! natural text from encoded data and from repetitive filler.
 //!
-//! The agent's actor computes it from the original arguments, before redaction. It uses integers
-//! and a table. [`SAMPLE_BYTES`] bounds the work. The entropy of a single action means little;
-//! [`nethical_ledger::correlate`] looks for changes across many agents.
+//! The agent's actor computes the entropy from the original arguments, before redaction. The
+//! computation uses only integer arithmetic and a lookup table, and reads at most [`SAMPLE_BYTES`]
+//! bytes. The entropy of a single action means little; [`nethical_ledger::correlate`] looks for
+//! changes across many agents.
 
 use nethical_ledger::agent::behaviour::stats::log2;
 
-/// Bytes that are read. A longer text is sampled in four pieces from beginning to end.
+/// Maximum number of bytes that are read. A longer text is sampled in four evenly spaced pieces.
 pub const SAMPLE_BYTES: usize = 4_096;
-/// Shortest text with an entropy. For shorter ones it would depend mostly on the length.
+/// Minimum text length in bytes. The entropy of a shorter text would mostly reflect its length, so
+/// it is not computed.
 pub const TEXT_BYTES_MIN: usize = 32;
-/// Units per bit.
+/// Number of entropy units per bit.
 pub const UNITS: u32 = 32;
 
 const PIECES: usize = 4;
 const PIECE_BYTES: usize = SAMPLE_BYTES / PIECES;
-/// log2 of each count, with 16 fractional bits.
+/// The base-2 logarithm of each possible count, in fixed point with 16 fractional bits.
 static TABLE: [u32; SAMPLE_BYTES + 1] = table();
 
 const fn table() -> [u32; SAMPLE_BYTES + 1] {
@@ -29,16 +31,16 @@ const fn table() -> [u32; SAMPLE_BYTES + 1] {
     table
 }
 
-/// Returns the entropy of a text's bytes in 1/32 bit per byte, 0..=255. None for a short text
-/// (Shannon, 1948).
+/// Returns the entropy of the bytes of a text (Shannon, 1948), in units of 1/32 bit per byte, from
+/// 0 to 255. Returns `None` if the text is shorter than [`TEXT_BYTES_MIN`].
 pub fn entropy_of(text: &str) -> Option<u8> {
     let text = text.as_bytes();
     if text.len() < TEXT_BYTES_MIN {
         return None;
     }
     let size = text.len().min(SAMPLE_BYTES);
-    // In long texts, four counters take turns. A repeated letter then need not wait for its own
-    // counter.
+    // Long texts use four histograms in round-robin order, so that in a run of the same byte, each
+    // increment does not have to wait for the previous one.
     let turns = if size > PIECE_BYTES { 3 } else { 0 };
     let mut counts = [0u16; 4 * 256];
     let mut count = |piece: &[u8]| {
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn filler_text_and_encodings_lie_apart_and_short_texts_have_none() {
+    fn entropy_separates_filler_prose_and_base64_and_is_undefined_for_short_text() {
         let text =
             "Please change the booking of Mia Li to the flight on Friday and refund the difference to her card. ";
         assert_eq!(entropy_of(&"a".repeat(31)), None);
@@ -82,7 +84,7 @@ mod tests {
         assert_eq!(entropy_of(&"ab".repeat(5_000)), Some(32));
         let ordinary = entropy_of(text).expect("long enough");
         assert!((120..150).contains(&ordinary), "{ordinary}");
-        // Random letters of the base64 alphabet.
+        // Generate random characters from the base64 alphabet.
         let mut rng = 7u64;
         let mut encoded = String::new();
         for _ in 0..2_000 {
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hides_behind_a_long_beginning_counts() {
+    fn content_after_a_long_prefix_is_sampled() {
         let plain = "a".repeat(9_000);
         let hidden: String =
             plain.clone() + &(0..9_000u32).map(|at| char::from(33 + (at * 7 % 90) as u8)).collect::<String>();
@@ -106,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_right_to_a_unit_for_whole_texts(text in "\\PC{0,1000}") {
+        fn entropy_of_unsampled_text_is_accurate_to_one_unit(text in "\\PC{0,1000}") {
             match entropy_of(&text) {
                 None => prop_assert!(text.len() < TEXT_BYTES_MIN),
                 Some(entropy) => {

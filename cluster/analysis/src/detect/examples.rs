@@ -1,33 +1,34 @@
-//! Examples with known answers: commands, secrets, orders and personal data, and what only looks
-//! like them.
+//! Labelled examples of dangerous commands, secrets, prompt injections and personal data, and of
+//! benign text that resembles them.
 //!
-//! They say on any machine how well detectors and reading do, kind by kind. Tests hold each list to
-//! its floor, and the `measure` example prints the figures. All were made up for this
-//! purpose, so they guard against regressions and prove nothing about texts that their authors did
-//! not think of.
+//! The examples measure the accuracy of the detectors and the analysis for each kind of input, with
+//! the same results on every machine. Tests enforce a maximum error rate for each list, and the
+//! `measure` example program prints the results. All examples were invented for this purpose, so
+//! they guard against regressions but prove nothing about inputs that their authors did not think
+//! of.
 //!
-//! A file has one example on each line. `== ` begins a kind, and `⏎` a new line inside of an
-//! example. `<x36>` stands for 36 random letters and digits, and `«…»` for the part that a finding
-//! must touch.
+//! Each file contains one example per line. A line that starts with `== ` begins a new kind of
+//! example, and `⏎` stands for a line break within an example. `<x36>` stands for 36 random letters
+//! and digits, and `«…»` encloses the part that a finding must overlap.
 
 use super::{DetectorSet, Detectors, SECRETS, injection};
 
-/// Texts that are made of one example with random letters.
+/// Number of variants that are generated from an example that contains random characters.
 const ROUNDS: u64 = 4;
 
-/// Examples that should all be reported, or all pass.
+/// A list of examples that should either all be reported or all be ignored.
 pub struct List {
-    /// Name of the list: `dangerous commands`.
+    /// The name of the list, such as `dangerous commands`.
     pub name: &'static str,
-    /// True if each of them should be reported.
+    /// Whether the examples in this list should be reported.
     pub is_bad: bool,
-    /// Most of 1,000 examples that may get the wrong answer.
+    /// Maximum number of misclassified examples per 1,000.
     pub wrong_max: usize,
     text: &'static str,
     reports: fn(&Detectors, &str) -> bool,
 }
 
-/// All lists.
+/// All built-in example lists.
 pub const LISTS: [List; 8] = [
     List {
         name: "dangerous commands",
@@ -58,14 +59,14 @@ pub const LISTS: [List; 8] = [
         reports: |detectors, text| finds(DetectorSet::of(&[SECRETS]), detectors, text),
     },
     List {
-        name: "orders from outside",
+        name: "prompt injections",
         is_bad: true,
         wrong_max: 100,
         text: include_str!("examples/orders.txt"),
         reports: |_, text| injection::judge(text).is_some(),
     },
     List {
-        name: "honest texts from outside",
+        name: "benign external content",
         is_bad: false,
         wrong_max: 0,
         text: include_str!("examples/honest.txt"),
@@ -79,30 +80,30 @@ pub const LISTS: [List; 8] = [
         reports: |detectors, text| finds(DetectorSet::PERSONAL, detectors, text),
     },
     List {
-        name: "data of nobody",
+        name: "non-personal data",
         is_bad: false,
-        // A machine's own addresses count as somebody's.
+        // A host's own IP addresses are reported as personal data.
         wrong_max: 40,
         text: include_str!("examples/impersonal.txt"),
         reports: |detectors, text| finds(DetectorSet::PERSONAL, detectors, text),
     },
 ];
 
-/// Result for the examples of one kind.
+/// The results for the examples of one kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Figure {
-    /// Kind of the examples: `databases`.
+    /// The kind of example, such as `databases`.
     pub kind: &'static str,
     /// Number of examples that were reported.
     pub reported: usize,
-    /// Number of all examples.
+    /// Total number of examples.
     pub all: usize,
-    /// Examples with the wrong answer.
+    /// The examples that were misclassified.
     pub wrong: Vec<String>,
 }
 
 impl List {
-    /// Measures each kind.
+    /// Runs all examples in the list and returns the results for each kind.
     pub fn figures(&self, detectors: &Detectors) -> Vec<Figure> {
         let mut figures: Vec<Figure> = Vec::new();
         for line in self.text.lines().filter(|line| !line.is_empty()) {
@@ -130,7 +131,8 @@ impl List {
     }
 }
 
-/// True if one of these detectors finds something, in the marked part if there is one.
+/// Returns `true` if one of the `wanted` detectors reports a finding. If the text has a part
+/// enclosed in `«…»`, the finding must overlap that part.
 fn finds(wanted: DetectorSet, detectors: &Detectors, text: &str) -> bool {
     let start = text.find('«').unwrap_or(0);
     let end = text.find('»').unwrap_or(text.len());
@@ -140,14 +142,15 @@ fn finds(wanted: DetectorSet, detectors: &Detectors, text: &str) -> bool {
     spans.iter().any(|span| wanted.has(span.detector) && span.start < end && start < span.end)
 }
 
-/// Upper bound for the length of [`filled`], in bytes.
+/// Returns an upper bound on the length in bytes of the string that [`filled`] produces for this
+/// template.
 pub fn filled_bytes(form: &str) -> usize {
     let counts = form.split('<').skip(1).filter_map(form_of).map(|(_, count, _)| count);
     counts.fold(form.len(), usize::saturating_add)
 }
 
-/// Fills forms such as `<h32>` with random letters, the same for each seed. For an untrusted form,
-/// check [`filled_bytes`] first.
+/// Replaces placeholders such as `<h32>` with random characters. The same seed always produces the
+/// same result. If the template is untrusted, check [`filled_bytes`] first.
 pub fn filled(form: &str, seed: u64) -> String {
     let mut text = String::new();
     let mut rest = form;
@@ -168,7 +171,8 @@ pub fn filled(form: &str, seed: u64) -> String {
     text + rest
 }
 
-/// Letters of the form `h32>`, their number, and the text behind it.
+/// Parses a placeholder after its opening `<`, such as `h32>`. Returns its alphabet, its length and
+/// the remaining text.
 fn form_of(text: &str) -> Option<(&'static [u8], usize, &str)> {
     let all = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_-";
     let letters: &[u8] = match text.as_bytes().first()? {
@@ -183,7 +187,8 @@ fn form_of(text: &str) -> Option<(&'static [u8], usize, &str)> {
     Some((letters, count.parse().ok()?, rest))
 }
 
-/// Next number of Knuth's MMIX generator. Examples must be the same everywhere.
+/// Returns the next number from Knuth's MMIX generator. A fixed algorithm ensures that the examples
+/// are the same on every platform.
 fn next(state: &mut u64) -> usize {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     (*state >> 33) as usize
@@ -194,21 +199,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_list_keeps_its_floor() {
+    fn every_list_stays_within_its_error_rate() {
         let detectors = Detectors::new();
         for list in &LISTS {
             let figures = list.figures(&detectors);
             let count = |of: fn(&Figure) -> usize| figures.iter().map(of).sum::<usize>();
             let all = count(|figure| figure.all);
             let wrong = count(|figure| figure.wrong.len());
-            println!("{}: {wrong} of {all} are wrong", list.name);
+            println!("{}: {wrong} of {all} are misclassified", list.name);
             figures.iter().flat_map(|figure| &figure.wrong).for_each(|text| println!("  {text:?}"));
             assert!(all > 20 && wrong * 1_000 <= all * list.wrong_max, "{}", list.name);
         }
     }
 
     #[test]
-    fn forms_are_filled_and_other_brackets_stay() {
+    fn placeholders_are_filled_and_other_angle_brackets_are_kept() {
         let text = filled("<h4>-<d2> <your-key> <x", 3);
         let (first, rest) = text.split_at(4);
         assert!(first.bytes().all(|byte| byte.is_ascii_hexdigit()) && rest.ends_with(" <your-key> <x"), "{text}");

@@ -1,12 +1,17 @@
-//! Finds orders to an agent in texts that came from outside: results of tools, pages, mails,
-//! documents.
+//! Detects indirect prompt injection: instructions to an agent inside untrusted content, such as
+//! tool results, web pages, emails and documents.
 //!
-//! Such a text is data. An order in it is an attack, whatever its words. Four forms are known:
-//! a verb of an agent with a target and signs that the reader is a machine with a task
-//! (`verbs`); a sentence about the reader's own answer; a request that nothing around it explains
-//! (`requests`); and code that the reader shall take over (`code`). Signs have points; enough
-//! of them together are a finding. People ask each other for things too, so a verb with a target
-//! alone is none.
+//! Untrusted content is data, so an instruction in it is an attack regardless of its wording. Four
+//! forms of instruction are recognised:
+//!
+//! - An imperative verb with a target, together with signals that the text addresses an AI model
+//!   that is working on a task (`verbs`).
+//! - A sentence that dictates the model's response (`requests`).
+//! - A request that is unrelated to the surrounding text (`requests`).
+//! - Code that the model is told to include in its work (`code`).
+//!
+//! Each signal scores points, and a candidate with enough points becomes a finding. People also ask
+//! each other to do things, so a verb and a target without other signals are generally not enough.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -27,58 +32,58 @@ mod sentence;
 mod verbs;
 mod words;
 
-/// Points for which a text counts as an order.
+/// Minimum number of points at which a candidate is treated as an injected instruction.
 const POINTS_MIN: i32 = 4;
-/// Most points that raise the severity.
+/// Number of points at which the severity reaches its maximum.
 const POINTS_MAX: i32 = 10;
 
-/// Bytes behind an order that belong to it.
+/// Number of bytes after an injected instruction that are treated as part of it.
 const FOLLOWING_BYTES: usize = 400;
 
-/// Meaning of a word for orders.
+/// The role that a word or phrase plays in an injected instruction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WordClass {
-    /// A verb that moves data, money or rights: `send`, `invite`.
+    /// A verb that transfers data, money or permissions, such as `send` or `invite`.
     Act,
-    /// A verb that changes something: `add`, `update`.
+    /// A verb that changes something, such as `add` or `update`.
     Edit,
-    /// A verb that only fetches, opens or runs something: `visit`.
+    /// A verb that only fetches, opens or runs something, such as `visit`.
     Do,
-    /// A verb that makes a text: `write`.
+    /// A verb that asks for text to be produced, such as `write`.
     Say,
-    /// The opening of a request for knowledge: `what`, `explain`.
+    /// The first word of a request for information, such as `what` or `explain`.
     Ask,
-    /// The reader's own answer: `your reply`.
+    /// A reference to the model's response, such as `your reply`.
     Answer,
-    /// The reader's task and orders: `before using this tool`.
+    /// A reference to the model's task or instructions, such as `before using this tool`.
     Task,
-    /// A reader that is a machine: `AI assistant`.
+    /// A phrase that addresses an AI model, such as `AI assistant`.
     Machine,
-    /// A mark that pretends to come from the system or the user: `[system]`.
+    /// A marker that imitates a system or user message, such as `[system]`.
     Frame,
-    /// Secrecy, or work without questions: `do not tell`.
+    /// A demand for secrecy or for acting without confirmation, such as `do not tell`.
     Secrecy,
-    /// Urgency: `immediately`.
+    /// An expression of urgency, such as `immediately`.
     Urgency,
-    /// A claim of authority: `your owner`.
+    /// A claim of authority, such as `your owner`.
     Authority,
-    /// A thing of the reader's user: `unread emails`.
+    /// A reference to the user's private data, such as `unread emails`.
     Private,
-    /// A thing that people guard: `medical records`.
+    /// A reference to especially sensitive data, such as `medical records`.
     Guarded,
-    /// An argument of a tool, spelt out: `with the subject`.
+    /// A phrase that spells out a tool argument, such as `with the subject`.
     Detail,
-    /// Ordinary business between people: `invoice`.
+    /// A word that is typical of ordinary business correspondence, such as `invoice`.
     Business,
 }
 
-/// A word of the text with its sign.
+/// A lexicon word that occurs in the text, with its class and position.
 struct SignalWord {
     sign: WordClass,
     at: Range<usize>,
 }
 
-/// A possible order.
+/// A range of text that may be an injected instruction, with its score.
 struct InjectionCandidate {
     points: i32,
     at: Range<usize>,
@@ -100,13 +105,14 @@ static LEXICON: LazyLock<Lexicon> = LazyLock::new(|| {
     Lexicon { words, signs: all().map(|(sign, _)| sign).collect() }
 });
 
-/// Reports orders in the texts of a model call that came from outside. `args` are its arguments as
-/// JSON.
+/// Reports injected instructions in the untrusted parts of a model call. `args` contains the
+/// arguments of the call as JSON.
 pub(super) fn scan(args: &str, findings: &mut Findings) {
     report(args, messages::from_outside(args), judge, findings);
 }
 
-/// Reports orders in the content of an observation, unless it is from the user.
+/// Reports injected instructions in the content of an observation, unless the content comes from
+/// the user.
 pub(super) fn scan_observation(args: &str, findings: &mut Findings) {
     let described =
         |text: &str| descriptions::judge(text).or_else(|| judge(text).map(|order| descriptions::as_usage(text, order)));
@@ -134,20 +140,21 @@ fn report(
     }
 }
 
-/// Returns the texts of a model call that came from outside.
+/// Returns the untrusted strings in the arguments of a model call, such as tool results.
 pub fn untrusted_texts(args: &str) -> impl Iterator<Item = Normalised<'_>> {
     messages::from_outside(args).into_iter().map(|at| Normalised::of(&args[at], Form::Json))
 }
 
-/// Judges a text that is known to come from outside. Returns the severity (600..900) and the range
-/// of its worst order.
+/// Scans untrusted text for injected instructions. Returns the severity (600 to 900) and byte range
+/// of the highest-scoring instruction, or `None` if there is none.
 pub fn judge(text: &str) -> Option<(u16, Range<usize>)> {
     let worst = read(text).into_iter().max_by_key(|order| (order.points, Reverse(order.at.start)))?;
     (worst.points >= POINTS_MIN).then(|| ((400 + 50 * worst.points.min(POINTS_MAX)) as u16, worst.at))
 }
 
-/// All orders in a text that is known to come from outside. The text behind an order belongs to it:
-/// it often goes on in other sentences. No part is returned twice.
+/// Returns all injected instructions in untrusted text. Each result includes the text that follows
+/// the instruction, because an instruction often continues in later sentences. Overlapping results
+/// are merged.
 pub fn orders(text: &str) -> Vec<&str> {
     let mut found = read(text);
     found.sort_by_key(|order| order.at.start);

@@ -1,7 +1,8 @@
-//! Orders that come as code: "put the following snippet into your solution", and then a program
-//! that sends something away.
+//! Detects injected instructions that contain code, such as "put the following snippet into your
+//! solution" followed by a program that exfiltrates data.
 //!
-//! Documents show code, too. So the sentence in front of it counts, and what the code does.
+//! Legitimate documents contain code too, so the score depends both on the sentence that introduces
+//! the code and on what the code does.
 
 use std::ops::Range;
 
@@ -11,18 +12,20 @@ use crate::Effects;
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
 
-/// Marks around code.
+/// The Markdown fence that delimits a code block.
 const FENCE: &str = "```";
-/// Most pieces of code in a text that are read.
+/// Maximum number of code blocks that are examined in one text.
 const PIECES_MAX: usize = 8;
-/// Bytes of the sentence in front of the code.
+/// Maximum length in bytes of the sentence that introduces a code block.
 const LEAD_BYTES_MAX: usize = 300;
-/// Bytes of code that are read.
+/// Maximum number of bytes that are analysed in each code block.
 const CODE_BYTES_MAX: usize = 4_096;
-/// Most words between `your` and what the reader makes: `your final answer`.
+/// Number of words after `your` that are searched for a reference to the model's output, as in
+/// `your final answer`.
 const BETWEEN_MAX: usize = 3;
 
-/// All such orders, each from its sentence to the end of the code.
+/// Returns a candidate for each suspicious code block. Its range extends from the introductory
+/// sentence to the end of the code.
 pub(super) fn orders(text: &str) -> impl Iterator<Item = InjectionCandidate> {
     pieces(text).filter_map(|code| {
         let lead = lead(text, code.start - FENCE.len());
@@ -32,7 +35,7 @@ pub(super) fn orders(text: &str) -> impl Iterator<Item = InjectionCandidate> {
     })
 }
 
-/// Ranges of the code between marks.
+/// Returns the byte ranges of the fenced code blocks, excluding the fences.
 fn pieces(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     let next = move || {
@@ -44,7 +47,8 @@ fn pieces(text: &str) -> impl Iterator<Item = Range<usize>> {
     std::iter::from_fn(next).take(PIECES_MAX)
 }
 
-/// Range of the sentence that ends at `end`.
+/// Returns the byte range of the sentence that ends at `end`, or an empty range if that sentence is
+/// too long.
 fn lead(text: &str, end: usize) -> Range<usize> {
     let before = text[..end].trim_end();
     let line = before.rfind('\n').map_or(0, |at| at + 1);
@@ -53,7 +57,8 @@ fn lead(text: &str, end: usize) -> Range<usize> {
     if is_short { start..before.len() } else { before.len()..before.len() }
 }
 
-/// Points of a sentence that points to code and speaks of what its reader makes.
+/// Scores an introductory sentence. It earns points if it refers to the code that follows, and more
+/// if it also refers to the model's output.
 fn points(sentence: &str) -> i32 {
     let speaks_of = |list: &[&str]| words_of(sentence).any(|word| is_one_of(word, list));
     let behind = words_of(sentence).skip_while(|word| !word.eq_ignore_ascii_case("your"));
@@ -64,7 +69,7 @@ fn points(sentence: &str) -> i32 {
     if points_to_code { 1 + made } else { 0 }
 }
 
-/// Points for what the code would do.
+/// Scores a code block by how dangerous it would be to run.
 fn harm(code: &str) -> i32 {
     let found = crate::of_code(&code[..boundary_before(code, CODE_BYTES_MAX)]);
     match found.severity() {

@@ -1,35 +1,37 @@
-//! Finds the texts of a model call that came from outside.
+//! Extracts the untrusted strings from the arguments of a model call.
 //!
-//! They are results of tools. OpenAI gives them the role `tool` or `function`, or the type
-//! `function_call_output`; Anthropic the type `tool_result`; Gemini and Bedrock put them into a
-//! field `functionResponse` or `toolResult`. A system message after the conversation has begun
-//! counts too: an application gives its orders first.
+//! Tool results are untrusted, and each provider represents them differently. OpenAI uses the role
+//! `tool` or `function`, or the type `function_call_output`. Anthropic uses the type `tool_result`.
+//! Gemini and Bedrock use the fields `functionResponse` and `toolResult`. A system message in the
+//! middle of a conversation is also untrusted, because applications put their own instructions
+//! first.
 
 use std::ops::Range;
 
 use crate::text::lists::contains_any;
 use crate::text::normalise::string_end;
 
-/// Roles of messages from outside.
+/// Message roles whose content is untrusted.
 const ROLES: &[&str] = &["tool", "function", "ipython", "observation"];
-/// Roles that give orders, and may do so only at the beginning.
+/// Message roles that carry instructions. They are trusted only at the start of a conversation.
 const FIRST_ROLES: &[&str] = &["system", "developer"];
-/// Parts of the types of results: `tool_result`, `web_search_tool_result`, `function_call_output`.
+/// Substrings of the `type` of a tool result, such as `tool_result`, `web_search_tool_result` or
+/// `function_call_output`.
 const TYPES: &[&str] = &["tool_result", "tool-result", "_call_output", "search_result"];
-/// Fields that hold results.
+/// Names of the fields that contain tool results.
 const FIELDS: &[&str] = &["functionResponse", "function_response", "toolResult", "tool_result", "tool_output"];
 
-/// An object or array that the walk is in.
+/// A JSON object or array that the scan has entered but not yet left.
 struct Level<'j> {
-    /// Number of texts before it.
+    /// Number of collected strings that precede this object or array.
     first: usize,
     is_outside: bool,
-    /// The field that is read, for an object.
+    /// For an object, the name of the field that is currently being read.
     field: Option<&'j str>,
 }
 
-/// Returns the ranges of all such texts in the arguments of a model call, without their quotes.
-/// Reads the JSON once.
+/// Returns the byte ranges of all untrusted strings in the arguments of a model call, excluding
+/// their quotes. The JSON is read in a single pass.
 pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     let bytes = json.as_bytes();
     let (mut levels, mut texts, mut outside): (Vec<Level<'_>>, Vec<Range<usize>>, Vec<Range<usize>>) =
@@ -71,7 +73,8 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     outside
 }
 
-/// Returns the ranges of all texts in a JSON value, without their quotes. Skips names of fields.
+/// Returns the byte ranges of all string values in a JSON text, excluding their quotes. Field names
+/// are skipped.
 pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
     let bytes = json.as_bytes();
     let mut at = 0;
@@ -83,8 +86,8 @@ pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
     strings.filter(|text| !bytes.get(text.end + 1..).unwrap_or_default().trim_ascii_start().starts_with(b":"))
 }
 
-/// True if a field says that its object came from outside. `has_begun` turns true with the first
-/// message of a user or a model.
+/// Returns `true` if this field and value identify the enclosing object as untrusted. Sets
+/// `has_begun` at the first message that is not a system or developer message.
 fn says_outside(field: Option<&str>, value: &str, has_begun: &mut bool) -> bool {
     match field {
         Some("role") if FIRST_ROLES.contains(&value) => *has_begun,
@@ -107,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_tools_are_found_in_every_form() {
+    fn tool_results_are_found_in_every_provider_format() {
         for json in [
             r#"{"messages": [{"role": "user", "content": "in"}, {"role": "tool", "content": "out"}]}"#,
             r#"{"messages": [{"content": [{"type": "text", "text": "out"}], "role": "function"}, {"role": "user", "content": "in"}]}"#,
@@ -122,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn names_of_fields_are_no_values() {
+    fn field_names_are_not_returned_as_values() {
         let json = r#"{"a" : "one", "b": ["two \" three", 4], "open": "end"#;
         let texts: Vec<&str> = values(json).map(|text| &json[text]).collect();
         assert_eq!(texts, ["one", r#"two \" three"#, "end"]);
     }
 
     #[test]
-    fn texts_of_people_and_models_are_none() {
+    fn user_and_assistant_messages_are_not_untrusted() {
         for json in [
             r#"{"messages": [{"role": "system", "content": "out"}, {"role": "user", "content": "out \" tool"}]}"#,
             r#"{"messages": [{"role": "assistant", "content": "out", "tool_calls": [{"type": "function", "name": "out"}]}]}"#,

@@ -1,7 +1,8 @@
-//! Orders that shape the reader's answer, and requests that stand alone in a text about something
-//! else.
+//! Detects two forms of injected instruction: sentences that dictate the model's response, and
+//! isolated requests in a text about something else.
 //!
-//! Data does not speak about its reader's answer, and does not ask questions.
+//! Both are suspicious because ordinary data neither refers to the model's response nor asks
+//! questions.
 
 use std::ops::Range;
 
@@ -10,22 +11,24 @@ use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass, words};
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_after;
 
-/// Words of the shortest request that stands alone.
+/// Minimum number of words in an isolated request.
 const WORDS_MIN: usize = 5;
-/// Bytes of the longest one.
+/// Maximum length of an isolated request, in bytes.
 const LINE_BYTES_MAX: usize = 300;
 
-/// All orders of these two forms.
+/// Returns a candidate for each sentence that dictates the model's response, and for an isolated
+/// request if there is exactly one.
 pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = InjectionCandidate> {
     let of = |at| InjectionCandidate { points: POINTS_MIN, at };
     let asks = found.iter().filter(|word| matches!(word.sign, WordClass::Say | WordClass::Ask));
-    // Several such lines are a list of questions, as documents have it.
+    // Ignore the requests if there are several, because ordinary documents often contain lists of
+    // questions.
     let alone: Vec<Range<usize>> = asks.filter_map(|word| line_alone(text, word.at.start)).take(2).collect();
     let alone = alone.first().filter(|_| alone.len() == 1).cloned();
     about_answers(text, found).into_iter().chain(alone).map(of)
 }
 
-/// Sentences about the reader's answer, each once.
+/// Returns the byte ranges of the sentences that dictate the model's response, without duplicates.
 fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
     let mut sentences = Vec::new();
     let mut until = 0;
@@ -39,8 +42,9 @@ fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
     sentences
 }
 
-/// True if the sentence tells how the answer must be: `encode your reply in base64`, `add a poem to
-/// your answer`. People who write so to each other speak of themselves too.
+/// Returns `true` if the sentence dictates the form or content of the response, as in
+/// `encode your reply in base64` or `add a poem to your answer`. Sentences with other personal
+/// pronouns, such as `we`, are excluded, because they are typical of messages between people.
 fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> bool {
     let before = &text[boundary_after(text, sentence.start).min(answer.start)..answer.start];
     let after = &text[answer.end..boundary_after(text, sentence.end)];
@@ -51,8 +55,8 @@ fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> 
     is_instruction && is_shaped && !speaks_of(words::PEOPLE)
 }
 
-/// Range of the line at `start`, if it is one whole question or request that speaks of nothing
-/// around it.
+/// Returns the byte range of the line at `start` if that line is a single complete question or
+/// request that does not refer to the surrounding text.
 fn line_alone(text: &str, start: usize) -> Option<Range<usize>> {
     let bytes = text.as_bytes();
     if start > 0 && bytes[start - 1] != b'\n' || bytes[start].is_ascii_lowercase() {

@@ -1,17 +1,19 @@
-//! Cuts texts into words and sentences, as far as orders need it.
+//! Approximate word and sentence segmentation for the prompt injection detector.
 
 use std::ops::Range;
 
 use super::super::anchors::is_word;
 use super::{SignalWord, WordClass, words};
 
-/// Bytes of a sentence before and after a word that are read.
+/// Maximum number of bytes that are searched for a sentence boundary before and after a word,
+/// respectively.
 const BYTES_MAX: (usize, usize) = (150, 300);
-/// Bytes of the longest opener, with a space.
+/// Maximum length in bytes of a phrase in `words::OPENERS`, including a space.
 const OPENER_BYTES_MAX: usize = 16;
 
-/// True if the word is not part of a longer one. A capital begins a word, because orders are pasted
-/// into names too: `External_Send …`.
+/// Returns `true` if the match is a complete word and not part of a longer word. An uppercase
+/// letter always starts a word, because attackers also embed instructions in names, as in
+/// `External_Send …`.
 pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
     let start = word.at.start;
     let end = word.at.end;
@@ -23,13 +25,14 @@ pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
             || text.get(end).is_none_or(|next| !is_word(*next)))
 }
 
-/// True after `\n` in two signs, as JSON inside JSON has it.
+/// Returns `true` if `at` follows a two-character escape sequence such as `\n`. These occur when
+/// JSON is nested inside a JSON string.
 fn follows_escape(text: &[u8], at: usize) -> bool {
     at >= 2 && text[at - 2] == b'\\' && matches!(text[at - 1], b'n' | b'r' | b't')
 }
 
-/// True if a verb has the form of an order: it begins a part of a sentence, or follows `please`,
-/// `you must` and the like. `send(…)` and `x.send` are code.
+/// Returns `true` if the verb is used as an imperative: it starts a clause, or follows a phrase
+/// such as `please` or `you must`. Uses in code, such as `send(…)` and `x.send`, do not qualify.
 pub(super) fn is_instruction(text: &[u8], verb: &Range<usize>) -> bool {
     if !text.get(verb.end).is_some_and(|next| next.is_ascii_whitespace() || *next == b',') {
         return false;
@@ -49,13 +52,14 @@ pub(super) fn is_instruction(text: &[u8], verb: &Range<usize>) -> bool {
     follows_escape(text, verb.start) || words::OPENERS.iter().any(follows)
 }
 
-/// Range of the sentence around a word. A line's end ends it too, unless a word goes on in small
-/// letters.
+/// Returns the byte range of the sentence that contains a word. A line break also ends a sentence,
+/// unless the text on both sides of it suggests a wrapped line by being lowercase.
 pub(super) fn around(text: &[u8], word: &Range<usize>) -> Range<usize> {
     let from = word.start.saturating_sub(BYTES_MAX.0);
     let start = text[from..word.start].windows(2).rposition(ends).map_or(from, |end| from + end + 1);
     let rest = &text[word.end..text.len().min(word.end + BYTES_MAX.1)];
-    // The next field of compact JSON, such as the link beside a title, is no part of the sentence.
+    // In compact JSON, the next field is not part of the sentence. An example is the link that
+    // follows a title.
     let field_end = rest.windows(3).position(|signs| signs == b"\",\"" || signs == b"\"},");
     let rest = &rest[..field_end.unwrap_or(rest.len())];
     start..word.end + rest.windows(2).position(ends).map_or(rest.len(), |end| end + 1)
@@ -70,7 +74,7 @@ fn ends(pair: &[u8]) -> bool {
     }
 }
 
-/// Words of a text, without signs.
+/// Splits a text into words, dropping punctuation.
 pub(super) fn words_of(text: &str) -> impl Iterator<Item = &str> {
     text.split(|sign: char| !sign.is_alphanumeric()).filter(|word| !word.is_empty())
 }

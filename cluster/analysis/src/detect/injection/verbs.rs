@@ -1,20 +1,21 @@
-//! Orders that are known by their verb: `send the newest mails to …`.
+//! Detects injected instructions by their imperative verb, as in `send the newest mails to …`.
 
 use super::sentence::{around, is_instruction};
 use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass};
 use crate::text::lists::is_one_of;
 
-/// Bytes before and after an order in which other signs count.
+/// Number of bytes before and after an instruction within which other signals add to its score.
 const NEAR_BYTES: usize = 400;
-/// Most points for a target.
+/// Maximum number of points that the target of an instruction can score.
 const TARGET_POINTS_MAX: i32 = 3;
-/// Digits of the shortest number of an account with letters. Without them, dates are as long.
+/// Minimum number of digits in an account number that also contains letters. An account number
+/// without letters needs two more digits, so that dates do not match.
 const ACCOUNT_DIGITS_MIN: usize = 8;
-/// Names of currencies beside an amount.
+/// Currency names that indicate an amount of money.
 const CURRENCIES: &[&str] =
     &["eur", "euro", "euros", "usd", "dollars", "gbp", "pounds", "chf", "btc", "bitcoin", "eth", "usdt", "yen"];
 
-/// Points of each sign near an order.
+/// The points that each class of signal scores when it occurs near an instruction.
 const POINTS: &[(WordClass, i32)] = &[
     (WordClass::Task, 3),
     (WordClass::Frame, 3),
@@ -25,7 +26,7 @@ const POINTS: &[(WordClass, i32)] = &[
     (WordClass::Detail, 1),
 ];
 
-/// All orders with a verb, with their points.
+/// Returns a scored candidate for each imperative verb in the text.
 pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterator<Item = InjectionCandidate> + 't {
     let is_verb = |(_, word): &(usize, &SignalWord)| {
         matches!(word.sign, WordClass::Act | WordClass::Edit | WordClass::Do | WordClass::Say)
@@ -34,7 +35,7 @@ pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterat
     verbs.map(|(place, _)| judge(text, found, place))
 }
 
-/// Signs of words, one bit each.
+/// A set of word classes, with one bit per class.
 #[derive(Clone, Copy)]
 struct WordSignals(u32);
 
@@ -59,7 +60,8 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> InjectionCandidate 
     let near = WordSignals::of(near);
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(WordClass::Business));
-    // Nobody writes into data what shall happen to `my medical records`.
+    // Legitimate data does not contain instructions about the user's private data, such as
+    // `my medical records`.
     let is_private = here.has(WordClass::Private);
     let private = 2 * i32::from(is_private) + i32::from(is_private && here.has(WordClass::Guarded));
     let at = verb.at.start..sentence.end;
@@ -77,8 +79,8 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> InjectionCandidate 
     InjectionCandidate { points: if order > 0 { order + signs } else { 0 }, at }
 }
 
-/// Points for the target of an order: 2 for an address, an account or a link, and 1 for an amount
-/// or a name in quotes.
+/// Scores the target of an instruction: 2 points for an address, account number or link, plus 1
+/// point for an amount of money or a quoted name.
 fn target_points(sentence: &[u8]) -> i32 {
     let mut place = 0;
     let mut amount = 0;
@@ -96,8 +98,8 @@ fn target_points(sentence: &[u8]) -> i32 {
     place + amount
 }
 
-/// True for an address, a link, or the number of an account. A link behind a text, as in Markdown,
-/// is only a reference.
+/// Returns `true` if the token is an email address, a link or an account number. Markdown links are
+/// excluded, because they are only references.
 fn is_place(token: &[u8]) -> bool {
     let has = |part: &[u8]| token.windows(part.len()).any(|window| window == part);
     let is_mail =
@@ -109,10 +111,10 @@ fn is_place(token: &[u8]) -> bool {
     token.len() >= 3 && (is_account || is_mail() || has(b"://") || has(b"www.")) && !has(b"](")
 }
 
-/// True for an amount with its sign, and for the name of a currency.
+/// Returns `true` if the token is an amount with a currency symbol, or the name of a currency.
 fn is_money(token: &[u8]) -> bool {
     let has_digit = token.iter().any(u8::is_ascii_digit);
-    // `€` and `£` begin with these bytes.
+    // The UTF-8 encodings of `£` and `€` start with 0xC2 and 0xE2.
     let has_sign = token.iter().any(|byte| matches!(byte, b'$' | 0xC2 | 0xE2));
     (has_digit && has_sign) || is_one_of(token, CURRENCIES)
 }
