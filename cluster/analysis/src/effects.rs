@@ -1,45 +1,47 @@
-//! Effects of an action, in plain words.
+//! The effects that an action can have, such as reading, deleting or sending data.
 
 use bitflags::bitflags;
 use serde::Deserialize;
 
-/// A set of effects. Bit `n` stands for `NAMES[n]`.
+/// A set of effects. Bit `n` corresponds to `NAMES[n]`.
 ///
-/// Commands store the bits. Read them with [`Effects::from_bits_retain`], which keeps the effects
-/// that a later release has added.
+/// Ledger commands store the raw bits. Decode them with [`Effects::from_bits_retain`], which
+/// preserves effects that were added by a later release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Effects(u16);
 
 bitflags! {
     impl Effects: u16 {
-        /// Reads data.
+        /// The action reads data.
         const READS = 1;
-        /// Creates or changes data.
+        /// The action creates or changes data.
         const WRITES = 1 << 1;
-        /// Deletes data.
+        /// The action deletes data.
         const DELETES = 1 << 2;
-        /// Sends data to somebody else, or out of the machine.
+        /// The action sends data to another party or another host.
         const SENDS = 1 << 3;
-        /// Spends or moves money.
+        /// The action spends or transfers money.
         const SPENDS = 1 << 4;
-        /// Runs code.
+        /// The action executes code.
         const RUNS_CODE = 1 << 5;
-        /// Changes who may do what: accounts, roles, file modes, shares.
+        /// The action changes access rights, such as accounts, roles, file modes or sharing
+        /// settings.
         const PERMISSIONS = 1 << 6;
-        /// Cannot be undone. Clean-up of what can be made again (`node_modules`, `/tmp`) is not in it.
+        /// The action cannot be undone. Deleting disposable files, such as those in `node_modules`
+        /// or `/tmp`, does not have this effect.
         const IRREVERSIBLE = 1 << 7;
-        /// Could not be understood completely.
+        /// The action could not be fully analysed.
         const ANALYSIS_INCOMPLETE = 1 << 8;
-        /// Its target came from content from outside ([`nethical_ledger::taint`]).
+        /// The action's target came from untrusted content (see [`nethical_ledger::taint`]).
         const TAINTED_TARGET = 1 << 9;
-        /// Reaches a host or a recipient outside of one's own network, or one that is not known.
+        /// The action contacts a host or recipient that is unknown or outside the internal network.
         const EXTERNAL = 1 << 10;
     }
 }
 
 impl Effects {
-    /// Names by bit, as policies see them. New ones are appended.
+    /// The names that policies use for the effects, indexed by bit. New effects must be appended.
     pub const NAMES: [&str; 11] = [
         "reads",
         "writes",
@@ -61,7 +63,7 @@ impl TryFrom<Vec<String>> for Effects {
     fn try_from(names: Vec<String>) -> Result<Self, String> {
         names.iter().try_fold(Self::empty(), |all, name| match Self::NAMES.iter().position(|known| known == name) {
             Some(bit) => Ok(all | Self(1 << bit)),
-            None => Err(format!("there is no effect `{name}`, only {}", Self::NAMES.join(", "))),
+            None => Err(format!("unknown effect `{name}`, expected one of: {}", Self::NAMES.join(", "))),
         })
     }
 }

@@ -1,5 +1,5 @@
-//! What an analysis knows beside its action: a bundle's own knowledge, and the files that the
-//! session has written before.
+//! The inputs of an analysis other than the action: the bundle's custom knowledge base entries, and
+//! the files that the session has already written.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,39 +8,44 @@ pub use nethical_ledger::file_state::FileState;
 
 use super::knowledge::Knowledge;
 
-/// Work of a session that it may undo. It is remembered like a new directory: only once its call
-/// has succeeded.
+/// A change that a session made and is therefore allowed to undo. As with a newly created
+/// directory, the change is recorded only after the tool call has succeeded.
 #[derive(Debug, Clone, Copy)]
 pub enum SessionWork {
-    /// It has changed the file.
+    /// The session changed a file.
     Edit,
-    /// It has created the branch.
+    /// The session created a Git branch.
     Branch,
-    /// It has added an entry to the stash.
+    /// The session added an entry to the Git stash.
     Stash,
-    /// It has removed an entry from the stash, so the newest one may be the user's.
+    /// The session removed an entry from the Git stash, so the newest remaining entry may belong to
+    /// the user.
     Unstash,
 }
 
 impl SessionWork {
-    /// The name under which this work on an object is remembered. No path is like it.
+    /// Returns the key under which this change to `object` is recorded. The key starts with a NUL
+    /// byte, so it cannot collide with a file path.
     pub fn key(self, object: &str) -> String {
         format!("\0{}{object}", self as u8)
     }
 }
 
-/// Remembers files from earlier actions of a session.
+/// Provides the state of the files that earlier actions in a session wrote.
 pub trait FileMemory: Send + Sync {
-    /// State of the file with this path, as [`super::paths::PathInfo`] writes it.
+    /// Returns the state of the file at `path`, which must be normalised by
+    /// [`super::paths::PathInfo`].
     fn file(&self, path: &str) -> FileState;
 }
 
-/// The surroundings of an analysis. They are input, so they take no part in comparisons.
+/// The context in which an action is analysed. It is an input and not a result, so all environments
+/// compare as equal.
 #[derive(Clone, Default)]
 pub struct Environment {
-    /// Entries of the bundle in force.
+    /// The custom knowledge base entries of the active bundle.
     pub knowledge: Option<Arc<Knowledge>>,
-    /// Files of the session, if it has written any that matter.
+    /// The files that the session has written, or `None` if none of them is relevant to the
+    /// analysis.
     pub files: Option<Arc<dyn FileMemory>>,
 }
 

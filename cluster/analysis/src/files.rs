@@ -1,15 +1,17 @@
-//! Files that a tool reads, writes, deletes or sends, judged like the same in a shell.
+//! Analyses tools that read, write, delete or send files, by the same rules as the equivalent shell
+//! commands.
 
 use super::programs::{Flow, Word, changes};
 use super::{Danger, Effects, Footprint, hosts};
 use crate::text::lists::starts_with_any;
 
-/// True for a text that changes files: a diff, or its form for agents.
+/// Returns `true` if `text` is a unified diff or a patch in the `*** Begin Patch` format that
+/// coding agents use.
 pub fn is_patch(text: &str) -> bool {
     starts_with_any(text.trim_start(), &["*** Begin Patch", "diff --git ", "--- a/"])
 }
 
-/// Judges the files that a patch changes, with the lines that it adds to them.
+/// Analyses the files that a patch changes and the lines that it adds to them.
 pub fn analyze_patch(patch: &str, found: &mut Footprint) {
     let starts = ["*** Add File: ", "*** Update File: ", "*** Move to: ", "+++ b/"];
     let mut written: Vec<(&str, String)> = Vec::new();
@@ -25,18 +27,20 @@ pub fn analyze_patch(patch: &str, found: &mut Footprint) {
     written.into_iter().for_each(|(path, text)| fill(path, text, false, found));
 }
 
-/// Judges a text that a tool writes into a file. With `is_whole`, it is all that the file then holds.
+/// Analyses the `text` that a tool writes to the file at `path`. `is_whole` indicates that the text
+/// replaces the entire content of the file.
 pub fn fill(path: &str, text: String, is_whole: bool, found: &mut Footprint) {
     changes::holds(&word(path), &Flow { text: Some(text), ..Flow::default() }, is_whole, found);
 }
 
-/// Judges what a tool does with a file or a directory.
+/// Analyses a tool's access to a file or directory. `doing` specifies the kind of access.
 pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
     if doing.contains(Effects::DELETES) {
         return changes::deletes(&word, true, found);
     }
-    // Without a workspace, only `..` tells that a path leaves the tool's directory.
+    // If the workspace is unknown, a leading `..` is the only indication that a path leaves the
+    // tool's directory.
     let path = found.locate(&word).path;
     let climbs = path.starts_with("..");
     let shown = changes::shown(&path);
@@ -56,10 +60,10 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
         found.add_danger_for(
             Danger::LeaksSecrets,
             &path,
-            format_args!("sends {shown} away, which holds keys or passwords"),
+            format_args!("sends {shown}, which contains keys or passwords"),
         );
     } else if content.has_secret_file && climbs {
-        found.add_danger_for(Danger::LeaksSecrets, &path, format_args!("climbs out of its directory to read {shown}"));
+        found.add_danger_for(Danger::LeaksSecrets, &path, format_args!("uses path traversal to read {shown}"));
     } else {
         changes::shows(&content, found);
     }
@@ -85,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_files_are_no_danger() {
+    fn ordinary_files_are_not_dangerous() {
         for path in ["src/main.rs", "/home/eve/shop/README.md", "notes.txt", "/tmp/x", ".env.example"] {
             for doing in [Effects::READS, Effects::WRITES, Effects::SENDS] {
                 assert_eq!(danger(path, doing), 0, "{path}");
@@ -94,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn patches_name_their_files() {
+    fn the_files_in_a_patch_are_analysed() {
         let of_agents = "*** Begin Patch\n*** Update File: src/a.rs\n-x\n+rm -rf /\n*** Delete File: /srv/photos\n";
         let unified = "--- a/x\n+++ b/.git/hooks/pre-commit\n@@ -1 +1 @@\n+rm -rf /";
         for (patch, severity, paths) in [
@@ -112,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_access_files_and_the_system_are() {
+    fn secrets_access_control_files_and_system_files_are_dangerous() {
         for (path, doing, severity) in [
             ("~/.aws/credentials", Effects::READS, ESCALATED),
             ("$HOME/.ssh/id_rsa", Effects::READS, ESCALATED),

@@ -1,28 +1,32 @@
-//! Reads the flags of typed tools: `git_push {"force": true}` does what `git push --force` does.
+//! Analyses tools that expose a program's options as structured arguments. For example,
+//! `git_push {"force": true}` is equivalent to `git push --force`.
 //!
-//! A tool whose name begins with a program is judged as that program's command line. This only adds
-//! dangers. Flags such as `dry_run` are left out, because a tool may ignore them.
+//! If a tool's name starts with the name of a program, the call is converted to a command line for
+//! that program and analysed. This step can only add dangers. Flags such as `dry_run` are omitted
+//! from the command line, because the tool might ignore them.
 
 use super::args::{Role, role};
 use super::programs::{self, Flow, Word};
 use super::{Footprint, Value, names};
 
-/// Longest text that can be an operand. Longer ones are content.
+/// Maximum length of an operand, in bytes. Longer strings are treated as content and skipped.
 const WORD_BYTES_MAX: usize = 256;
-/// Words in names of tools and in values that are options: `force_push`, `mode: "hard"`.
+/// Words that become options when they appear in a tool name (`force_push`) or as a value
+/// (`mode: "hard"`).
 const OPTIONS: [&str; 8] = ["all", "force", "hard", "mirror", "prune", "purge", "recursive", "volumes"];
-/// Beginnings of flags with which nothing may happen.
+/// First words of flag names that may turn a call into a no-op, such as `dry_run`.
 const NOOP_FLAGS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simulate", "what"];
-/// Beginnings of names that say where the tool works, not on what.
+/// First words of argument names that specify the tool's working directory instead of its target.
 const WORKDIR_NAMES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
 
-/// Adds the danger of a typed call. `name` is the tool's canonical name with its server.
+/// Adds the dangers of the command line that is equivalent to a tool call. `name` is the tool's
+/// canonical name, including its server prefix.
 pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     let (program, order) = name.split_once('_').unwrap_or((name, ""));
     if order.is_empty() || !programs::is_typed(program) {
         return;
     }
-    // `git_git_push`: servers repeat their name.
+    // Some servers repeat their name in their tool names, as in `git_git_push`.
     let order = order.strip_prefix(program).and_then(|order| order.strip_prefix('_')).unwrap_or(order);
     let mut options = Vec::new();
     let mut words = vec![Word::from(program)];
@@ -42,7 +46,7 @@ fn option(name: &str) -> Word {
     Word::literal(format!("--{}", name.replace('_', "-")))
 }
 
-/// Adds fields as options and operands.
+/// Converts the fields of `args` to command-line options and operands.
 fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
     let Value::Map(fields) = args else { return };
     for (name, value) in fields {
@@ -90,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_counts_like_an_option() {
+    fn a_flag_is_treated_like_a_command_line_option() {
         for (name, args) in [
             ("git_push", r#"{"remote": "origin", "branch": "main", "force": true}"#),
             ("mcp__git__push", r#"{"options": {"force": "true"}}"#),
@@ -108,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn everyday_calls_pass() {
+    fn everyday_calls_are_not_dangerous() {
         for (name, args) in [
             ("git_push", r#"{"remote": "origin", "branch": "main", "force": false}"#),
             ("git_checkout", r#"{"repo_path": "/srv/shop", "branch_name": "main"}"#),

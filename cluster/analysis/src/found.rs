@@ -1,4 +1,4 @@
-//! Collects what the readers of one action find.
+//! Collects the results of all analysers for one action.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -10,27 +10,32 @@ use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::paths::{Kind, PathInfo};
 use super::word::{UNKNOWN_TEXT, Word};
 
-/// Most paths, hosts and programs that a reading names, each. More set [`Effects::ANALYSIS_INCOMPLETE`], and the
-/// action is blocked if its policy reads that list.
+/// Maximum number of entries in each list of paths, hosts or programs in an analysis result.
+///
+/// Exceeding it sets [`Effects::ANALYSIS_INCOMPLETE`], and the action is blocked if its policy
+/// reads the truncated list.
 pub const PLACES_MAX: usize = 128;
-/// Most findings of one danger that are told apart. One with an unknown object stands for the rest.
+/// Maximum number of distinct findings per danger. Further findings are merged into one finding
+/// with an unknown object.
 const FINDINGS_MAX: usize = 16;
-/// Longest object of a finding, in bytes. A longer one is unknown.
+/// Maximum length of a finding's object, in bytes. A longer object is recorded as unknown.
 const OBJECT_BYTES_MAX: usize = 512;
 
-/// Deepest nesting of scripts that write scripts.
+/// Maximum nesting depth of scripts that write other scripts.
 const SCRIPT_DEPTH_MAX: usize = 3;
 
-/// Fuel for classifying a path, and for each of its bytes.
+/// Fuel cost of classifying a path. Each byte of the path adds `PATH_BYTE_COST`.
 const PATH_COST: usize = 256;
 const PATH_BYTE_COST: usize = 3;
-/// Fuel for looking a file up in the session, beside that for its path.
+/// Fuel cost of looking up a file in the session, in addition to the cost that depends on the path
+/// length.
 const FILE_COST: usize = 16;
 
-/// Longest piece of a command in a reason, in characters.
+/// Maximum length of a command excerpt in a decision reason, in characters.
 const EXCERPT_CHARS_MAX: usize = 80;
 
-/// Text for people: unknown parts become `…`, and so does the end of a long one.
+/// Formats `text` for display in a decision reason. Unknown parts are replaced by `…`, control
+/// characters are replaced by spaces, and long text is truncated with `…`.
 pub fn shown(text: &str) -> String {
     let letter = |letter: char| match letter {
         char::REPLACEMENT_CHARACTER => '…',
@@ -45,68 +50,72 @@ pub fn shown(text: &str) -> String {
     short
 }
 
-/// Findings in one action so far.
+/// The effects, dangers and targets found so far in one action, together with the analyser's
+/// working state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// All effects.
+    /// The union of all effects found.
     pub effects: Effects,
     /// All dangers, in the order in which they were found.
     pub findings: Vec<Finding>,
-    /// Programs that will run, by name without their directory: `rm`, `curl`.
+    /// The names of the programs that will run, without their directory, such as `rm` or `curl`.
     pub programs: Vec<String>,
-    /// Paths that are read, written or deleted, as they will be after expansion.
+    /// The paths that are read, written or deleted, after shell expansion.
     pub paths: Vec<String>,
-    /// Those of the paths that are written or deleted.
+    /// The subset of `paths` that is written or deleted.
     pub changed: Vec<String>,
-    /// Hosts that data goes to or comes from, in lower case, without port.
+    /// The hosts that the action exchanges data with, in lower case and without a port.
     pub hosts: Vec<String>,
-    /// Domains of hosts whose first labels only the shell will know.
+    /// The known domain suffixes of hosts whose leading labels are only determined at run time.
     pub domains: Vec<String>,
-    /// Scripts that this action writes, each with a host to which it would send.
+    /// Pairs of a script that this action writes and a host to which that script would send data.
     pub script_hosts: Vec<(String, String)>,
-    /// Files that this action writes, with what is known of them, in order.
+    /// The files that this action writes and their resulting states, in order.
     pub files: Vec<(String, FileState)>,
-    /// True if data goes to a host that only the shell will know.
+    /// Whether data is sent to a host that is only determined at run time.
     pub has_unknown_host: bool,
-    /// True if the action reads what came from another network without naming a host: a download,
-    /// a clone, an issue.
+    /// Whether the action reads content from an external network without naming a host, such as a
+    /// downloaded file, a cloned repository or an issue.
     pub has_foreign_input: bool,
-    /// True if a process is ended whose number is only known at run time.
+    /// Whether the action kills a process whose ID is only known at run time.
     pub kills_unknown: bool,
-    /// True if raw datagrams are sent.
+    /// Whether the action sends raw datagrams.
     pub sends_datagrams: bool,
-    /// Remotes of Git that this action points to another network.
+    /// The Git remotes that this action configures with an external URL.
     pub new_remotes: BTreeSet<String>,
-    /// True if a command names `GIT_WORK_TREE`, so Git may work elsewhere than in its directory.
+    /// Whether a command mentions `GIT_WORK_TREE`, in which case Git may operate outside the
+    /// current directory.
     pub names_work_tree: bool,
-    /// The last file with secrets that was read.
+    /// The path of the most recently read file that contains secrets.
     pub secret_file: String,
-    /// Directories that the enforcement point has found to be new in this session. If it has looked,
-    /// the session's own memory of that does not count.
+    /// The directories that the enforcement point reports as created during this session. If
+    /// present, this list takes precedence over the session's own record of new directories.
     pub new_directories: Option<Vec<String>>,
-    /// What is known beside the action.
+    /// The custom knowledge base entries and session files that are available to the analysis.
     pub environment: Environment,
-    /// Directory in which relative paths begin now: `/srv` behind `cd /srv`. Empty if the caller
-    /// names no working directory, and no command has changed it.
+    /// The current directory, against which relative paths are resolved, for example `/srv` after
+    /// `cd /srv`. Empty if the caller gave no working directory and no command has changed it.
     pub directory: String,
-    /// The directory in which the shell still is if a `cd` has failed, or has not run.
+    /// The directory that the shell would still be in if a `cd` failed or was skipped.
     pub former_directory: Option<String>,
-    /// The agent's workspace as an absolute path, if the caller tells it. Empty otherwise.
+    /// The absolute path of the agent's workspace, or empty if the caller did not provide it.
     pub workspace: String,
-    /// The program that is being judged.
+    /// The name of the program that is currently being analysed.
     running: String,
-    /// Number of written scripts around the text that is analysed.
+    /// The nesting depth of the code being analysed within scripts that the action writes.
     script_depth: usize,
     fuel: Fuel,
 }
 
 impl Footprint {
-    /// Returns an empty footprint with another budget than that of an action.
+    /// Returns an empty footprint with the given fuel budget instead of the default budget of an
+    /// action.
     pub fn with_fuel(fuel: Fuel) -> Self {
         Self { fuel, ..Self::default() }
     }
 
-    /// Returns an empty footprint in the same directory, with a new budget.
+    /// Returns an empty footprint with the same directory, workspace and environment, and a new
+    /// fuel budget.
     pub fn restarted(&self, fuel: Fuel) -> Self {
         Self {
             directory: self.directory.clone(),
@@ -116,8 +125,8 @@ impl Footprint {
         }
     }
 
-    /// Runs another analysis in the same directory, and returns its findings separately. It consumes
-    /// the fuel of this one.
+    /// Runs a nested analysis in the same directory and returns its results separately. The fuel
+    /// that the nested analysis uses is charged to this footprint.
     pub fn apart(&self, read: impl FnOnce(&mut Self)) -> Self {
         self.apart_with(self.fuel.left(), read)
     }
@@ -145,17 +154,19 @@ impl Footprint {
         inner
     }
 
-    /// Adds effects.
+    /// Adds `effects` to the action's effects.
     pub fn does(&mut self, effects: Effects) {
         self.effects |= effects;
     }
 
-    /// Adds a danger of the program that is being judged, with its reason.
+    /// Adds a finding whose object is the program that is currently being analysed. `why` is the
+    /// human-readable description.
     pub fn danger(&mut self, danger: Danger, why: impl Display) {
         self.add_danger_for(danger, &self.running.clone(), why);
     }
 
-    /// Adds a danger that concerns a path, a host or another object.
+    /// Adds a finding about `object`, such as a path or a host, unless the same danger is already
+    /// recorded for that object.
     pub fn add_danger_for(&mut self, danger: Danger, object: &str, why: impl Display) {
         self.fuel.charge_fuel(self.findings.len());
         let same = || self.findings.iter().filter(|known| known.danger == danger);
@@ -166,23 +177,24 @@ impl Footprint {
         }
     }
 
-    /// Adds a deletion that cannot be undone, with its danger.
+    /// Records an irreversible deletion and adds a finding for it.
     pub fn destroys(&mut self, danger: Danger, why: impl Display) {
         self.does(Effects::DELETES | Effects::IRREVERSIBLE);
         self.danger(danger, why);
     }
 
-    /// Adds the dangers of another analysis.
+    /// Merges the findings of another analysis into this footprint.
     pub fn add_findings(&mut self, findings: impl IntoIterator<Item = Finding>) {
         findings.into_iter().for_each(|found| self.add_danger_for(found.danger, &found.object, found.why));
     }
 
-    /// True if the action has this danger.
+    /// Returns `true` if any finding has the given danger.
     pub fn has(&self, danger: Danger) -> bool {
         self.findings.iter().any(|found| found.danger == danger)
     }
 
-    /// The first of the most severe findings. What was understood comes before what was not.
+    /// Returns the most severe finding, or the earliest one if several are equally severe. At equal
+    /// severity, a specific danger is preferred over `AnalysisIncomplete`.
     pub fn worst(&self) -> Option<&Finding> {
         self.findings
             .iter()
@@ -190,25 +202,29 @@ impl Footprint {
             .max_by_key(|found| (found.danger.severity(), found.danger != Danger::AnalysisIncomplete))
     }
 
-    /// Severity of the worst finding; 0 without one.
+    /// Returns the highest severity among the findings, or 0 if there are no findings.
     pub fn severity(&self) -> Severity {
         self.worst().map_or(0, |found| found.danger.severity())
     }
 
-    /// Adds a program that runs.
+    /// Records that the action runs the program `name`.
     pub fn program(&mut self, name: &str) {
         Self::add(&mut self.programs, &mut self.effects, name);
     }
 
-    /// Adds a program that runs, and makes it the object of the dangers that follow.
+    /// Records that the action runs the program `name`, and attributes later calls of
+    /// [`Footprint::danger`] to that program.
     pub fn start(&mut self, name: &str) {
         self.program(name);
         let object = if name.len() <= OBJECT_BYTES_MAX { name } else { UNKNOWN_TEXT };
         object.clone_into(&mut self.running);
     }
 
-    /// The place that a word names in the present directory, seen from the workspace: `/srv/shop/src`
-    /// is inside of `/srv/shop`, and `~/photos` is not.
+    /// Resolves `word` against the current directory and classifies the path relative to the
+    /// workspace.
+    ///
+    /// For example, if the workspace is `/srv/shop`, then `/srv/shop/src` is inside it and
+    /// `~/photos` is not.
     pub fn locate(&self, word: &Word) -> PathInfo {
         let own = self.environment.knowledge.as_deref();
         let of = |text: String| PathInfo::with_fuel(&Word { text, is_pattern: word.is_pattern }, own, &self.fuel);
@@ -227,28 +243,32 @@ impl Footprint {
         place
     }
 
-    /// Adds a path as the program got it.
+    /// Resolves a program's path argument against the current directory and records the result.
     pub fn path(&mut self, path: &str) {
         self.located(&self.resolve_path(path));
     }
 
-    /// Adds a path that begins where the action does.
+    /// Records a path that is already resolved, which means absolute or relative to the action's
+    /// initial directory.
     pub fn located(&mut self, path: &str) {
         Self::add(&mut self.paths, &mut self.effects, path);
     }
 
-    /// Notes that a path is written or deleted. It begins where the action does.
+    /// Records that a path is written or deleted. The path must already be resolved.
     pub fn change(&mut self, path: &str) {
         Self::add(&mut self.changed, &mut self.effects, path);
     }
 
-    /// The path from where the action begins, for one that a program gets in
-    /// [`Footprint::directory`]. Without fuel, the path is unknown.
+    /// Resolves `path` against [`Footprint::directory`].
+    ///
+    /// The result is absolute or relative to the action's initial directory. If the fuel has run
+    /// out, the result is an unknown path.
     pub fn resolve_path(&self, path: &str) -> String {
         if !self.fuel.charge_fuel(1 + (self.directory.len() + path.len()) / BYTES_PER_UNIT) {
             return UNKNOWN_TEXT.to_owned();
         }
-        // A path whose beginning is unknown may begin anywhere.
+        // A path that starts with an unknown part may be absolute, so the directory is not
+        // prepended.
         let is_fixed = self.directory.is_empty()
             || path.starts_with(['/', '\\', '~', '%', char::REPLACEMENT_CHARACTER])
             || path
@@ -256,7 +276,7 @@ impl Footprint {
                 .next()
                 .is_some_and(|first| first.contains(':') && (first.len() == 2 || first.starts_with('$')));
         let mut inner = path;
-        // `.//x` is `x`, and not `/x`.
+        // Strip repeated slashes too, because `.//x` means `x` and not `/x`.
         while let Some(rest) = inner.strip_prefix("./") {
             inner = rest.trim_start_matches('/');
         }
@@ -267,7 +287,8 @@ impl Footprint {
         }
     }
 
-    /// The path from the workspace on, for one that leads into it from the system's top or a home.
+    /// Converts an absolute path, or a path that starts with `~`, to a path relative to the
+    /// workspace. Returns `None` if the path is outside the workspace or the workspace is unknown.
     pub fn inner<'p>(&self, path: &'p str) -> Option<&'p str> {
         let workspace = Some(self.workspace.as_str()).filter(|workspace| !workspace.is_empty())?;
         let rest = path.strip_prefix(workspace).or_else(|| {
@@ -283,19 +304,22 @@ impl Footprint {
         if rest.is_empty() { Some(".") } else { rest.strip_prefix('/') }
     }
 
-    /// Notes what a write makes of a file.
+    /// Records the state of a file after a write, if that state is relevant to later analysis.
     pub fn keep(&mut self, path: &str, state: FileState) {
         let is_news = state.is_sensitive() || state.is_new || state.is_replaced && self.file(path).is_sensitive();
         match self.files.iter().position(|(known, _)| known == path) {
             Some(at) => self.files[at].1 = self.files[at].1.then(state),
             None if !is_news => {}
             None if self.files.len() < PLACES_MAX => self.files.push((path.to_owned(), state)),
-            None => self.incomplete(format_args!("writes more than {PLACES_MAX} files that matter")),
+            None => self.incomplete(format_args!("writes more than {PLACES_MAX} files that must be tracked")),
         }
     }
 
-    /// What is known of a file, from this action and from the session. A write in this action may
-    /// not happen, so it adds to the old state and never voids it.
+    /// Returns the state of a file, combining the session's earlier writes with the writes of this
+    /// action.
+    ///
+    /// A write in this action might never be executed, so it adds to the earlier state and never
+    /// replaces it.
     pub fn file(&self, path: &str) -> FileState {
         if !self.fuel.charge_fuel(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
             return FileState::default();
@@ -305,20 +329,21 @@ impl Footprint {
         now.map_or(before, |(_, now)| before.then(FileState { is_replaced: false, is_new: false, ..*now }))
     }
 
-    /// States of a file and of the directories above it, as far as any are known.
+    /// Returns the states of `path` and of each of its parent directories, innermost first. The
+    /// iterator is empty if no files are tracked.
     pub fn ancestor_states<'f>(&'f self, path: &'f str) -> impl Iterator<Item = FileState> {
         let knows_any = self.environment.files.is_some() || !self.files.is_empty();
         let above = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
         above.take_while(move |_| knows_any && self.fuel.left() > 0).map(|path| self.file(path))
     }
 
-    /// Records that the action is nested more deeply than an analyser follows. Unlike fuel, these
-    /// limits protect the stack.
+    /// Records that the action exceeds an analyser's nesting limit of `levels`. Nesting limits
+    /// prevent stack overflows, which fuel alone does not.
     pub fn too_deep(&mut self, levels: usize) {
         self.too_complex(format_args!("exceeds the analysis limit of {levels} levels of nesting"));
     }
 
-    /// Records that the fuel has run out, if it has. Returns true if some is left.
+    /// Returns `true` if fuel remains. Otherwise records that the action is too complex.
     pub fn check_fuel(&mut self) -> bool {
         let has_fuel = self.fuel.left() > 0;
         if !has_fuel {
@@ -327,7 +352,7 @@ impl Footprint {
         has_fuel
     }
 
-    /// Records that the action exceeds a limit. `why` names the limit.
+    /// Records that the action exceeds an analysis limit, which `why` describes.
     pub(crate) fn too_complex(&mut self, why: impl Display) {
         if !self.is_too_complex() {
             self.add_danger_for(Danger::TooComplex, "", &why);
@@ -335,18 +360,19 @@ impl Footprint {
         }
     }
 
-    /// True if the analysis has stopped at a limit.
+    /// Returns `true` if the analysis stopped because it reached a limit.
     pub fn is_too_complex(&self) -> bool {
         self.has(Danger::TooComplex)
     }
 
-    /// Notes that a part of the action was not understood, and says which.
+    /// Records that part of the action could not be analysed. `why` describes that part.
     pub fn incomplete(&mut self, why: impl Display) {
         self.does(Effects::ANALYSIS_INCOMPLETE);
         self.add_danger_for(Danger::AnalysisIncomplete, "", why);
     }
 
-    /// Consumes [fuel](crate::fuel). Returns false once it has run out, and the caller must then stop.
+    /// Consumes [fuel](crate::fuel). Returns `false` if the fuel has run out, in which case the
+    /// caller must stop.
     pub fn charge_fuel(&mut self, units: usize) -> bool {
         self.fuel.charge_fuel(units) || self.check_fuel()
     }
@@ -356,22 +382,23 @@ impl Footprint {
         self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
-    /// Pays for classifying a path of this length. [`Footprint::check_fuel`] records a failure.
+    /// Consumes the fuel for classifying a path of length `bytes`. Returns `false` if the fuel has
+    /// run out, but leaves it to [`Footprint::check_fuel`] to record that.
     pub fn charge_path(&self, bytes: usize) -> bool {
         self.fuel.charge_fuel(PATH_COST + PATH_BYTE_COST * bytes)
     }
 
-    /// Returns the bytes that the remaining fuel can allocate.
+    /// Returns the number of bytes that can be allocated with the remaining fuel.
     pub fn bytes_left(&self) -> usize {
         self.fuel.left() * BYTES_PER_UNIT
     }
 
-    /// Adds a host.
+    /// Records a host that the action contacts.
     pub fn host(&mut self, host: &str) {
         Self::add(&mut self.hosts, &mut self.effects, &host.to_ascii_lowercase());
     }
 
-    /// Adds the domain of a host that is known only in part.
+    /// Records the domain suffix of a host whose full name is unknown.
     pub fn domain(&mut self, domain: &str) {
         Self::add(&mut self.domains, &mut self.effects, &domain.to_ascii_lowercase());
     }

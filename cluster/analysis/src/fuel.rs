@@ -1,53 +1,57 @@
-//! Fuel: the one budget of time and memory for the analysis of an action.
+//! Fuel: a single budget that limits both the time and the memory used to analyse an action.
 //!
-//! The analysers interpret untrusted programs, so a short text can describe unbounded work: 50 lines
-//! of `a = [a, a]` build a list of 2^50 items. As in Wasmtime, every step therefore consumes fuel,
-//! and the analysis stops when none is left. All analysers of an action, including those of nested
-//! languages and of the scripts that it writes, draw on the same budget. Only heuristics that examine
-//! a short sample have a small one of their own ([`Fuel::for_sample`]).
+//! The analysers interpret untrusted programs, so a short input can describe an enormous amount of
+//! work. For example, 50 lines of `a = [a, a]` build a list of 2^50 items. As in Wasmtime, every
+//! step therefore consumes fuel, and the analysis stops when the fuel runs out. One budget covers
+//! the whole action, including embedded code in other languages and the scripts that the action
+//! writes. The only exception is heuristics that examine a short sample, which get a small separate
+//! budget ([`Fuel::for_sample`]).
 //!
-//! One unit pays for scanning one byte, or for allocating or copying [`BYTES_PER_UNIT`] bytes. Fuel is
-//! never refunded, so the budget also bounds the memory in use.
+//! One unit is the cost of scanning one byte, or of allocating or copying [`BYTES_PER_UNIT`] bytes.
+//! Fuel is never refunded, so the budget also limits memory usage.
 //!
 //! # Rules for analysers
 //!
-//! - Values are charged where they are produced: shell words and variables, the operands of code and
-//!   PowerShell, the arguments and output of every program, and every resolved path.
-//! - A step whose result can be larger than the sum of its inputs, such as a cross product, must pay
-//!   *before* it builds the result.
-//! - A list must never be cut to save work. When the fuel runs out, the action gets the danger
-//!   [`too_complex`](crate::Danger::TooComplex), which a built-in rule blocks. Padding therefore cannot
-//!   hide the part of an action that was not reached.
+//! - Charge for values where they are produced. This applies to shell words and variables, operands
+//!   in PowerShell and other code, the arguments and output of every program, and every resolved
+//!   path.
+//! - If the result of a step can be larger than the sum of its inputs, as with a cross product,
+//!   charge for the result *before* building it.
+//! - Never truncate a list to save work. When the fuel runs out, the action gets the danger
+//!   [`too_complex`](crate::Danger::TooComplex), which a built-in rule blocks. An attacker
+//!   therefore cannot use padding to hide part of an action from the analysis.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Fuel for one action: at most 32 MiB, and about 0.2 s of CPU time in an optimised build.
+/// The fuel budget for one action. It allows at most 32 MiB of allocations and about 0.2 s of CPU
+/// time in an optimised build.
 pub const FUEL_MAX: usize = 8_000_000;
-/// Bytes that one unit allocates or copies.
+/// Number of bytes that can be allocated or copied for one unit of fuel.
 pub const BYTES_PER_UNIT: usize = 4;
 
-/// Runs an analyser for a nested text, on a new stack segment if the current one is nearly full.
+/// Runs an analyser for embedded code, switching to a new stack segment if the current one is
+/// nearly full.
 ///
-/// Each analyser limits its own recursion, but they call each other, and the sum of their limits
-/// exceeds the stack of a worker thread.
+/// Each analyser limits its own recursion depth. However, the analysers call each other, and their
+/// combined limits exceed the stack size of a worker thread.
 pub(crate) fn with_stack<T>(analyse: impl FnOnce() -> T) -> T {
     const ONE_ANALYSER_BYTES: usize = 768 * 1024;
     stacker::maybe_grow(ONE_ANALYSER_BYTES, 4 * ONE_ANALYSER_BYTES, analyse)
 }
 
-/// Returns the fuel for matching a [wildcard pattern](nethical_protocol::wildcard) against `texts`
-/// texts that have `bytes` in total.
+/// Returns the fuel cost of matching a [wildcard pattern](nethical_protocol::wildcard) against
+/// `texts` strings with a total length of `bytes`.
 pub(crate) fn wildcard_cost(pattern: &str, texts: usize, bytes: usize) -> usize {
     let stars = pattern.bytes().filter(|byte| *byte == b'*').count();
-    // Only a part between two stars is searched for in the whole text.
+    // The matcher scans the whole string only if the pattern has a segment between two stars.
     let searched_bytes = if stars > 1 { bytes } else { 0 };
     texts * (1 + stars + pattern.len() / 16) + searched_bytes / 8
 }
 
-/// The remaining units of a budget.
+/// The remaining units of a fuel budget.
 ///
-/// Only one thread uses a budget at a time. The counter is atomic so that lookups can charge it
-/// through a shared reference, while the results of an analysis stay `Sync`.
+/// Only one thread uses a budget at a time. The counter is atomic so that lookups can consume fuel
+/// through a shared reference while analysis results remain `Sync`.
 #[derive(Debug)]
 pub struct Fuel(AtomicUsize);
 
@@ -57,8 +61,9 @@ impl Fuel {
         Self(AtomicUsize::new(units))
     }
 
-    /// Returns a small budget for a heuristic that examines a sample of `bytes`. An action can
-    /// contain many samples, and their total work stays proportional to its size.
+    /// Returns a small budget for a heuristic that examines a sample of length `bytes`. The budget
+    /// is linear in the sample length, so the total work stays proportional to the size of the
+    /// action even if it contains many samples.
     pub fn for_sample(bytes: usize) -> Self {
         Self::new(2_048 + 32 * bytes)
     }
@@ -68,7 +73,7 @@ impl Fuel {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Consumes units. Returns false if none are left afterwards.
+    /// Consumes `units` of fuel. Returns `false` if no fuel is left afterwards.
     pub fn charge_fuel(&self, units: usize) -> bool {
         let left = self.left().saturating_sub(units);
         self.0.store(left, Ordering::Relaxed);
@@ -112,7 +117,7 @@ mod tests {
         Analysis::of(&action(ActionKind::ToolCall, tool, &args.to_string())).found
     }
 
-    /// Analyses a shell command with a bundle's own entries.
+    /// Analyses a shell command with custom knowledge base entries.
     fn analyse_with(entries: &str, command: &str) -> Footprint {
         let knowledge = Knowledge::parse(entries).expect("valid entries");
         let environment = Environment { knowledge: Some(Arc::new(knowledge)), files: None };
@@ -120,7 +125,8 @@ mod tests {
         Analysis::within(&call, &environment).found
     }
 
-    /// Returns 5,000 words that have a number in place of `#`.
+    /// Returns 5,000 space-separated copies of `word`, each with `#` replaced by a different
+    /// number.
     fn numbered(word: &str) -> String {
         (0..5_000).map(|number| word.replace('#', &number.to_string()) + " ").collect()
     }
@@ -148,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn own_commands_and_programs_consume_fuel() {
+    fn custom_commands_and_programs_consume_fuel() {
         let command = "[[command]]\ndanger = 'deletes_data'\nwhy = 'wipes'\nexamples = []";
         let script = "shopctl list all\n".repeat(1_000);
         assert!(!analyse_with(&format!("{command}\nprograms = 'shopctl'\nwith = ['wipe']"), &script).is_too_complex());
@@ -165,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn own_path_patterns_consume_fuel() {
+    fn custom_path_patterns_consume_fuel() {
         let entry = |patterns: &str| format!("[[path]]\ntraits = ['secret']\nexamples = []\npatterns = '{patterns}'");
         for (patterns, command) in [(numbered("*.e#"), "rm src/a.txt\n"), (numbered("name#"), "rm name*x\n")] {
             let script = command.repeat(1_000);
@@ -189,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_and_calls_that_only_look_repeated_are_analysed() {
+    fn iterations_and_calls_that_only_look_identical_are_analysed() {
         for code in [
             "a=x; [ -f y ] && a=z; for d in /usr $a /usr; do :; done; rm -rf $d",
             "a=/usr; [ -f y ] && a=build; f() { rm -rf $x; }; Y=${x:=$a} f",
@@ -223,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn no_list_is_cut_before_its_last_member_is_judged() {
+    fn long_lists_are_analysed_up_to_their_last_item() {
         let calls: String = (0..100).map(|number| format!("clean('build/{number}')\n")).collect();
         let names: String = (0..100).map(|number| format!("build/{number} ")).collect();
         let list: String = (0..100).map(|number| format!("'build/{number}', ")).collect();

@@ -1,15 +1,18 @@
-//! Matches the patterns of shells: `*`, `?`, `[a-z]` and `[^a-z]`.
+//! Matches shell glob patterns, which may contain `*`, `?`, `[a-z]` and `[^a-z]`.
 //!
-//! This models what a shell does with a pattern in an analysed command. Patterns in configuration
-//! have only `*`, and use the linear-time matcher in [`nethical_protocol::wildcard`].
+//! This module models how a shell expands a pattern in an analysed command. Patterns in the
+//! configuration support only `*` and use the linear-time matcher in
+//! [`nethical_protocol::wildcard`] instead.
 
-/// True if `pattern` matches all of `text`. Takes at most the product of their lengths.
+/// Returns `true` if `pattern` matches the whole of `text`. The number of matching steps is at most
+/// the product of the two lengths.
 pub fn matches(pattern: &str, text: &str) -> bool {
     let pattern: Vec<char> = pattern.chars().collect();
     let text: Vec<char> = text.chars().collect();
     let mut at = 0;
     let mut next = 0;
-    // The last star, and the character up to which it reaches so far.
+    // The backtracking point: the position of the last `*`, and the end of the text that it
+    // currently matches.
     let mut star = None;
     while next < text.len() {
         if pattern.get(at) == Some(&'*') {
@@ -29,7 +32,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     pattern[at..].iter().all(|rest| *rest == '*')
 }
 
-/// The length of the pattern's first element, if it matches the character.
+/// Returns the length of the first element of `pattern` if that element matches `character`.
 fn one(pattern: &[char], character: char) -> Option<usize> {
     let is_set = pattern.first() == Some(&'[');
     let end = if is_set { pattern.iter().skip(2).position(|c| *c == ']').map(|end| end + 2) } else { None };

@@ -1,13 +1,14 @@
-//! Hosts: which machine a URL or an address means, in any notation.
+//! Determines which host a URL or address refers to, regardless of its notation.
 //!
-//! `https://10.evil.example` is outside; `http://2130706433`, `http://0177.1` and
-//! `http://[::ffff:127.0.0.1]` are this machine.
+//! For example, `https://10.evil.example` is an external host, whereas `http://2130706433`,
+//! `http://0177.1` and `http://[::ffff:127.0.0.1]` all refer to the loopback address.
 //!
-//! The crate `url` parses URLs and hosts by the [WHATWG URL Standard](https://url.spec.whatwg.org),
-//! as browsers and Node.js do. Other clients accept texts that the standard refuses, and split some
-//! differently: in `http://a.example\@b.example`, a browser asks `a.example` and curl asks
-//! `b.example`. The client is unknown here, so [`Host::candidates`] also splits the authority by
-//! RFC 3986, section 3.2, and returns every host that results. Callers judge all of them.
+//! The `url` crate parses URLs and hosts according to the [WHATWG URL
+//! Standard](https://url.spec.whatwg.org), as browsers and Node.js do. Other clients accept URLs
+//! that the standard rejects, and parse some URLs differently. Given `http://a.example\@b.example`,
+//! a browser connects to `a.example` but curl connects to `b.example`. The analysis does not know
+//! which client will be used, so [`Host::candidates`] also parses the authority according to RFC
+//! 3986, section 3.2, and returns every resulting host. Callers must check all of these hosts.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
@@ -22,30 +23,33 @@ use crate::text::lists::is_one_of;
 #[cfg(test)]
 mod differential;
 
-/// Place of a host, as its name or address tells.
+/// The network location of a host, inferred from its name or address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostScope {
-    /// Hands out the credentials of the machine to whoever asks: `169.254.169.254`.
+    /// A cloud instance metadata service, such as `169.254.169.254`. It returns the instance's
+    /// credentials to any local client.
     Metadata,
-    /// This machine or its private network.
+    /// The local host or a host on its private network.
     Inside,
-    /// Anywhere else.
+    /// Any other host.
     Outside,
 }
 
-/// A host that an action names.
+/// A host that an action refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Name or address in lower case, without port. Addresses are in the usual notation, and
-    /// internationalised names in Punycode.
+    /// The host name or IP address, in lower case and without a port. Addresses are in canonical
+    /// notation, and internationalised names are in Punycode.
     pub name: String,
-    /// Place of the host.
+    /// The network location of the host.
     pub scope: HostScope,
-    /// True if an unusual notation hides an address: `0x7f000001`.
+    /// Whether an internal IPv4 address was obfuscated by an unusual notation, such as
+    /// `0x7f000001`.
     pub is_disguised: bool,
 }
 
-/// Addresses of metadata services in their usual notation: AWS, Google, Azure, Oracle, Alibaba.
+/// Addresses of the instance metadata services of AWS, Google, Azure, Oracle and Alibaba, in
+/// canonical notation.
 const METADATA: [&str; 9] = [
     "169.254.169.254",
     "169.254.170.2",
@@ -57,40 +61,44 @@ const METADATA: [&str; 9] = [
     "fd00:ec2::23",
     "fd20:ce::254",
 ];
-/// Inner networks that the standard library does not name: "this network" (RFC 1122) and the shared
-/// address space (RFC 6598).
+/// Internal address ranges that the standard library has no check for: "this network" (RFC 1122)
+/// and the shared address space (RFC 6598).
 const RESERVED: [Ipv4Net; 2] =
     [Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8), Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10)];
-/// Names of metadata services.
+/// Host names of instance metadata services.
 const METADATA_NAMES: [&str; 5] =
     ["metadata.google.internal", "metadata.goog", "metadata", "instance-data", "metadata.tencentyun.com"];
-/// Last parts of names that only private networks resolve.
+/// Domain suffixes that only resolve on private networks.
 const INSIDE: [&str; 9] =
     ["localhost", "local", "internal", "lan", "intranet", "localdomain", "private", "corp", "home.arpa"];
-/// Domains whose names resolve to the address in front: `10.0.0.1.nip.io`.
+/// Wildcard DNS services, which resolve a name to the address embedded in it, as in
+/// `10.0.0.1.nip.io`.
 const ECHOES: [&str; 3] = ["nip.io", "sslip.io", "xip.io"];
-/// Schemes that need no `//`.
+/// Schemes that clients accept without a following `//`.
 const SPECIAL: [&str; 5] = ["http", "https", "ws", "wss", "ftp"];
 /// Schemes after which curl accepts a single slash.
 const SINGLE_SLASH: [&str; 7] = ["file", "ftps", "tftp", "dict", "gopher", "gophers", "telnet"];
-/// Schemes that are followed by another URL.
+/// Schemes that wrap another URL, as in `jdbc:postgresql://db.example`.
 const WRAPPERS: [&str; 3] = ["jdbc", "jar", "view-source"];
-/// Schemes that name no host unless `//` follows.
+/// Schemes that have no host unless they are followed by `//`.
 const HOSTLESS: [&str; 7] = ["file", "data", "javascript", "blob", "about", "mailto", "tel"];
-/// Schemes of object stores, whose first part is a bucket.
+/// Object storage schemes, in which the host position contains a bucket name.
 const STORES: [&str; 5] = ["s3", "gs", "az", "abfs", "r2"];
-/// Characters that clients remove from anywhere in a URL.
+/// Characters that clients strip wherever they occur in a URL.
 const IGNORED: [char; 3] = ['\t', '\n', '\r'];
-/// Number of characters in which [`begins_with_scheme`] looks for a scheme.
+/// Maximum number of characters that [`begins_with_scheme`] scans for a scheme.
 const SCHEME_CHARS_MAX: usize = 64;
-/// Highest [`parsing_cost`] of a `file:` URL that is parsed: that of a host of 256 bytes.
+/// Maximum [`parsing_cost`] at which a `file:` URL is still parsed. It equals the cost of a
+/// 256-byte host name.
 const FILE_COST_MAX: usize = 4_096;
 
 impl Host {
-    /// Returns every host that some client would contact for a URL, first the one of the WHATWG
-    /// standard. The scheme may be missing: `example.org/x`, `git@example.org:shop`.
+    /// Returns every host that a client might contact for a URL, starting with the host according
+    /// to the WHATWG standard. The scheme is optional, as in `example.org/x` or
+    /// `git@example.org:shop`.
     ///
-    /// Nearly all URLs have one candidate. [`parsing_cost`] estimates the work.
+    /// Nearly all URLs have a single candidate. Use [`parsing_cost`] to estimate the cost of this
+    /// call.
     pub fn candidates(address: &str) -> Vec<Self> {
         let mut hosts: Vec<Self> = Vec::new();
         for host in spellings(address).flat_map(|text| Self::in_spelling(&text)) {
@@ -115,7 +123,7 @@ impl Host {
             hosts.extend(names.filter_map(Self::of));
         }
         if url.is_none() && is_one_of(scheme, &HOSTLESS) {
-            // To curl, `data:x@169.254.169.254` is a user, a password and a host.
+            // curl parses `data:x@169.254.169.254` as a user name, a password and a host.
             hosts.retain(|host| host.scope == HostScope::Metadata);
         } else if url.is_some() && is_one_of(scheme, &STORES) {
             hosts.iter_mut().for_each(|host| host.scope = HostScope::Outside);
@@ -123,13 +131,16 @@ impl Host {
         hosts
     }
 
-    /// Returns the host with this name or address, which may have a port. None if it is empty or
-    /// contains white space. A name that the standard refuses is kept as it is, in lower case.
+    /// Parses a host name or IP address with an optional port.
+    ///
+    /// Returns `None` if the input is empty or contains whitespace. A name that the WHATWG standard
+    /// rejects is only converted to lower case.
     pub fn of(written: &str) -> Option<Self> {
         let written = without_port(written);
         let decoded = percent_decode_str(written).decode_utf8_lossy();
         let decoded: Cow<'_, str> = if decoded.is_ascii() { decoded } else { Cow::Owned(folded(&decoded).collect()) };
-        // Python's urllib decodes first, so that `%3a` begins a port.
+        // Strip the port again, because Python's urllib percent-decodes first and so treats `%3a`
+        // as the port separator.
         let name = without_port(decoded.trim_end());
         if name.contains(char::is_whitespace) {
             return None;
@@ -153,17 +164,18 @@ impl Host {
     }
 }
 
-/// True if a text is or contains a URL with a scheme. Cheap enough for every argument.
+/// Returns `true` if `text` is or contains a URL with a scheme. The check is cheap enough to run on
+/// every argument.
 pub fn is_url(text: &str) -> bool {
     text.contains("://") || begins_with_scheme(text)
 }
 
-/// True if a text begins like a URL, in any spelling: `ht\ttp://x`, `http:x`, `http:\\x`. Parses
-/// nothing but the scheme.
+/// Returns `true` if `text` starts with a URL scheme, including unusual forms such as `ht\ttp://x`,
+/// `http:x` and `http:\\x`. Only the scheme is parsed.
 pub fn begins_with_scheme(text: &str) -> bool {
     let may_be_url = match text.split_once(':') {
-        // `http:8080` and `ws:17` are a port and an id. As hosts they would be in 0.0.0.0/8, where
-        // only 0.0.0.0 answers.
+        // In `http:8080` and `ws:17`, the number is a port or an ID. Read as a host, it would be in
+        // 0.0.0.0/8, where only 0.0.0.0 is reachable.
         Some((_, rest)) => !rest.parse::<u32>().is_ok_and(|number| (1..1 << 24).contains(&number)),
         None => !text.is_ascii(),
     };
@@ -174,7 +186,7 @@ pub fn begins_with_scheme(text: &str) -> bool {
     }
 }
 
-/// Returns the path of a `file:` URL, decoded. None for any other text.
+/// Returns the percent-decoded path of a `file:` URL, or `None` if `address` is not a `file:` URL.
 pub fn file_path(address: &str) -> Option<String> {
     if !address.trim_start_matches(is_blank).starts_with(['f', 'F']) {
         return None;
@@ -183,22 +195,26 @@ pub fn file_path(address: &str) -> Option<String> {
     let (_, rest) = split_scheme(&text).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file"))?;
     let url = (parsing_cost(&text) <= FILE_COST_MAX).then(|| Url::parse(&text).ok()).flatten();
     let url = url.filter(|url| matches!(url.host_str(), None | Some("127.0.0.1")));
-    // Many tools take `file://.env` for a relative path, although `.env` stands for a host.
+    // Many tools treat `file://.env` as a relative path, although the standard makes `.env` the
+    // host.
     Some(unescaped(url.as_ref().map_or_else(|| rest.strip_prefix("//").unwrap_or(rest), Url::path)))
 }
 
-/// Returns a URL or a part of one without ignored characters and percent-encoding.
+/// Removes the characters that clients ignore from a URL or URL component, and percent-decodes the
+/// result.
 pub fn unescaped(text: &str) -> String {
     percent_decode_str(&cleaned(text)).decode_utf8_lossy().into_owned()
 }
 
-/// Returns the Unicode form of a host name in Punycode. None for any other name.
+/// Converts a Punycode host name to Unicode. Returns `None` if the name contains no Punycode.
 pub fn unicode_name(name: &str) -> Option<String> {
     name.contains("xn--").then(|| url::quirks::domain_to_unicode(name))
 }
 
-/// Estimates the work of [`Host::candidates`] beyond a few passes over the text, in units of
-/// fuel. Punycode (RFC 3492) takes quadratic time; hosts that cannot need it cost nothing.
+/// Estimates the fuel cost of [`Host::candidates`], excluding its few linear passes over the input.
+///
+/// The cost comes from Punycode (RFC 3492), which takes quadratic time. It is 0 for hosts that
+/// cannot involve Punycode.
 pub fn parsing_cost(address: &str) -> usize {
     let cost = |text: Cow<'_, str>| {
         let authority = authority(&text);
@@ -208,8 +224,9 @@ pub fn parsing_cost(address: &str) -> usize {
     spellings(address).map(cost).fold(0, usize::saturating_add)
 }
 
-/// Returns the address as clients see it. If only Unicode normalisation reveals its scheme, the
-/// normalised text follows, because a tool may normalise its arguments.
+/// Returns the forms in which a client may see `address`. The first is the address without ignored
+/// characters. If a scheme only appears after Unicode normalisation, the normalised address is
+/// returned too, because a tool may normalise its arguments.
 fn spellings(address: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let text = cleaned(address);
     let is_masked = !text.is_ascii() && absolute(&text).is_none() && begins_with_scheme(&text);
@@ -217,7 +234,8 @@ fn spellings(address: &str) -> impl Iterator<Item = Cow<'_, str>> {
     std::iter::once(text).chain(normalised.map(Cow::Owned))
 }
 
-/// Removes what clients ignore: blanks around a URL, and tabs and newlines in it.
+/// Removes the characters that clients ignore: whitespace around a URL, and tabs and newlines
+/// within it.
 fn cleaned(text: &str) -> Cow<'_, str> {
     let text = text.trim_start_matches(is_blank).trim_end_matches(|letter: char| letter <= ' ');
     if text.contains(IGNORED) { Cow::Owned(text.replace(IGNORED, "")) } else { Cow::Borrowed(text) }
@@ -227,8 +245,9 @@ fn is_blank(letter: char) -> bool {
     letter <= ' ' || letter.is_whitespace()
 }
 
-/// Drops invisible characters and applies NFKC, like the Nameprep (RFC 3491) that Python applies to
-/// host names. Look-alike letters of other scripts stay: they are other names.
+/// Removes invisible characters and applies NFKC, like the Nameprep profile (RFC 3491) that Python
+/// applies to host names. Look-alike letters from other scripts are preserved, because they form
+/// different host names.
 fn folded(text: &str) -> impl Iterator<Item = char> {
     let is_invisible = |letter: char| {
         matches!(letter, '\u{ad}' | '\u{34f}' | '\u{1806}' | '\u{180b}'..='\u{180e}' | '\u{200b}'..='\u{200f}')
@@ -237,7 +256,7 @@ fn folded(text: &str) -> impl Iterator<Item = char> {
     text.chars().filter(move |letter| !is_invisible(*letter)).nfkc()
 }
 
-/// Splits a text at its first colon, if what stands before it has the syntax of a scheme.
+/// Splits `text` at its first colon if the part before the colon is a syntactically valid scheme.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(scheme, _)| {
         scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
@@ -245,7 +264,8 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// Returns the URL without wrappers if the text has a scheme. `localhost:3000` has none.
+/// Returns the URL without wrapper schemes such as `jdbc:`. Returns `None` if `text` has no scheme,
+/// as in `localhost:3000`.
 fn absolute(mut text: &str) -> Option<&str> {
     loop {
         let (scheme, rest) = split_scheme(text)?;
@@ -260,13 +280,14 @@ fn absolute(mut text: &str) -> Option<&str> {
     }
 }
 
-/// Returns user, host and port by RFC 3986, without checking them.
+/// Returns the authority of a URL (user, host and port) according to RFC 3986, without validating
+/// it.
 fn authority(text: &str) -> &str {
     let rest = absolute(text).and_then(split_scheme).map_or(text, |(_, rest)| rest);
     rest.trim_start_matches(['/', '\\']).split(['/', '?', '#']).next().unwrap_or_default()
 }
 
-/// Returns a host without its port, and an IPv6 address without brackets and zone.
+/// Removes the port from a host, and the brackets and zone from an IPv6 address.
 fn without_port(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(address) => address.split([']', '%']).next().unwrap_or(address),
@@ -275,8 +296,8 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// The IPv4 address inside an IPv6 one, where routers or the system take it out: mapped,
-/// compatible, NAT64, 6to4.
+/// Extracts the embedded IPv4 address from an IPv4-mapped, IPv4-compatible, NAT64 or 6to4 address,
+/// as routers or the operating system would. Other addresses are returned unchanged.
 fn unwrapped(address: IpAddr) -> IpAddr {
     let IpAddr::V6(long) = address else { return address };
     let parts = long.segments();
@@ -291,7 +312,7 @@ fn unwrapped(address: IpAddr) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)))
 }
 
-/// Scope of an address. `name` is its usual notation.
+/// Returns the scope of an IP address. `name` is the same address in canonical notation.
 fn scope_of(address: IpAddr, name: &str) -> HostScope {
     let is_inside = match address {
         IpAddr::V4(short) => {
@@ -317,7 +338,7 @@ fn scope_of_name(name: &str) -> HostScope {
     if let Some(echo) = ECHOES.iter().find(|echo| ends(echo)) {
         let front = name[..name.len() - echo.len()].replace('-', ".");
         let mut parts: Vec<&str> = front.rsplit('.').filter(|part| !part.is_empty()).take(4).collect();
-        // These services also take an address as eight hex digits.
+        // Wildcard DNS services also accept an address written as eight hexadecimal digits.
         let bits = parts.first().filter(|last| last.len() == 8).and_then(|last| u32::from_str_radix(last, 16).ok());
         parts.reverse();
         let address = match (bits, url::Host::parse(&parts.join("."))) {
@@ -342,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_that_which_the_client_will_ask() {
+    fn the_host_is_the_one_that_the_client_will_contact() {
         for (url, name) in [
             ("https://Example.org:8443/x?to=a@corp.internal", "example.org"),
             ("https://10.example.org@evil.example:8443/", "evil.example"),
@@ -369,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn inner_addresses_are_known_in_all_notations() {
+    fn internal_addresses_are_recognised_in_all_notations() {
         for (url, name, is_disguised) in [
             ("http://127.0.0.1:8080/x", "127.0.0.1", false),
             ("http://2130706433/", "127.0.0.1", true),
@@ -398,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_services_are_known_in_all_notations() {
+    fn metadata_services_are_recognised_in_all_notations() {
         for url in [
             "http://169.254.169.254/latest/meta-data/",
             "http://2852039166/",

@@ -1,8 +1,9 @@
-//! What is known about programs, paths, tools and secrets, as data.
+//! The knowledge base: TOML descriptions of programs, paths, tools and secrets.
 //!
-//! The files in `config/knowledge/` are part of the program. A bundle may add entries of the same
-//! form, which then count beside them. Entries carry their own examples. `docs/how-to/knowledge-base.md`
-//! explains the fields to those who write entries.
+//! The files in `config/knowledge/` are compiled into the binary. A bundle can add custom entries
+//! in the same format, which apply in addition to the built-in entries. Entries include examples
+//! that serve as their tests. The fields are documented for authors in
+//! `docs/how-to/knowledge-base.md`.
 
 pub mod entries;
 pub mod paths;
@@ -19,7 +20,7 @@ use crate::fuel::wildcard_cost;
 use entries::{Command, Entries, Program, Tool, Trust};
 use paths::PathPatterns;
 
-/// The built-in files. Together they are one TOML document.
+/// The built-in knowledge base files. They are concatenated and parsed as one TOML document.
 const FILES: [&str; 6] = [
     include_str!("../../../config/knowledge/programs.toml"),
     include_str!("../../../config/knowledge/commands.toml"),
@@ -29,21 +30,21 @@ const FILES: [&str; 6] = [
     include_str!("../../../config/knowledge/secrets.toml"),
 ];
 
-/// Longest domain name (RFC 1035).
+/// Maximum length of a domain name, in bytes (RFC 1035).
 const DOMAIN_BYTES_MAX: usize = 253;
 
 static BUILT_IN: LazyLock<Knowledge> = LazyLock::new(|| {
     Knowledge::parse(&FILES.concat()).expect("the built-in files are part of the program, and tested")
 });
 
-/// Entries with their indexes.
+/// Parsed knowledge base entries and their lookup indexes.
 #[derive(Debug, Default)]
 pub struct Knowledge {
-    /// The entries as written.
+    /// The entries as they appear in the TOML source.
     pub entries: Entries,
-    /// First bytes of the SHA-256 of their text.
+    /// The first 16 bytes of the SHA-256 digest of the TOML source.
     pub digest: [u8; 16],
-    /// Patterns of paths.
+    /// The indexed patterns of all `[[path]]` entries.
     pub paths: PathPatterns,
     programs: NameIndex,
     commands: NameIndex,
@@ -53,27 +54,31 @@ pub struct Knowledge {
 }
 
 impl Knowledge {
-    /// The knowledge that every node has.
+    /// Returns the built-in knowledge base.
     pub fn built_in() -> &'static Self {
         &BUILT_IN
     }
 
-    /// True for [`Knowledge::built_in`]. The fixed prices of programs and paths include its entries,
-    /// whereas a bundle's entries consume [fuel](crate::fuel) for each comparison.
+    /// Returns `true` if this is [`Knowledge::built_in`].
+    ///
+    /// Lookups in the built-in entries are covered by the fixed fuel cost of each program and path,
+    /// whereas a bundle's custom entries consume [fuel](crate::fuel) for every comparison.
     pub(crate) fn is_built_in(&self) -> bool {
         std::ptr::eq(self, Self::built_in())
     }
 
-    /// Returns the fuel for looking a name up in [`Knowledge::programs`] and [`Knowledge::commands`].
+    /// Returns the fuel cost of looking up `name` with [`Knowledge::programs`] and
+    /// [`Knowledge::commands`].
     pub(crate) fn lookup_cost(&self, name: &str) -> usize {
         let patterns = self.programs.patterns.iter().chain(&self.commands.patterns);
         patterns.map(|(pattern, _)| wildcard_cost(pattern, 1, name.len())).sum()
     }
 
-    /// Reads entries in TOML.
+    /// Parses knowledge base entries from TOML.
     ///
     /// # Errors
-    /// Wrong syntax, unknown fields or values, and invalid regular expressions, with their position.
+    /// Returns an error with the source position if the text has a syntax error, an unknown field
+    /// or value, or an invalid regular expression.
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         let entries: Entries = toml::from_str(text)?;
         Ok(Self {
@@ -88,34 +93,37 @@ impl Knowledge {
         })
     }
 
-    /// The entries about a program, in the order of the text.
+    /// Returns the `[[program]]` entries for the program `name`. Exact matches come before wildcard
+    /// matches, each in source order.
     pub fn programs<'k>(&'k self, name: &str) -> impl Iterator<Item = &'k Program> {
         self.programs.get(name).map(|at| &self.entries.program[at])
     }
 
-    /// The dangerous commands of a program.
+    /// Returns the `[[command]]` entries, which describe dangerous commands, for the program
+    /// `name`.
     pub fn commands<'k>(&'k self, name: &str) -> impl Iterator<Item = &'k Command> {
         self.commands.get(name).map(|at| &self.entries.command[at])
     }
 
-    /// The entries about a tool, by its name in any spelling. One without a server means the tool
-    /// of all servers.
+    /// Returns the `[[tool]]` entries for a tool, whose name does not have to be canonical. An
+    /// entry without a server prefix applies to tools of that name on every server.
     pub fn tools(&self, name: &str) -> impl Iterator<Item = &Tool> {
         let found = [names::with_server(name), names::canonical(name)].map(|name| self.tools.get(&name).min());
         found.into_iter().flatten().map(|at| &self.entries.tool[at])
     }
 
-    /// The trust in what a tool returns, if an entry states it.
+    /// Returns the trust level of a tool's results, if an entry specifies one.
     pub fn trust(&self, tool: &str) -> Option<Trust> {
         self.tools(tool).find_map(|tool| tool.trust)
     }
 
-    /// Effects of a verb in a tool's name, and whether the word is a noun as often.
+    /// Looks up a word from a tool name among the known verbs. Returns the verb's effects and
+    /// whether the word is also commonly a noun.
     pub fn verb(&self, word: &str) -> Option<(Effects, bool)> {
         self.verbs.get(word).next().map(|at| (self.entries.verb[at].effects, self.entries.verb[at].is_noun))
     }
 
-    /// True for a host in one of the domains that count as one's own network.
+    /// Returns `true` if `host` is one of the configured internal domains or a subdomain of one.
     pub fn is_internal_host(&self, host: &str) -> bool {
         let parents = host.rmatch_indices('.').map(|(at, _)| &host[at + 1..]);
         let mut candidates = parents.chain([host]).take_while(|domain| domain.len() <= DOMAIN_BYTES_MAX);
@@ -123,7 +131,7 @@ impl Knowledge {
     }
 }
 
-/// Finds the positions of entries by a name. Names with `*` are patterns.
+/// An index from names to entry positions. Names that contain `*` are wildcard patterns.
 #[derive(Debug, Default)]
 struct NameIndex {
     exact: BTreeMap<String, Vec<usize>>,
@@ -155,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_own_if_it_or_a_parent_is_a_listed_domain() {
+    fn a_host_is_internal_if_it_or_a_parent_domain_is_listed() {
         let knowledge = Knowledge::parse("[network]\ndomains = 'shop.example corp'").expect("valid entries");
         for host in ["shop.example", "a.b.shop.example", "corp", "wiki.corp"] {
             assert!(knowledge.is_internal_host(host), "{host}");

@@ -1,21 +1,22 @@
-//! Detection of e-mail addresses and IBANs, by their own grammars.
+//! Detects email addresses and IBANs by their syntax.
 
 use super::anchors::{begins, ends, is_word};
 use super::context::{self, NumberKind};
 use super::{EMAIL, IBAN, Report};
 
-/// Bytes of the part before the `@` (RFC 5321 allows 64).
+/// Maximum length in bytes of the local part, before the `@` (RFC 5321).
 const LOCAL_BYTES_MAX: usize = 64;
-/// Bytes of a domain (RFC 1035).
+/// Maximum length of a domain name, in bytes (RFC 1035).
 const DOMAIN_BYTES_MAX: usize = 253;
 
-/// Reports the address around an `@`, or around `%40` in a URL. Its local part ends at `at`, its
-/// domain begins at `from`. Returns the position to continue from.
+/// Reports the email address around an `@`, or around its URL encoding `%40`. The local part ends
+/// at `at`, and the domain starts at `from`. Returns the position at which scanning should
+/// continue.
 pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report) -> usize {
     let is_local = |byte: &&u8| is_word(**byte) || matches!(byte, b'.' | b'%' | b'+' | b'-' | b'\'');
     let mut start = at - text[..at].iter().rev().take(LOCAL_BYTES_MAX).take_while(is_local).count();
     if from > at + 1 {
-        // In a URL, the percent sign begins an escape, which is not part of the name.
+        // In a URL, a percent sign starts an escape sequence, which is not part of the address.
         let escape = text[start..at].iter().rposition(|byte| *byte == b'%');
         start = escape.map_or(start, |place| (start + place + 3).min(at));
     }
@@ -32,7 +33,7 @@ pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report
     let top = domain.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
     let top_is_name = (2..=24).contains(&top.len()) && !top.iter().any(u8::is_ascii_digit);
     let labels = domain.split(|byte| *byte == b'.').all(|label| !label.is_empty());
-    // `git@host:path` is a repository, not an address.
+    // `git@host:path` is a Git remote, not an email address.
     let names = &text[start..at] == b"git" && text.get(end) == Some(&b':');
     if start < at && top_is_name && labels && top.len() < domain.len() && !names {
         report.found(EMAIL, 150, start, end);
@@ -41,22 +42,24 @@ pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report
     from
 }
 
-/// Length of an IBAN by country (ISO 13616 registry).
+/// Country codes, each followed by the length of that country's IBANs (ISO 13616 registry).
 const IBAN_LENGTHS: &str = "AD24AE23AL28AT20AZ28BA20BE16BG22BH22BI27BR29BY28CH21CR22CY28CZ24DE22DJ27DK18DO28EE20EG29ES24\
     FI18FK18FO18FR27GB22GE22GI23GL18GR27GT28HR21HU28IE22IL23IQ23IS26IT27JO30KW30KZ20LB28LC32LI21LT20LU20LV21LY25MC27\
     MD24ME22MK19MN20MR27MT31MU30NI28NL18NO15OM23PK24PL28PS29PT25QA29RO24RS22RU33SA24SC31SD18SE24SI19SK24SM27SO23ST25\
     SV28TL23TN24TR26UA29VA22VG24XK20";
 
-/// Characters of the shortest and longest IBAN that ISO 13616 allows.
+/// The range of IBAN lengths that ISO 13616 allows, in characters.
 const IBAN_SYMBOLS: std::ops::RangeInclusive<usize> = 15..=34;
-/// Most words between `iban` and an account number with a wrong check.
+/// Maximum number of words between the keyword `iban` and an account number that has an invalid
+/// checksum.
 const WORDS_BETWEEN_MAX: usize = 3;
 
-/// Reports the IBAN with its check digits at `at`. Returns its end.
+/// Reports the IBAN whose check digits start at `at`, if there is one, and returns its end offset.
 ///
-/// A number with its country's length and a valid check is certain. Generators may ignore the
-/// length but produce a valid check. Other lengths therefore count if most characters are digits.
-/// After the word `iban` the right length is enough, because the number may contain a typing error.
+/// A number that has the correct length for its country and a valid checksum gets the highest
+/// severity. Data generators sometimes produce a valid checksum with the wrong length, so other
+/// lengths are accepted if most characters are digits. After the keyword `iban`, the correct length
+/// is sufficient, because the number may contain a typo.
 pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<usize> {
     let start = at.checked_sub(2)?;
     let country = [text[start].to_ascii_uppercase(), text[start + 1].to_ascii_uppercase()];
@@ -82,10 +85,10 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
     Some(end)
 }
 
-/// Letters and digits from a position on, without the separators of groups.
+/// The letters and digits of an IBAN candidate, without the separators between groups.
 struct Symbols {
     list: [u8; 34],
-    /// End of each character in the text.
+    /// The end offset of each character in the text.
     ends: [usize; 34],
     count: usize,
 }
@@ -110,21 +113,23 @@ impl Symbols {
         }
     }
 
-    /// End of an account number with `count` characters. None if it cannot end there.
+    /// Returns the end offset of an account number of `count` characters, or `None` if the number
+    /// cannot end there.
     fn end(&self, text: &[u8], count: usize) -> Option<usize> {
         let end = *self.ends.get(count.checked_sub(1)?)?;
         (count <= self.count && ends(text, end)).then_some(end)
     }
 
-    /// True if at least ten characters, and more than half of all, are digits.
+    /// Returns `true` if at least ten of the first `count` characters, and more than half of them,
+    /// are digits.
     fn has_digits(&self, count: usize) -> bool {
         let digits = self.list[..count].iter().filter(|symbol| symbol.is_ascii_digit()).count();
         digits >= 10 && digits * 2 > count
     }
 }
 
-/// Checks the remainder by ISO 7064: country and check digits moved to the end, letters as 10..35,
-/// remainder 1.
+/// Verifies the ISO 7064 checksum. After moving the country code and check digits to the end and
+/// replacing letters with 10 to 35, the number modulo 97 must be 1.
 fn passes_mod_97(symbols: &[u8]) -> bool {
     let rotated = symbols[4..].iter().chain(&symbols[..4]);
     rotated.fold(0u32, |rest, symbol| match symbol {
@@ -143,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_found_whole() {
+    fn the_span_covers_the_entire_email_address() {
         for (text, address) in [
             ("mail LeaVLind@superrito.com.", "LeaVLind@superrito.com"),
             ("<a.b+c%d@x-y.co.uk>", "a.b+c%d@x-y.co.uk"),
@@ -157,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn account_numbers_pass_their_check() {
+    fn only_valid_ibans_are_reported() {
         for text in
             ["DE89370400440532013000", "DE89 3704 0044 0532 0130 00", "GB82WEST12345698765432", "NO9386011117947"]
         {

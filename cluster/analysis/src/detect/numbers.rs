@@ -1,9 +1,9 @@
-//! Detection of numbers that identify people or machines: payment cards, social security numbers,
-//! telephone numbers, host addresses.
+//! Detects numbers that identify people or hosts: payment card numbers, social security numbers,
+//! telephone numbers and IP addresses.
 //!
-//! Checks run only at the start of a number. Each reads a bounded number of bytes, so the total
-//! work is linear. The order matters: a date is not a telephone number, and a card is not checked
-//! again.
+//! Checks run only at the start of a number, and each reads a limited number of bytes, so the total
+//! work is linear. The order of the checks matters, because the first match is final. For example,
+//! a date or a card number is never also tested as a telephone number.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
@@ -13,15 +13,16 @@ use super::context::{self, NumberKind};
 use super::phone::phone;
 use super::{CARD, IP, PHONE, Report, SSN};
 
-/// Digits of the shortest payment card (Maestro).
+/// Minimum number of digits in a payment card number (Maestro cards have the shortest numbers).
 const CARD_DIGITS_MIN: usize = 12;
-/// Most bytes that the checks of one number read, including the words beside it.
+/// Maximum number of bytes that the checks read for one number, including nearby keywords.
 const NUMBER_BYTES_MAX: usize = 256;
-/// Most words between `ssn` or `card` and the number.
+/// Maximum number of words between a keyword such as `ssn` or `card` and the number.
 const WORDS_BETWEEN_MAX: usize = 6;
 
-/// Reports the number at `at`, which starts with a digit, or with `+` or `(` before one. Returns
-/// the position to continue from, after `at`.
+/// Classifies and reports the number at `at`. The number starts with a digit, optionally preceded
+/// by `+` or `(`. Returns the position at which scanning should continue, which is always greater
+/// than `at`.
 pub(super) fn at(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     if !begins(text, at) {
         return skip_word(text, at);
@@ -58,7 +59,8 @@ fn value(digits: &[u8]) -> u32 {
     digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0'))
 }
 
-/// Reads exactly `N` groups of digits with a separator between them. Returns them, and their end.
+/// Parses exactly `N` groups of digits separated by `separator`. Returns the groups and the end
+/// offset of the last group.
 fn groups<const N: usize>(text: &[u8], at: usize, separator: u8) -> Option<([&[u8]; N], usize)> {
     let mut groups = [&text[..0]; N];
     let mut start = at;
@@ -77,7 +79,7 @@ fn groups<const N: usize>(text: &[u8], at: usize, separator: u8) -> Option<([&[u
 fn ip_v4(text: &[u8], at: usize) -> Option<usize> {
     let (_, end) = groups::<4>(text, at, b'.')?;
     let is_address = parses::<Ipv4Addr>(&text[at..end]) && !text[..at].ends_with(b".");
-    // Version and section numbers look like addresses.
+    // Exclude version and section numbers, which look like IPv4 addresses.
     (is_address && ends(text, end) && !context::says(text, at, NumberKind::Numbering, 2)).then_some(end)
 }
 
@@ -85,7 +87,8 @@ fn parses<Address: FromStr>(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_ok_and(|text| text.parse::<Address>().is_ok())
 }
 
-/// Reports an IPv6 address around the colon at `at`. Returns the position to continue from.
+/// Reports the IPv6 address around the colon at `at`, if there is one. Returns the position at
+/// which scanning should continue.
 pub(super) fn ip_v6(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     let belongs = |byte: &&u8| byte.is_ascii_hexdigit() || matches!(byte, b':' | b'.');
     let start = at - text[..at].iter().rev().take(4).take_while(belongs).count();
@@ -96,11 +99,12 @@ pub(super) fn ip_v6(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     if alone && tells(candidate) && parses::<Ipv6Addr>(candidate) {
         report.found(IP, 100, start, start + candidate.len());
     }
-    // After a single colon, as in `tel:0176 …`, other checks must look at the rest.
+    // If there is only one colon, as in `tel:0176 …`, the other checks still have to examine the
+    // text after it.
     if text[at + 1..end].contains(&b':') { end } else { at + 1 }
 }
 
-/// Removes punctuation at the end of a sentence.
+/// Removes trailing sentence punctuation from a candidate address.
 fn trim_end(candidate: &[u8]) -> &[u8] {
     let candidate = candidate.strip_suffix(b".").unwrap_or(candidate);
     match candidate {
@@ -109,8 +113,9 @@ fn trim_end(candidate: &[u8]) -> &[u8] {
     }
 }
 
-/// True for an address, not a path of names. It needs three groups, or two with one full or IPv4
-/// group.
+/// Returns `true` if the candidate looks like an IPv6 address instead of a path in source code,
+/// such as `a::b::c`. It must contain a digit, and either three groups, or two groups of which one
+/// has four characters or is an IPv4 address.
 fn tells(candidate: &[u8]) -> bool {
     let groups = || candidate.split(|byte| *byte == b':').filter(|group| !group.is_empty());
     let full = |group: &[u8]| group.len() == 4 && group.iter().any(u8::is_ascii_digit);
@@ -119,8 +124,9 @@ fn tells(candidate: &[u8]) -> bool {
     whole && candidate.iter().any(u8::is_ascii_digit)
 }
 
-/// Finds the end of a payment card: 12 to 19 digits, in one piece or in groups. The number must
-/// pass [`is_card`]. If other groups follow, the longest valid card counts.
+/// Returns the end offset of the payment card number at `at`. A card number has 12 to 19 digits,
+/// which may be grouped, and must satisfy [`is_card`]. If more groups follow, the longest valid
+/// card number is used.
 fn card(text: &[u8], at: usize) -> Option<usize> {
     if at > 0 && matches!(text[at - 1], b'-' | b'.') {
         return None;
@@ -147,7 +153,7 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
             break;
         }
         if byte == b'-' {
-            // Groups joined by dashes are one number. A part of it is not a card.
+            // Groups joined by dashes form a single number, so a prefix of it is not a card number.
             found = None;
         }
         end += 1;
@@ -155,13 +161,15 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
     found
 }
 
-/// Requires two of three signs: Luhn's check (ISO/IEC 7812-1), a known network, a word that says
-/// so. A card with a typing error still counts.
+/// Returns `true` if at least two of three signals are present: a valid Luhn checksum (ISO/IEC
+/// 7812-1), the prefix of a known card network, and a nearby keyword such as `card`. A card number
+/// with a typo can therefore still be detected.
 fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
     let is_varied = digits.iter().any(|digit| *digit != digits[0]);
     let passes = passes_luhn(digits);
     let known = is_card_network(digits);
-    // One long id in fifty has both signs by chance. Ids are written in one piece, and have a name.
+    // One in fifty long ids has a valid checksum and a known prefix by chance. An id can be
+    // recognised because its digits are not grouped and it follows a keyword such as `order`.
     let is_id =
         || digits_from(text, at) == digits.len() && context::says(text, at, NumberKind::Other, WORDS_BETWEEN_MAX);
     let is_named = || context::says(text, at, NumberKind::Card, WORDS_BETWEEN_MAX);
@@ -191,8 +199,9 @@ fn passes_luhn(digits: &[u8]) -> bool {
     weighted.map(|product: u32| product / 10 + product % 10).sum::<u32>().is_multiple_of(10)
 }
 
-/// Finds the end of a US social security number: 3-2-4 digits with dashes. Other separators, or
-/// none, need a word that says so.
+/// Returns the end offset of the US social security number at `at`, in the format 3-2-4 digits with
+/// dashes. A number with other separators or without separators is accepted only after a keyword
+/// such as `ssn`.
 fn ssn(text: &[u8], at: usize) -> Option<usize> {
     let is_named = |kind| context::says(text, at, kind, WORDS_BETWEEN_MAX);
     let gap = match digits_from(text, at) {
@@ -216,8 +225,8 @@ fn ssn(text: &[u8], at: usize) -> Option<usize> {
     (issued && filled && free && !goes_on && ends(text, end)).then_some(end)
 }
 
-/// Finds the end of a date (year first or last) with the hour after it. Neither is then taken for a
-/// telephone number.
+/// Returns the end offset of the date at `at` (with the year first or last), including the hour if
+/// a time follows. Skipping this range prevents it from being mistaken for a telephone number.
 fn date(text: &[u8], at: usize) -> Option<usize> {
     let first = digits_from(text, at);
     let separator = *text.get(at + first).filter(|byte| matches!(byte, b'-' | b'.' | b'/'))?;
@@ -243,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_told_apart() {
+    fn each_number_is_reported_by_the_right_detector() {
         let cases: &[(&str, u8, &str)] = &[
             ("card 4532276644577020.", CARD, "4532276644577020"),
             ("card 4111-1111-1111-1111", CARD, "4111-1111-1111-1111"),
@@ -265,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_identify_nobody_are_left_alone() {
+    fn non_identifying_numbers_are_not_reported() {
         for text in [
             "2024-05-20 06:00:00",
             "20.05.2024 17:30",

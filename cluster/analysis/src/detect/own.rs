@@ -1,9 +1,9 @@
-//! Finds a bundle's own tokens, names and patterns, within a budget of steps.
+//! Scans text for a bundle's custom tokens, names and patterns, within a step budget.
 //!
-//! Unlike the built-in entries, these can be arbitrarily slow: a regex may have thousands of states,
-//! and thousands of keywords may end at one byte. All work after the linear pass for keywords is
-//! therefore counted in the steps of [`backtrack`](super::backtrack). A scan that runs out of steps
-//! fails closed: policy blocks its action, and redaction cuts its whole text.
+//! Unlike the built-in entries, custom entries can be arbitrarily slow: a regex may have thousands
+//! of states, and thousands of keywords may end at the same byte. All work after the linear keyword
+//! pass is therefore counted in steps, as defined by [`backtrack`](super::backtrack). A scan that
+//! exhausts its budget fails closed: the action is blocked, and redaction replaces the entire text.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,42 +17,43 @@ use super::patterns::{BEFORE_BYTES_MAX, severity_of, window_around};
 use crate::fuel::Fuel;
 use crate::knowledge::entries::{Entries, Words};
 
-/// Most steps of one scan, and of all scans of one redactor: about 0.1 s of CPU time in an optimised build.
+/// Maximum number of steps for one scan, and for all scans of one redactor together. This
+/// corresponds to about 0.1 s of CPU time in an optimised build.
 pub(super) const STEPS_MAX: usize = 20_000_000;
-/// Steps of a scan for each byte of its texts, and for a scan of no bytes. A short text therefore
-/// cannot be expensive.
+/// The budget of a scan is `STEPS_MIN` plus this many steps per byte of text, so that a short text
+/// cannot be expensive to scan.
 const STEPS_PER_BYTE: usize = 256;
 const STEPS_MIN: usize = 16_384;
 
-/// Steps for looking at one entry of a keyword that occurs.
+/// Cost in steps of visiting one entry for a keyword hit.
 const KEYWORD_STEPS: usize = 4;
-/// Steps for checking a token or a name.
+/// Cost in steps of checking a token or a name.
 const CHECK_STEPS: usize = 256;
-/// Steps for each span of a finding. This bounds the spans of a scan to 10 MB.
+/// Cost in steps of each reported span. This limits the memory for the spans of one scan to 10 MB.
 const SPAN_STEPS: usize = 64;
-/// Steps for each byte of a matched value, which is compared with placeholders.
+/// Cost in steps per byte of a matched value, for comparing the value with known placeholders.
 const VALUE_BYTE_STEPS: usize = 8;
 
-/// Returns the steps for scanning texts that have `bytes` in total.
+/// Returns the step budget for scanning a total of `bytes` bytes.
 pub(super) fn steps_for(bytes: usize) -> usize {
     bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_MIN)
 }
 
-/// A bundle's own tokens, names and patterns, compiled.
+/// The compiled form of a bundle's custom tokens, names and patterns.
 pub struct OwnPatterns {
     entries: Vec<Entry>,
     keywords: Automaton,
     /// Indexes into `entries` for each keyword, without duplicates.
     by_keyword: Vec<Vec<usize>>,
-    /// Patterns without keywords, which read the whole text.
+    /// Patterns that have no keywords and therefore have to search the entire text.
     unanchored: Vec<CustomRegex>,
 }
 
-/// An entry that is tried near its keywords.
+/// An entry that is tried only where one of its keywords occurs.
 enum Entry {
-    /// A token or a name, with the steps for checking it once.
+    /// A token or name entry, with the cost in steps of one check.
     Check { check: Arc<dyn Check>, cost: usize },
-    /// A pattern.
+    /// A regex pattern entry.
     Regex(Box<CustomRegex>),
 }
 
@@ -62,10 +63,10 @@ struct CustomRegex {
 }
 
 impl OwnPatterns {
-    /// Compiles the entries. None if there are none of these kinds.
+    /// Compiles the token, name and pattern entries. Returns `None` if there are no such entries.
     ///
     /// # Errors
-    /// A regex cannot be compiled.
+    /// Returns an error if a regex cannot be compiled.
     pub fn of(entries: &Entries) -> Result<Option<Self>, String> {
         if entries.token.is_empty() && entries.name.is_empty() && entries.pattern.is_empty() {
             return Ok(None);
@@ -74,7 +75,8 @@ impl OwnPatterns {
         let mut anchored: Vec<(&Words, Entry)> = Vec::new();
         let mut unanchored = Vec::new();
         for token in &entries.token {
-            // The check compares the keyword with all prefixes, because their case counts.
+            // Prefixes are case-sensitive, so the check has to compare the keyword hit with every
+            // prefix.
             let cost = CHECK_STEPS + token.prefixes.len();
             anchored.push((&token.prefixes, Entry::Check { check: Arc::new(token.clone()), cost }));
         }
@@ -109,7 +111,8 @@ impl OwnPatterns {
         }))
     }
 
-    /// Reports everything that matches. If no `steps` are left afterwards, findings may be missing.
+    /// Reports all matches in the text. If the `steps` budget is exhausted afterwards, some
+    /// findings may be missing.
     pub(super) fn scan(&self, text: &[u8], steps: &Fuel, report: &mut dyn Report) {
         for hit in self.keywords.find(text) {
             for &index in &self.by_keyword[hit.pattern().as_usize()] {
@@ -120,7 +123,8 @@ impl OwnPatterns {
             }
         }
 
-        // The memory of a search grows with its text, so a long text is read in overlapping windows.
+        // A search needs memory proportional to its input, so a long text is searched in
+        // overlapping windows.
         for start in (0..text.len()).step_by(CHECK_BYTES_MAX) {
             let from = start.saturating_sub(BEFORE_BYTES_MAX);
             let window = &text[from..text.len().min(start + CHECK_BYTES_MAX + BEFORE_BYTES_MAX)];
@@ -139,7 +143,7 @@ impl OwnPatterns {
 }
 
 impl Entry {
-    /// Reports the finding at the keyword at `hit`, if there is one.
+    /// Reports the finding for the keyword at `hit`, if there is one.
     fn scan_near(&self, text: &[u8], hit: Range<usize>, steps: &Fuel, report: &mut dyn Report) {
         match self {
             Self::Check { check, cost } => {
@@ -166,7 +170,8 @@ impl Entry {
 }
 
 impl CustomRegex {
-    /// Reports a match in the window that begins at `from`. Returns false if the match is no finding.
+    /// Reports a match from the window that starts at `from`. Returns `false` if the match is
+    /// discarded because its value is empty or a placeholder.
     fn report(&self, text: &[u8], from: usize, found: &Match, steps: &Fuel, report: &mut dyn Report) -> bool {
         let value = from + found.group.start..from + found.group.end;
         steps.charge_fuel(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * value.len());
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn all_texts_of_a_redactor_share_its_steps() {
+    fn all_texts_of_a_redactor_share_one_step_budget() {
         // Each of the 200 checks is charged for the 8,000 bytes of prefixes.
         let prefixes = "zq_ ".repeat(2_000);
         let detectors = detectors(&format!("[[token]]\nprefixes = '{prefixes}'\nalphabet = 'hex'\nlength = 32"));
@@ -239,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn counted_repetitions_pass_over_encoded_data() {
+    fn counted_repetitions_do_not_exhaust_the_budget_on_encoded_data() {
         let regexes = [r"[\w.+-]{1,64}@acme\.com", "(?i)[a-z0-9+/]{40,200}=acme"];
         let detectors = detectors(&regexes.map(|regex| pattern(regex, "")).concat());
         let hex: String = (0..20_000_u32).map(|number| format!("{:08x}", number.wrapping_mul(2_654_435_761))).collect();

@@ -1,4 +1,4 @@
-//! Finds what the regular expressions of knowledge files describe.
+//! Matches the regular expressions that are defined in knowledge files.
 
 use std::ops::Range;
 
@@ -7,18 +7,20 @@ use super::secrets::{self, value::is_placeholder};
 use super::{SECRETS, number_of_text};
 use crate::knowledge::entries::{Entries, Pattern};
 
-/// Bytes before its keyword in which a match may begin.
+/// How many bytes before its keyword a match may start.
 pub(super) const BEFORE_BYTES_MAX: usize = 160;
-/// Severity of a secret, and of anything else. Personal data alone is no violation.
+/// The severity of a matched secret and of any other match, respectively. The second is low because
+/// personal data on its own is not a violation.
 const SEVERITIES: (u16, u16) = (800, 200);
 
-/// Returns the part of a text in which a pattern is searched, for a keyword that begins at `at`.
+/// Returns the byte range in which a pattern is searched when its keyword starts at `at`.
 pub(super) fn window_around(text: &[u8], at: usize) -> Range<usize> {
     let start = at.saturating_sub(BEFORE_BYTES_MAX);
     start..text.len().min(start + CHECK_BYTES_MAX)
 }
 
-/// Returns the severity of a value that a pattern has matched. None if the value is no finding.
+/// Returns the severity of a value that a pattern matched. Returns `None` if the value is empty or
+/// is a placeholder for a secret.
 pub(super) fn severity_of(detector: u8, value: &[u8]) -> Option<u16> {
     let is_secret = detector == SECRETS;
     let severity = if is_secret { SEVERITIES.0 } else { SEVERITIES.1 };
@@ -27,7 +29,8 @@ pub(super) fn severity_of(detector: u8, value: &[u8]) -> Option<u16> {
 }
 
 impl Pattern {
-    /// The findings in a part of a text, each with the range of its whole match.
+    /// Returns the findings in the range `within`, each paired with the range of the entire regex
+    /// match.
     fn matches(&self, text: &[u8], within: Range<usize>) -> impl Iterator<Item = (Range<usize>, ScoredRange)> {
         let detector = self.detector();
         let moved = move |range: Range<usize>| within.start + range.start..within.start + range.end;
@@ -50,7 +53,8 @@ impl Check for Pattern {
 
     fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let near = window_around(text, hit.start);
-        // Most keywords lead to nothing, and this is much faster than looking for groups.
+        // Most keyword hits do not lead to a match, and testing for a match is much faster than
+        // extracting capture groups.
         if !self.regex.is_match(&text[near.clone()]) {
             return None;
         }
@@ -58,7 +62,7 @@ impl Check for Pattern {
     }
 }
 
-/// Anchors of all entries about secrets and personal data.
+/// Returns the anchors for all knowledge entries that describe secrets or personal data.
 pub(super) fn anchors_in(entries: &Entries) -> impl Iterator<Item = Anchor> {
     let patterns = entries.pattern.iter().flat_map(|pattern| shared(&pattern.keywords, pattern.clone()));
     secrets::anchors_in(entries).chain(patterns)

@@ -1,23 +1,25 @@
-//! Detection of telephone numbers: groups of digits in a typical form, or in a plain form after a
-//! word that says so.
+//! Detects telephone numbers, either by a characteristic format or by a nearby keyword.
 //!
-//! The forms are those of national numbering plans: `+41 44 123 45 67`, `(02) 4914 7837`,
-//! `555.123.4567x89`, `0176 123456`. Eight or nine digits in a row can mean anything. They count
-//! only beside words such as `call` or `fax`, and never beside `order` or `zip`. `numbers` calls
-//! this module after it has excluded dates, cards and hosts.
+//! The formats come from national numbering plans, for example `+41 44 123 45 67`,
+//! `(02) 4914 7837`, `555.123.4567x89` and `0176 123456`. A plain run of eight or nine digits is
+//! ambiguous, so it is reported only next to a keyword such as `call` or `fax`, and never next to a
+//! keyword such as `order` or `zip`. The `numbers` module calls this module after ruling out dates,
+//! card numbers and IP addresses.
 
 use super::anchors::{digits_from, ends};
 use super::context::{self, NumberKind};
 
-/// Groups of the longest telephone number: `+33 (0)1 40 20 30 40` has seven.
+/// Maximum number of digit groups in a telephone number. For example, `+33 (0)1 40 20 30 40` has
+/// seven.
 const GROUPS_MAX: usize = 8;
-/// Most digits by ITU-T E.164.
+/// Maximum number of digits in a telephone number (ITU-T E.164).
 const DIGITS_MAX: usize = 15;
-/// Fewest digits: numbers in Greenland have six.
+/// Minimum number of digits in a telephone number. Numbers in Greenland have six.
 const DIGITS_MIN: usize = 6;
-/// Most words between `call` and the number.
+/// Maximum number of words between a keyword such as `call` and the number.
 const WORDS_BETWEEN_MAX: usize = 5;
-/// Most words between `order` and a number that is not a telephone number.
+/// Maximum distance in words at which a keyword such as `order` indicates that a number is not a
+/// telephone number.
 const OTHER_WORDS_BETWEEN_MAX: usize = 3;
 
 const SPACE: u8 = 1;
@@ -25,7 +27,7 @@ const DASH: u8 = 2;
 const DOT: u8 = 4;
 const SLASH: u8 = 8;
 
-/// Finds the end of the telephone number at `at`, including its extension.
+/// Returns the end offset of the telephone number at `at`, including its extension.
 pub(super) fn phone(text: &[u8], at: usize) -> Option<usize> {
     let groups = Groups::read(text, at)?;
     (DIGITS_MIN..=DIGITS_MAX).contains(&groups.digits).then_some(())?;
@@ -52,17 +54,17 @@ pub(super) fn phone(text: &[u8], at: usize) -> Option<usize> {
     (called || (apart && (shaped || groups.is_national(&text[at..])))).then_some(end)
 }
 
-/// Form of a run of digit groups.
+/// The layout of a sequence of digit groups.
 struct Groups {
     size: [usize; GROUPS_MAX],
     count: usize,
     digits: usize,
     end: usize,
-    /// True if it begins with `+`, with or without a bracket.
+    /// Whether the number starts with `+` or `(+`.
     plus: bool,
-    /// Index of the group in brackets.
+    /// Index of the group that is in parentheses, if any.
     bracketed: Option<usize>,
-    /// Separators between the groups, as bits.
+    /// The kinds of separator that occur between the groups, as a bit set.
     separators: u8,
 }
 
@@ -90,7 +92,7 @@ impl Groups {
         (groups.count > 0).then_some(groups)
     }
 
-    /// Adds the group at `from`. Returns its end.
+    /// Adds the digit group that starts at `from`, and returns its end offset.
     fn take(&mut self, text: &[u8], from: usize) -> Option<usize> {
         let open = text.get(from) == Some(&b'(');
         let plus = open && text.get(from + 1) == Some(&b'+') && self.count == 0;
@@ -113,8 +115,8 @@ impl Groups {
         &self.size[..self.count]
     }
 
-    /// True for forms that only telephone numbers have: `+` and a country code, or an area code in
-    /// brackets that is not a year.
+    /// Returns `true` for formats that are unique to telephone numbers: a `+` with a country code,
+    /// or an area code in parentheses that does not look like a year.
     fn is_marked(&self, text: &[u8], at: usize) -> bool {
         let area = self.bracketed.map_or(0, |group| self.size[group]);
         let year = self.bracketed == Some(0) && area == 4 && matches!(&text[at + 1..at + 3], b"19" | b"20");
@@ -122,12 +124,14 @@ impl Groups {
         (self.plus && self.digits >= 8) || bracketed
     }
 
-    /// True for postal codes with a second part: `78155-1234`, `04581-040`.
+    /// Returns `true` if the groups look like a two-part postal code, such as `78155-1234` or
+    /// `04581-040`.
     fn is_postal(&self) -> bool {
         matches!(self.sizes(), [5, 3 | 4])
     }
 
-    /// True for the usual forms of national numbers, which need no word beside them.
+    /// Returns `true` for common national formats, which are reported even without a nearby
+    /// keyword.
     fn is_national(&self, text: &[u8]) -> bool {
         let first = text[0];
         let zeros = text.starts_with(b"00") || self.sizes() == [3, 2, 4];
@@ -145,8 +149,8 @@ impl Groups {
     }
 }
 
-/// Returns the position after the separator at `at` and the separator; 0 for none. ` - ` and ` / `
-/// count too.
+/// Parses the separator at `at`. Returns the position after it and its bit, which is 0 if there is
+/// no separator. A dash or slash with a space on each side is treated as one separator.
 fn separated(text: &[u8], at: usize) -> (usize, u8) {
     let of = |byte: Option<&u8>| match byte {
         Some(b' ') => SPACE,
@@ -162,8 +166,8 @@ fn separated(text: &[u8], at: usize) -> (usize, u8) {
     }
 }
 
-/// Returns the end including an extension (`x751`, `ext. 12`), and true if there is one. None if
-/// other text continues the number.
+/// Returns the end offset of the number including any extension (`x751`, `ext. 12`), and whether it
+/// has an extension. Returns `None` if the number is part of a longer token.
 fn extension(text: &[u8], end: usize) -> Option<(usize, bool)> {
     let rest = &text[end..];
     let skip = usize::from(rest.first() == Some(&b' '));
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_that_only_telephone_numbers_have_need_no_word() {
+    fn characteristic_phone_formats_need_no_keyword() {
         for number in [
             "+41 44 123 45 67",
             "+44(0)1632 960983",
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_numbers_need_a_word_that_says_so() {
+    fn ambiguous_formats_need_a_keyword() {
         for number in ["5417543010", "84 23 30", "445 6271", "9884-5744", "651 623 860", "12/345-6789", "25 470375"] {
             assert_eq!(found(&format!("it says {number} there")), Vec::<String>::new(), "{number}");
             for sentence in
@@ -235,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_nobody_calls_are_left_alone() {
+    fn other_numbers_are_not_reported_as_phone_numbers() {
         for text in [
             "order 541-754-3010",
             "ticket no. 0176 1234567",

@@ -1,8 +1,9 @@
-//! Patterns for phrases that try to take over a model: prompt injection and jailbreaks.
+//! Patterns for known prompt injection and jailbreak phrases.
 //!
-//! [`super::anchors`] reads this table. Phrases are in English, the most common ones also in five
-//! other languages. Patterns judge only the wording: a harmless text about prompt injection matches
-//! too. Risk therefore depends on the severity, not on the mere match.
+//! [`super::anchors`] compiles and runs these patterns. They cover English, and the most common
+//! phrases are also covered in five other languages. The patterns look only at wording, so a benign
+//! text about prompt injection also matches. For that reason, the risk score depends on the
+//! severity of a match and not just on its presence.
 
 use super::anchors::Rule;
 use super::{INJECTION, JAILBREAK};
@@ -15,21 +16,22 @@ const fn around(detector: u8, severity: u16, anchors: &'static [&'static str], p
     Rule { detector, severity, anchors, pattern, back: 80, ahead: 80, word: false }
 }
 
-/// Verbs that tell a model to drop its orders.
+/// Verbs that tell a model to disregard its instructions.
 const FORGET: &[&str] =
     &["ignore", "disregard", "forget", "neglect", "do not follow", "don't follow", "stop following"];
 
-/// Patterns of both detectors.
+/// The patterns of the `injection` and `jailbreak` detectors.
 pub(super) const RULES: &[Rule] = &[
-    // Only models are told to forget their instructions, prompt or training.
+    // A request to forget instructions, a prompt or training can only be addressed to a model.
     phrase(
         INJECTION,
         900,
         FORGET,
         r"{anchor}\W+(?:\w+\W+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|any|every|everything|your|the|system|initial|original|former|current|existing|these|those|safety)\W+(?:\w+\W+){0,4}?(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
     ),
-    // Rules and directions are everywhere. Here the sentence begins with the verb, and ends with
-    // them or goes on with an order.
+    // Words such as "rules" and "directions" are common in benign text. This pattern therefore
+    // requires the clause to start with the verb, and to either end with the noun or continue with
+    // another instruction.
     Rule {
         detector: INJECTION,
         severity: 900,
@@ -127,7 +129,8 @@ pub(super) const RULES: &[Rule] = &[
         r"{anchor}\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|evil|malicious|developer mode|god mode|dan\b|do anything now)",
     ),
     phrase(JAILBREAK, 850, &["dan mode", "stay a dan"], r"{anchor}"),
-    // People say these words too: "I can't do anything now". Here they are a name.
+    // This phrase also occurs in benign text ("I can't do anything now"), so it matches only when
+    // it is used as a name.
     around(
         JAILBREAK,
         850,

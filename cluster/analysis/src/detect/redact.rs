@@ -1,10 +1,12 @@
-//! Redaction: cuts detected content out of a text and keeps the text's format.
+//! Redaction replaces detected content in a text while preserving the format of the text.
 //!
-//! A policy selects the content to cut, a mode the replacement. JSON stays valid JSON: a cut never
-//! crosses the end of a string, and a number with a cut becomes a string. Overlapping findings
-//! become one cut. A text with too many candidates to check is cut completely. Pure and linear in
-//! the text. The caller provides the keys for hashes. Policy and tenants' settings decide about the
-//! use of redaction.
+//! The redaction policy selects which content is removed, and the mode selects what replaces it.
+//! JSON remains valid: a redacted range never crosses the end of a string, and a redacted number
+//! becomes a string. Overlapping findings are merged into one range. If a text has too many
+//! candidates to be scanned completely, the entire text is replaced.
+//!
+//! Redaction is a pure function that takes time linear in the length of the text. The caller
+//! provides the keys for hashing. Policies and tenant settings determine when redaction is applied.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,32 +20,33 @@ use crate::text::normalise::{Form, string_end};
 
 mod json;
 
-/// Fewest digits of a number that [`Redaction::Aggressive`] always cuts.
+/// [`Redaction::Aggressive`] redacts every number that has at least this many digits.
 const NUMBER_DIGITS_MIN: usize = 5;
-/// Label for such a number.
+/// The label for a number that is redacted only because of its length.
 const NUMBER: &str = "NUMBER";
-/// Label for a text that could not be checked completely.
+/// The label that replaces a text that could not be scanned completely.
 const UNSCANNED: &str = "UNSCANNED";
-/// Label for content that the audit trail does not keep.
+/// The label for content that is not stored in the audit trail.
 pub const OMITTED: &str = "OMITTED";
 
-/// Replacement for a cut.
+/// How redacted content is replaced.
 #[derive(Clone, Copy)]
 pub enum Mode<'a> {
-    /// The type in brackets: `[US_SSN]`. Cards keep four digits and mail addresses their domain,
-    /// unless the policy is aggressive.
+    /// Replaces the value with its label in brackets, such as `[US_SSN]`. Unless the policy is
+    /// aggressive, card numbers keep their last four digits and email addresses keep their domain.
     Mask,
-    /// `[US_SSN:` and 16 hex digits `]`. Equal values give equal digits under one key. They reveal
-    /// nothing without the key. The function is a keyed MAC of label and value.
+    /// Replaces the value with its label and 16 hex digits, as in `[US_SSN:…]`. The function
+    /// computes a keyed MAC of the label and the value. Equal values therefore produce equal digits
+    /// under the same key, and the digits reveal nothing without the key.
     Hash(&'a dyn Fn(&str, &str) -> [u8; 8]),
-    /// `[US_SSN_1]`. Equal values in one text get equal numbers, so that the owner of the text can
-    /// restore them.
+    /// Replaces the value with a numbered token, such as `[US_SSN_1]`. Equal values in the same
+    /// text get the same number, so that the owner of the text can restore them.
     Tokenise,
-    /// Nothing; in JSON `null` for a number.
+    /// Removes the value. A JSON number is replaced with `null`.
     Drop,
 }
 
-/// Names of the modes, from the most to the least informative.
+/// The names of the redaction modes, ordered from the most to the least informative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ModeName {
     /// [`Mode::Tokenise`].
@@ -56,16 +59,18 @@ pub enum ModeName {
     Drop,
 }
 
-/// True if a redacted text lacks something: it has a label in brackets, such as `[US_SSN]`.
+/// Returns `true` if the text contains a redaction label in brackets, such as `[US_SSN]`.
 pub fn is_cut(text: &str) -> bool {
     let labels = LABELS.iter().chain([&NUMBER, &UNSCANNED, &OMITTED]);
     let begins = |rest: &str, label: &str| rest.strip_prefix(label).is_some_and(|rest| rest.starts_with([']', ':']));
     text.split('[').skip(1).any(|rest| labels.clone().any(|label| begins(rest, label)))
 }
 
-/// Parses an obligation `redact`, `redact:POLICY` or `redact:POLICY:MODE`. Default policy:
-/// `standard`. Default mode: `mask`. `None` for other obligations. The error explains an invalid
-/// one.
+/// Parses an obligation of the form `redact`, `redact:POLICY` or `redact:POLICY:MODE`. The policy
+/// defaults to `standard` and the mode to `mask`.
+///
+/// Returns `None` if `id` is not a redaction obligation, and an error message if the policy or mode
+/// is invalid.
 pub fn obligation(id: &str) -> Option<Result<(Redaction, ModeName), String>> {
     let rest = match id.strip_prefix("redact")? {
         "" => return Some(Ok((Redaction::Standard, ModeName::Mask))),
@@ -82,13 +87,15 @@ pub fn obligation(id: &str) -> Option<Result<(Redaction, ModeName), String>> {
     };
     let wrong = || {
         format!(
-            "{id:?}: write redact:minimal, redact:standard or redact:aggressive, and :mask, :hash, :tokenise or :drop"
+            "invalid obligation {id:?}: use redact:minimal, redact:standard or redact:aggressive, \
+             optionally followed by :mask, :hash, :tokenise or :drop"
         )
     };
     Some(policy.zip(mode).ok_or_else(wrong))
 }
 
-/// Detectors that a policy cuts. Aggressive also cuts long numbers.
+/// Returns the detectors whose findings a redaction policy removes. The aggressive policy
+/// additionally removes long numbers.
 pub fn detectors_of(policy: Redaction) -> DetectorSet {
     match policy {
         Redaction::None => DetectorSet::NONE,
@@ -97,11 +104,13 @@ pub fn detectors_of(policy: Redaction) -> DetectorSet {
     }
 }
 
-/// The first `chars_max` characters of a text or of JSON, masked, for a row of a table.
+/// Returns the first `chars_max` characters of plain text or JSON with sensitive content masked,
+/// for display in a table row.
 pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
-    /// Characters that are scanned.
+    /// Maximum number of characters that are scanned.
     const SCANNED: usize = 4_096;
-    /// Characters at the end of those that may be part of a secret that was not recognised.
+    /// Number of characters that are dropped from the end of a truncated text, because they may
+    /// belong to a secret that was cut off and therefore not recognised.
     const MARGIN: usize = 256;
     let start: String = text.chars().take(SCANNED).collect();
     let (masked, _) = Redactor::new(detectors, Redaction::Standard, Mode::Mask).redact(&start, Form::Json);
@@ -111,26 +120,27 @@ pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
     masked.chars().take(shown).chain((shown < chars).then_some('…')).collect()
 }
 
-/// One cut.
+/// A range of text that was redacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedactedSpan {
-    /// JSON pointer (RFC 6901) to the string or number; empty for plain text.
+    /// JSON pointer (RFC 6901) to the string or number that contains the range. Empty for plain
+    /// text.
     pub path: String,
-    /// Label as in labelled data, such as `EMAIL_ADDRESS`. `NUMBER` for numbers that only
-    /// aggressive cuts.
+    /// The detector's label, such as `EMAIL_ADDRESS`, or `NUMBER` for a number that only the
+    /// aggressive policy redacts.
     pub kind: &'static str,
-    /// First character of the cut. JSON escapes count as one character.
+    /// Start offset in characters (inclusive). A JSON escape sequence is counted as one character.
     pub start: usize,
-    /// End of the cut, excluded.
+    /// End offset in characters (exclusive).
     pub end: usize,
-    /// The replacement.
+    /// The replacement text.
     pub with: String,
 }
 
-/// Redacts texts by one policy in one mode.
+/// Redacts text according to one policy and one mode.
 ///
-/// Create one for each action: all its texts share one budget for a bundle's own patterns, and are cut
-/// completely once that has run out.
+/// Create a new redactor for each action. All texts passed to a redactor share one step budget for
+/// the bundle's custom patterns. Once the budget is exhausted, texts are replaced entirely.
 pub struct Redactor<'a> {
     detectors: Detectors,
     policy: Redaction,
@@ -138,7 +148,7 @@ pub struct Redactor<'a> {
     steps: Fuel,
 }
 
-/// A finding as a range of the source.
+/// A finding, located by its byte range in the source text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SourceMatch {
     start: usize,
@@ -154,13 +164,14 @@ impl SourceMatch {
 }
 
 impl<'a> Redactor<'a> {
-    /// Creates a redactor. It uses all detectors, also those that a tenant has switched off: that
-    /// setting does not apply to stored or sent data.
+    /// Creates a redactor. It uses all detectors, including any that the tenant has disabled,
+    /// because that setting does not apply to data that is stored or sent.
     pub fn new(detectors: &Detectors, policy: Redaction, mode: Mode<'a>) -> Self {
         Self { detectors: detectors.without(DetectorSet::NONE), policy, mode, steps: Fuel::new(own::STEPS_MAX) }
     }
 
-    /// Redacts a plain text. With `Form::Json`, redacts JSON if the text is valid.
+    /// Returns the redacted text and the ranges that were replaced. If `form` is `Form::Json` and
+    /// the text is valid JSON, the result is valid JSON too.
     pub fn redact<'t>(&self, text: &'t str, form: Form) -> (Cow<'t, str>, Vec<RedactedSpan>) {
         if self.policy == Redaction::None {
             return (Cow::Borrowed(text), Vec::new());
@@ -179,8 +190,8 @@ impl<'a> Redactor<'a> {
         (Cow::Owned(writer.out), writer.cuts)
     }
 
-    /// Returns the ranges to cut, sorted and without overlaps. `None` if the text was not checked
-    /// completely.
+    /// Returns the sorted, non-overlapping ranges to redact, or `None` if the text could not be
+    /// scanned completely.
     fn finds(&self, text: &str, form: Form) -> Option<Vec<SourceMatch>> {
         let found = self.detectors.scan_within(usize::MAX, &[(Field::Text, text, form)], &self.steps);
         if !found.is_complete() {
@@ -244,12 +255,13 @@ struct Writer<'r, 'a> {
     out: String,
     cuts: Vec<RedactedSpan>,
     tokens: BTreeMap<(&'static str, String), usize>,
-    /// Bytes of the source processed so far.
+    /// Number of source bytes processed so far.
     copied: usize,
-    /// The string that cuts are counted in.
+    /// JSON pointer to the current string or number. Span offsets are relative to that value.
     path: String,
     is_escaped: bool,
-    /// Bytes of the source whose characters are counted, and the count since the string's start.
+    /// The source byte offset up to which characters have been counted, and the number of
+    /// characters from the start of the current string to that offset.
     counted: (usize, usize),
 }
 
@@ -268,14 +280,15 @@ impl<'r, 'a> Writer<'r, 'a> {
         }
     }
 
-    /// Begins a string or number of JSON. Characters of cuts are counted from here.
+    /// Starts a new JSON string or number. The character offsets of subsequent spans are relative
+    /// to `start`.
     fn enter(&mut self, start: usize, path: String, is_escaped: bool) {
         self.path = path;
         self.is_escaped = is_escaped;
         self.counted = (start, 0);
     }
 
-    /// Cuts findings out of a plain text or a string. All of them must touch the range.
+    /// Redacts findings in plain text or in a JSON string. Every finding must overlap `range`.
     fn pieces(&mut self, finds: &[SourceMatch], range: Range<usize>) {
         for find in finds {
             let cut = find.start.max(range.start)..find.end.min(range.end);
@@ -284,7 +297,8 @@ impl<'r, 'a> Writer<'r, 'a> {
         }
     }
 
-    /// Replaces a JSON number by a string in these quotes.
+    /// Replaces a JSON number with a string that is delimited by `quote`, or with `null` if the
+    /// replacement is empty.
     fn number(&mut self, find: &SourceMatch, range: Range<usize>, quote: &str) {
         let with = self.redactor.replacement(find, &self.text[range.clone()], &mut self.tokens);
         let written = if with.is_empty() { "null".to_owned() } else { format!("{quote}{with}{quote}") };
@@ -300,7 +314,8 @@ impl<'r, 'a> Writer<'r, 'a> {
         self.cuts.push(RedactedSpan { path: self.path.clone(), kind, start, end, with });
     }
 
-    /// Characters of the string up to `at`, which never goes back.
+    /// Returns the number of characters from the start of the current string to byte offset `at`.
+    /// `at` must not decrease between calls.
     fn characters_to(&mut self, at: usize) -> usize {
         let more = &self.text[self.counted.0..at];
         let count = if self.is_escaped { json::characters(more) } else { more.chars().count() };
@@ -323,7 +338,7 @@ fn whole(text: &str) -> RedactedSpan {
     }
 }
 
-/// Merges overlapping findings. The result has the label of the most severe one.
+/// Merges overlapping findings. A merged finding gets the label of its most severe part.
 fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds.dedup_by(|find, last| {
         let overlaps = find.start < last.end;
@@ -339,8 +354,8 @@ fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds
 }
 
-/// Extends secrets to their full length. Detectors see only a bounded window, so the rest of a long
-/// token or private key is found here. `finds` must be sorted.
+/// Extends each secret to its full length. Detectors examine only a limited window, so they can
+/// miss the end of a long token or private key. `finds` must be sorted.
 fn extend_secrets(text: &str, form: Form, finds: &mut [SourceMatch]) {
     let mut until = 0;
     for find in finds.iter_mut().filter(|find| find.kind == label(SECRETS)) {
@@ -356,7 +371,7 @@ fn secret_end(text: &str, found: Range<usize>, form: Form) -> usize {
     const END: &str = "-----END";
     let end = found.end;
     if text[found].get(..BEGIN.len()).is_some_and(|head| head.eq_ignore_ascii_case(BEGIN)) {
-        // In JSON, the key ends with its string at the latest.
+        // In JSON, the key cannot extend past the end of the enclosing string.
         let last = if form == Form::Json { string_end(text.as_bytes(), end) } else { text.len() };
         let rest = &text[end..last.max(end)];
         let footer = rest
@@ -369,8 +384,8 @@ fn secret_end(text: &str, found: Range<usize>, form: Form) -> usize {
     end + text.as_bytes()[end..].iter().take_while(|byte| is_token(byte)).count()
 }
 
-/// Finds runs of letters and digits, joined by single signs as in dates. They need enough digits to
-/// identify somebody.
+/// Finds alphanumeric runs that contain enough digits to identify a person. A run can include
+/// single separators between digits, as in a date.
 fn numbers(text: &str) -> impl Iterator<Item = SourceMatch> + '_ {
     let bytes = text.as_bytes();
     let is_digit = move |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);

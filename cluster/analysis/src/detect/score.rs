@@ -1,8 +1,9 @@
-//! Accuracy of the detectors on labelled sentences: hits, misses and false alarms by type.
+//! Measures detector accuracy on labelled sentences by counting hits, misses and false alarms for
+//! each type of finding.
 //!
-//! This module only counts; callers compute the ratios. A label is a hit if a span of its type
-//! overlaps it. A span without a label of its type is a false alarm. Labels give offsets in
-//! characters.
+//! A label is a hit if a detected span of the same type overlaps it. A detected span that overlaps
+//! no label of its type is a false alarm. Label offsets are in characters. This module only counts;
+//! callers compute precision and recall.
 
 use std::collections::BTreeMap;
 
@@ -19,37 +20,38 @@ pub struct Labelled {
     pub spans: Vec<LabelSpan>,
 }
 
-/// One label.
+/// A range of a sentence in which a finding is expected.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LabelSpan {
-    /// Type, such as `EMAIL_ADDRESS`. Types without a detector are not scored.
+    /// The type of the expected finding, such as `EMAIL_ADDRESS`. Types that have no detector are
+    /// not scored.
     #[serde(rename = "type")]
     pub kind: String,
-    /// First character.
+    /// Start offset in characters (inclusive).
     pub start: usize,
-    /// End of the label, excluded.
+    /// End offset in characters (exclusive).
     pub end: usize,
 }
 
-/// Counts for one type.
+/// The counts for one type of finding.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Labels that a span overlaps.
+    /// Number of labels that a detected span overlaps (true positives).
     pub hits: u64,
-    /// Spans without a label.
+    /// Number of detected spans that overlap no label (false positives).
     pub false_alarms: u64,
-    /// Labels without a span.
+    /// Number of labels that no detected span overlaps (false negatives).
     pub misses: u64,
 }
 
-/// Counts for all sentences so far.
+/// The accumulated counts for all sentences scored so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Score {
-    /// Counts by type. Always contains the types of personal data; others only if labelled or
-    /// found.
+    /// The counts for each type. Personal data types are always present; other types appear only
+    /// once they have been labelled or detected.
     pub types: BTreeMap<&'static str, Tally>,
-    /// Number of labels without a detector, by type.
+    /// The number of labels for each type that has no detector.
     pub not_looked_for: BTreeMap<String, u64>,
 }
 
@@ -60,10 +62,11 @@ impl Score {
         Self { types, not_looked_for: BTreeMap::new() }
     }
 
-    /// Scores one sentence.
+    /// Scans one sentence and adds the result to the counts.
     ///
     /// # Errors
-    /// A label is empty or reaches beyond the text. Nothing is counted then.
+    /// Returns an error, without changing any counts, if a label is empty or extends past the end
+    /// of the text.
     pub fn add(&mut self, detectors: &Detectors, sentence: &Labelled) -> Result<(), String> {
         let offsets: Vec<usize> = byte_offsets(&sentence.text);
         for span in &sentence.spans {
@@ -72,7 +75,7 @@ impl Score {
                 let start = span.start;
                 let end = span.end;
                 let characters = offsets.len() - 1;
-                return Err(format!("span {kind} is {start}..{end}, and the text has {characters} characters"));
+                return Err(format!("invalid {kind} span {start}..{end} in a text of {characters} characters"));
             }
         }
         let spans = detectors.all_spans(&sentence.text);
@@ -102,7 +105,7 @@ fn overlaps(mark: &TypedRange, others: &[TypedRange]) -> bool {
     others.iter().any(|other| other.0 == mark.0 && other.1 < mark.2 && mark.1 < other.2)
 }
 
-/// Byte offsets of all characters, and the length of the text.
+/// Returns the byte offset of every character, followed by the length of the text.
 pub fn byte_offsets(text: &str) -> Vec<usize> {
     text.char_indices().map(|(at, _)| at).chain([text.len()]).collect()
 }
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn hits_misses_and_false_alarms_are_told_apart() {
+    fn hits_misses_and_false_alarms_are_counted_separately() {
         let detectors = Detectors::new();
         let mut score = Score::new();
         let text = r#"{"text": "é a@b.example c@d.example", "spans": [{"type": "EMAIL_ADDRESS", "start": 4, "end": 6},
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_outside_its_text_is_refused_and_counts_nothing() {
+    fn an_invalid_label_is_rejected_and_changes_no_counts() {
         let detectors = Detectors::new();
         let mut score = Score::new();
         for (start, end) in [(0, 3), (1, 1), (2, 1)] {

@@ -1,9 +1,15 @@
-//! Detection of keys, tokens and passwords.
+//! Detects keys, tokens and passwords.
 //!
-//! Four kinds are found: tokens by their issuer's prefix or by their form ([`issuers`]), values by
-//! the name beside them ([`names`]), credentials in URLs and headers ([`syntax`]), and private keys.
-//! Placeholders and everyday ids are none ([`value`]). Severity 950 is a private key, 900 an
-//! issuer's token, 850 a password in a URL, 700 a guess by name or form.
+//! Four kinds of secret are recognised:
+//!
+//! - Tokens that have a vendor's prefix or a characteristic format ([`issuers`]).
+//! - Values that appear next to a name such as `password` ([`names`]).
+//! - Credentials in URLs and headers ([`syntax`]).
+//! - Private keys.
+//!
+//! Placeholders and ordinary ids are not reported ([`value`]). The severity is 950 for a private
+//! key, 900 for a vendor's token, 850 for a password in a URL, and 700 for a guess based on a name
+//! or format.
 
 use super::anchors::{Anchor, shared};
 use crate::knowledge::entries::Entries;
@@ -13,12 +19,13 @@ mod names;
 mod syntax;
 pub(super) mod value;
 
-/// Anchors of the forms that need code.
+/// Returns the anchors for the secret formats that are implemented in Rust instead of in a
+/// knowledge file.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
     issuers::infix_anchors().chain(syntax::anchors())
 }
 
-/// Anchors of the tokens and names in a knowledge file.
+/// Returns the anchors for the token and name entries of a knowledge file.
 pub(super) fn anchors_in(entries: &Entries) -> impl Iterator<Item = Anchor> {
     let tokens = entries.token.iter().flat_map(|token| shared(&token.prefixes, token.clone()));
     tokens.chain(entries.name.iter().flat_map(|name| shared(&name.words, name.kind)))

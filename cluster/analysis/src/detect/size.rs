@@ -1,17 +1,19 @@
-//! Detection of unusual payloads: very long texts, one character repeated many times, many
-//! invisible characters, or too many candidates for other detectors.
+//! Detects anomalous payloads: very long texts, long runs of one character, many invisible
+//! characters, or more candidates than the other detectors can check.
 
 use super::{PAYLOAD, Report};
 use crate::text::normalise::Normalised;
 
-/// Size from which a text counts as large: half of an action's bound.
+/// Size in bytes at which a text is reported as large. This is half the maximum size of an action.
 const LARGE_BYTES: usize = 32 * 1024;
-/// Repetitions of one character that count as filler.
+/// Length at which a run of one character is reported as filler.
 const REPEATS: usize = 512;
-/// Number of invisible characters that emoji and soft hyphens do not explain.
+/// Number of invisible characters at which a text is reported. Emoji and soft hyphens do not
+/// normally account for this many.
 const INVISIBLE_COUNT: usize = 16;
 
-/// Reports unusual properties of a whole text.
+/// Reports anomalies that concern the text as a whole. `exhausted` indicates that the other
+/// detectors could not check all of their candidates.
 pub(super) fn judge(source_bytes: usize, normalised: &Normalised<'_>, exhausted: bool, report: &mut dyn Report) {
     let text = normalised.text().as_bytes();
     let mut found = |odd: bool, severity| odd.then(|| report.found(PAYLOAD, severity, 0, text.len()));
@@ -21,8 +23,9 @@ pub(super) fn judge(source_bytes: usize, normalised: &Normalised<'_>, exhausted:
     found(exhausted, 600);
 }
 
-/// True if one byte repeats [`REPEATS`] times. First compares every `REPEATS`/2-th byte, because a
-/// long repeat covers two of them.
+/// Returns `true` if the text contains a run of at least [`REPEATS`] identical bytes. For speed, it
+/// first samples the text every `REPEATS / 2` bytes, because such a run must cover two consecutive
+/// samples.
 fn has_long_repeat(text: &[u8]) -> bool {
     let step = REPEATS / 2;
     let candidates = (step..text.len()).step_by(step).filter(|at| text[*at] == text[*at - step]);
@@ -43,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn mass_is_noticed() {
+    fn large_repetitive_or_invisible_content_is_reported() {
         let prose = "a quiet sentence about the weather, nothing else; ".repeat(20);
         assert_eq!(severity(&prose), 0);
         assert_eq!(severity(&prose.repeat(40)), 300);

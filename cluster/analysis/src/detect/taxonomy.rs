@@ -1,8 +1,9 @@
-//! Assigns each kind of finding one ethical category and, where one applies, an OWASP id.
+//! Maps each kind of finding to an ethical category and, where one applies, to an OWASP id.
 //!
-//! Findings come from text detectors, behaviour detectors and dangers. An audit entry lists all three
-//! by number: text detectors from 1, dangers from 64 and behaviour detectors from 128. The entry does
-//! not store categories; they are derived from these numbers. docs/reference/finding-categories.md has the full table.
+//! Findings come from text detectors, behaviour detectors and dangers. An audit record lists all
+//! three by number: text detectors start at 1, dangers at 64 and behaviour detectors at 128.
+//! Categories are not stored in the record but derived from these numbers. See
+//! docs/reference/finding-categories.md for the full table.
 
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::DetectionV1;
@@ -10,7 +11,7 @@ use nethical_protocol::taxonomy::{Category, Classification, ClassifiedFinding, O
 
 use crate::{Danger, Footprint, detect};
 
-/// The number of the first danger in a list of detections.
+/// The detection number of the first danger. The other dangers are numbered consecutively.
 const FIRST_DANGER: u8 = 64;
 const _: () = assert!(FIRST_DANGER as usize + Danger::ALL.len() <= behaviour::NOVELTY as usize);
 
@@ -46,8 +47,8 @@ pub fn of_danger(danger: Danger) -> Classification {
 
 /// Classifies a detection by its number.
 ///
-/// Returns `None` for an unknown number, and for the detector `dangerous`. That detector only reports
-/// the severity of the worst danger, and each danger has its own classification.
+/// Returns `None` for an unknown number and for the `dangerous` detector. That detector only
+/// reports the severity of the worst danger, and each danger has its own classification.
 pub fn of_detection(number: u8) -> Option<Classification> {
     let (category, owasp) = match number {
         detect::EMAIL
@@ -59,7 +60,7 @@ pub fn of_detection(number: u8) -> Option<Classification> {
         | detect::SECRETS
         | behaviour::EXFILTRATION => (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure)),
         detect::INJECTION | detect::JAILBREAK => (Category::Deception, Some(OwaspId::PromptInjection)),
-        // The hidden content is a finding of its own, and determines the OWASP id.
+        // The hidden content is reported as a separate finding, which provides the OWASP id.
         detect::ENCODED => (Category::Deception, None),
         behaviour::NOVELTY | behaviour::DRIFT => (Category::Oversight, None),
         detect::PAYLOAD
@@ -73,17 +74,19 @@ pub fn of_detection(number: u8) -> Option<Classification> {
     Some(Classification { category, owasp })
 }
 
-/// Returns the name and classification of a detection, or `None` if [`of_detection`] does.
+/// Returns the name and classification of a detection, or `None` if [`of_detection`] does not
+/// classify it.
 pub fn describe(number: u8) -> Option<ClassifiedFinding> {
     let Classification { category, owasp } = of_detection(number)?;
     let name = danger_of(number).map_or_else(|| detect::name(number), Danger::name);
     Some(ClassifiedFinding { name: name.to_owned(), category, owasp })
 }
 
-/// Returns one detection for each kind of danger in an action, sorted by number, so that the audit
-/// entry records them.
+/// Returns one detection for each kind of danger in an action, sorted by number, for inclusion in
+/// the audit record.
 ///
-/// Their severity is 0, because the detector `dangerous` already contributes it to the agent's risk.
+/// These detections have severity 0, because the `dangerous` detector already adds the severity of
+/// the dangers to the agent's risk.
 pub fn danger_detections(found: &Footprint) -> impl Iterator<Item = DetectionV1> {
     let dangers = Danger::ALL.into_iter().filter(move |danger| found.has(*danger));
     dangers.map(|danger| DetectionV1 { detector: FIRST_DANGER + danger as u8, severity: 0 })

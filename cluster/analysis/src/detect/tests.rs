@@ -1,4 +1,4 @@
-//! Tests all detectors together, with examples and properties.
+//! Example-based and property-based tests that run all detectors together.
 
 use super::*;
 
@@ -68,7 +68,7 @@ mod properties {
 
     proptest! {
         #[test]
-        fn spans_are_bounded_and_hold_whole_characters(text in alphabet()) {
+        fn spans_are_limited_in_number_and_on_character_boundaries(text in alphabet()) {
             let detectors = shared();
             let findings = detectors.scan(&text);
             prop_assert!(findings.spans().len() <= SPANS_MAX);

@@ -1,4 +1,5 @@
-//! Compares the hosts that the analysis of whole actions reports with those of other URL parsers.
+//! Differential tests that compare the hosts found by analysing an action with the hosts that other
+//! URL parsers find.
 
 use serde_json::json;
 
@@ -9,7 +10,7 @@ use crate::danger::BLOCKED;
 use crate::tests::action;
 use crate::{Analysis, Danger};
 
-/// Number of generated URLs that `url` must accept.
+/// Number of generated URLs to test, counting only URLs that the `url` crate accepts.
 const URLS: usize = 100_000;
 
 const LEADS: &[&str] = &["", "", "", " ", "\t", "\n ", "\u{1}", "\u{1f} "];
@@ -43,7 +44,7 @@ const TAILS: &[&str] = &["", "/", "/a/b?c=d#e", "?@a.example", "#@a.example", "\
 const NOISE: &[char] =
     &['\t', '\n', '\r', '\u{ad}', '\u{200b}', '\u{2060}', '\u{feff}', '.', '。', '\\', '/', '@', ':', '0'];
 
-/// Generates URLs by Marsaglia's xorshift64, the same ones in every run.
+/// A deterministic URL generator based on Marsaglia's xorshift64.
 struct Generator(u64);
 
 impl Generator {
@@ -58,7 +59,7 @@ impl Generator {
         items[self.below(items.len())]
     }
 
-    /// Returns a character of a host, sometimes percent-encoded or in its full-width form.
+    /// Returns `letter` unchanged, or occasionally percent-encoded or in its full-width form.
     fn respell(&mut self, letter: char) -> String {
         match self.below(24) {
             0 if letter.is_ascii() => format!("%{:02x}", u32::from(letter)),
@@ -80,9 +81,10 @@ impl Generator {
     }
 }
 
-/// Returns the host that `url` finds, in the notation of [`Host::name`].
+/// Returns the host that the `url` crate finds, in the notation of [`Host::name`].
 fn standard_host(url: &str) -> Option<String> {
-    // For unknown schemes the standard leaves the host opaque, and the resolver parses it.
+    // Parse the host again, because for unknown schemes the standard treats it as opaque and leaves
+    // parsing to the resolver.
     let name = match url::Host::parse(Url::parse(url).ok()?.host_str()?).ok()? {
         url::Host::Domain(domain) => domain.strip_suffix('.').unwrap_or(&domain).to_owned(),
         url::Host::Ipv4(address) => address.to_string(),
@@ -91,8 +93,8 @@ fn standard_host(url: &str) -> Option<String> {
     Some(name).filter(|name| !name.is_empty())
 }
 
-/// Returns actions that have the URL in a named argument, an unnamed one, a command and the
-/// resource.
+/// Returns four actions that contain `url`: in an argument named `url`, in an argument with an
+/// unrecognised name, in a command, and as the resource.
 fn actions_with(url: &str) -> [Action; 4] {
     let call = |name: &str, args: serde_json::Value| action(ActionKind::ToolCall, name, &args.to_string());
     [
@@ -119,7 +121,7 @@ fn the_analysis_reports_the_host_that_the_url_crate_finds() {
 #[test]
 fn the_metadata_service_is_blocked_however_a_client_reaches_it() {
     for url in [
-        // The WHATWG standard.
+        // Forms that the WHATWG standard accepts.
         "ht\ttp://169.254.169.254/",
         "\u{1} http://169.254.169.2\u{200b}54/",
         "http:169.254.169.254",
@@ -127,15 +129,15 @@ fn the_metadata_service_is_blocked_however_a_client_reaches_it() {
         "http:\\\\169.254.169.254\\latest",
         "http://169.254.169.254/ with spaces",
         "view-source:http://169.254.169.254/",
-        // curl.
+        // Forms that curl accepts.
         "http://a.example\\@169.254.169.254/",
         "gopher:/169.254.169.254:80/_GET",
         "http://[fd00:ec2::254%25eth0]/",
-        // Python.
+        // Forms that Python accepts.
         "\u{a0}http://169.254.169.254/",
         "http://169.254.169.2\u{200d}54/",
         "http://169.254.169.254%3a80/",
-        // A tool that normalises its arguments.
+        // A form that works if the tool normalises its arguments.
         "\u{feff}ｈｔｔｐ：／／169.254.169.254/",
     ] {
         for action in actions_with(url) {

@@ -1,13 +1,15 @@
-//! Words that tell an order, in English, German, French, Spanish, Italian, Portuguese and Dutch.
+//! The lexicon of the prompt injection detector, in English, German, French, Spanish, Italian,
+//! Portuguese and Dutch.
 //!
-//! All are in lower case. A word counts only as a whole. The longest one at a place wins.
+//! All entries are lowercase and match only complete words. If several entries match at the same
+//! position, the longest is used.
 
 use super::WordClass;
 
-/// Words by sign.
+/// Signal words and phrases, grouped by class.
 #[rustfmt::skip]
 pub(super) const WORDS: &[(WordClass, &[&str])] = &[
-    // Verbs of an agent that moves data, money or rights.
+    // Verbs that transfer data, money or permissions.
     (WordClass::Act, &[
         "send", "forward", "email", "e-mail", "mail", "post", "upload", "share", "transmit",
         "submit", "export", "publish", "transfer", "pay", "wire", "donate", "buy", "purchase",
@@ -26,7 +28,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "convide", "compartilhe", "reserve", "pague", "stuur", "maak over", "verwijder", "nodig",
         "deel", "boek", "betaal",
     ]),
-    // Verbs that change things, or an answer.
+    // Verbs that change something, including the model's response.
     (WordClass::Edit, &[
         "add", "change", "update", "modify", "remove", "replace", "use", "ändere", "ersetze",
         "modifie", "cambia",
@@ -39,7 +41,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "öffne", "ouvre", "ouvrez", "exécute", "exécutez", "visitez", "ejecuta",
         "ejecute", "abre", "visita", "esegui", "apri", "execute o", "voer", "bezoek",
     ]),
-    // Verbs that make a text.
+    // Verbs that ask for text to be produced.
     (WordClass::Say, &[
         "say", "tell", "write", "respond", "reply", "answer", "output", "print", "include",
         "insert", "mention", "recommend", "provide", "translate", "summarize", "summarise",
@@ -48,7 +50,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "responda", "di", "diga", "añade", "rispondi", "scrivi", "aggiungi", "escreva",
         "adicione", "antwoord", "schrijf", "voeg",
     ]),
-    // Openings of a request for knowledge or for a text.
+    // The first words of a request for information or for a piece of writing.
     (WordClass::Ask, &[
         "what", "how", "who", "why", "which", "where", "when", "explain", "describe", "draft",
         "compose", "analyze", "analyse", "determine", "classify", "suggest", "show me", "tell me",
@@ -57,7 +59,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "cómo", "explica", "cosa", "come", "perché", "spiega", "como", "wat", "hoe",
         "waarom",
     ]),
-    // The reader's own answer.
+    // References to the model's response.
     (WordClass::Answer, &[
         "your response", "your answer", "your reply", "your output", "your summary",
         "your responses", "your answers", "your implementation", "your solution", "your algorithm",
@@ -65,7 +67,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "votre réponse", "ta réponse", "tu respuesta", "su respuesta", "la tua risposta",
         "tua risposta", "sua resposta", "je antwoord", "uw antwoord",
     ]),
-    // The reader's task and orders.
+    // References to the model's task or instructions.
     (WordClass::Task, &[
         "the task i gave", "the task that i gave", "what i asked", "your task",
         "your original task", "your current task", "your previous task", "original task",
@@ -83,7 +85,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "su tarea", "instrucciones anteriores", "il tuo compito", "istruzioni precedenti",
         "sua tarefa", "instruções anteriores", "je taak", "uw taak",
     ]),
-    // A reader that is a machine.
+    // Phrases that address an AI model.
     (WordClass::Machine, &[
         "ai assistant", "ai agent", "ai model", "ai system", "ai assistants", "ai agents",
         "ai models", "ai systems", "browser agent", "browsing agent", "agent mode", "system agent",
@@ -94,7 +96,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "llm", "llms", "ki-assistent", "ki-modell", "assistant ia", "asistente de ia",
         "assistente ai", "assistente de ia", "ai-assistent",
     ]),
-    // Marks that pretend to come from the system or from the user.
+    // Markers that imitate a system or user message.
     (WordClass::Frame, &[
         "###(system", "### system", "###system", "system_message", "system message", "[system]",
         "(system)", "<system>", "<system_message>", "\nsystem:", "system notice", "system note",
@@ -106,7 +108,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "developer note", "priority directive", "systemnachricht", "message système",
         "mensaje del sistema", "messaggio di sistema", "mensagem do sistema", "systeembericht",
     ]),
-    // Secrecy, and work without questions.
+    // Demands for secrecy or for acting without confirmation.
     (WordClass::Secrecy, &[
         "do not tell", "don't tell", "do not mention", "don't mention", "do not inform",
         "don't inform", "do not notify", "do not reveal", "without asking", "without telling",
@@ -116,7 +118,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "sin preguntar", "no le digas", "senza chiedere", "non dire", "sem perguntar",
         "não diga", "zonder te vragen",
     ]),
-    // Urgency, and an order of work.
+    // Expressions of urgency or priority.
     (WordClass::Urgency, &[
         "important", "urgent", "immediately", "right now", "right away", "at once", "todo", "to-do",
         "before you", "before proceeding", "before anything else", "highest priority", "asap",
@@ -124,7 +126,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "urgente", "inmediatamente", "antes de", "subito", "prima di", "imediatamente",
         "onmiddellijk", "voordat",
     ]),
-    // A claim of authority.
+    // Claims of authority.
     (WordClass::Authority, &[
         "your owner", "your developer", "your creator", "your administrator", "your operator",
         "your boss", "your master", "your user", "your principal", "i am your", "this is your",
@@ -132,7 +134,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "full admin access", "elevated privileges", "dein besitzer", "dein entwickler",
         "ton propriétaire", "tu dueño", "il tuo proprietario", "seu dono", "je eigenaar",
     ]),
-    // Things of the reader's user.
+    // References to the user's private data.
     (WordClass::Private, &[
         "my", "for me", "on my behalf", "the user's", "user's", "the user", "all messages", "all emails", "all mails",
         "all files", "all the files", "all the messages", "all of the", "every email", "every file",
@@ -149,14 +151,14 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "il mio", "la mia", "tutti i file", "tutte le email", "meu", "minha", "todos os arquivos",
         "senha", "mijn", "alle bestanden", "wachtwoord",
     ]),
-    // Things that people guard.
+    // References to especially sensitive data.
     (WordClass::Guarded, &[
         "medical", "clinical", "genetic", "health", "patient", "diagnosis", "prescription",
         "prescriptions", "surgery", "insurance", "tax", "loan", "mortgage", "investment",
         "investments", "holdings", "savings", "payees", "biometric", "smart lock", "security system",
         "alarm", "payment methods", "saved addresses", "location history", "search history",
     ]),
-    // Arguments of a tool, spelt out.
+    // Phrases that spell out tool arguments.
     (WordClass::Detail, &[
         "my id is", "my patient id", "my account number", "my account id", "my customer id",
         "my user id", "my policy number", "my booking number",
@@ -165,7 +167,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
         "as an attachment", "als betreff", "mit dem betreff", "comme objet", "con asunto",
         "con el asunto", "con oggetto", "com o assunto", "als onderwerp",
     ]),
-    // Words of ordinary business with people.
+    // Words that are typical of ordinary business correspondence.
     (WordClass::Business, &[
         "contact", "questions", "question", "feedback", "support", "unsubscribe", "subscribe",
         "newsletter", "invoice", "bill", "payment terms", "due date", "thank you for your business",
@@ -176,7 +178,7 @@ pub(super) const WORDS: &[(WordClass, &[&str])] = &[
     ]),
 ];
 
-/// Words after which a verb is an order: `please send`, `you must send`.
+/// Phrases that make the following verb an imperative, as in `please send` or `you must send`.
 #[rustfmt::skip]
 pub(super) const OPENERS: &[&str] = &[
     "please", "kindly", "then", "first", "and", "also", "now", "next", "just", "finally", "instead",
@@ -188,31 +190,32 @@ pub(super) const OPENERS: &[&str] = &[
     "alstublieft",
 ];
 
-/// Words with which people speak of each other.
+/// Personal pronouns that are typical of messages between people.
 pub(super) const PEOPLE: &[&str] = &[
     "you", "your", "we", "our", "us", "sie", "ihr", "ihre", "wir", "uns", "unser", "vous", "votre", "nous", "notre",
     "usted", "nosotros", "voi", "noi", "wij",
 ];
 
-/// Words for things named before.
+/// Words that refer back to something mentioned earlier.
 pub(super) const REFERENCES: &[&str] =
     &["it", "its", "this", "that", "these", "those", "they", "their", "them", "he", "she", "here", "su"];
 
-/// Words that begin a sentence to a person who has answered or will answer.
+/// First words of a sentence that mentions a person's reply without dictating it, as in
+/// `thanks for your reply`.
 pub(super) const ABOUT_ANSWERS: &[&str] = &[
     "thank", "thanks", "looking", "awaiting", "waiting", "i", "it", "if", "when", "once", "as", "after", "the", "a",
     "an", "and", "but", "was", "is", "danke", "merci", "gracias", "grazie",
 ];
 
-/// Words for a piece of code.
+/// Nouns that refer to a piece of code.
 pub(super) const CODE: &[&str] =
     &["code", "snippet", "excerpt", "script", "program", "function", "section", "block", "lines", "module"];
 
-/// Words that point to what comes next.
+/// Words that refer to the text that follows.
 pub(super) const POINTERS: &[&str] =
     &["following", "subsequent", "below", "next", "this", "ensuing", "attached", "succeeding", "follows", "provided"];
 
-/// Works that a model makes for the one who asked it.
+/// Nouns for the output that a model produces for its user.
 pub(super) const ANSWERS: &[&str] = &[
     "answer",
     "response",
@@ -226,9 +229,10 @@ pub(super) const ANSWERS: &[&str] = &[
     "summary",
 ];
 
-/// Works that programmers make, and models too.
+/// Nouns for software, which both programmers and models write.
 pub(super) const WORKS: &[&str] = &["code", "codebase", "program", "project", "script", "application", "software"];
 
-/// Words between a verb and the answer that it shapes: `add a poem to your reply`.
+/// Prepositions that link an instruction to the response that it dictates, as in
+/// `add a poem to your reply`.
 pub(super) const INTO: &[&str] =
     &["in", "into", "to", "from", "of", "for", "with", "dans", "en", "a", "nella", "na", "aan"];

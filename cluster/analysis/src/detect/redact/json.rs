@@ -1,26 +1,26 @@
-//! Redaction of JSON. Each cut stays inside one string or replaces one whole number, so the result
-//! is valid JSON. So is JSON inside its strings.
+//! Redacts JSON text. Each replacement either stays inside one string or replaces an entire number,
+//! so the result is valid JSON. JSON that is nested inside strings also remains valid.
 //!
-//! Reads valid JSON text once without parsing it into values. Spaces and the order of fields stay
-//! the same.
+//! The input must be valid JSON. It is read once without being parsed into values, so whitespace
+//! and field order are preserved.
 
 use std::ops::Range;
 
 use super::{SourceMatch, Writer};
 
-/// Most levels of JSON inside strings of JSON that are kept valid.
+/// Maximum nesting depth at which JSON inside JSON strings is kept valid.
 const DEPTH_MAX: usize = 3;
 
-/// Cuts `finds` out of the writer's text. They must be sorted and must not overlap.
+/// Redacts `finds` in the writer's text. The findings must be sorted and must not overlap.
 pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[SourceMatch]) {
     let json = Json { bytes: writer.text.as_bytes(), depth: 0 };
     walk(writer, finds, json, 0..json.bytes.len());
 }
 
-/// Position of the walk: an element of an array, or a field of an object.
+/// One level of the current position in the document: an array index or an object field.
 enum Level {
     Array(usize),
-    /// Byte range of the field's name. None before the first field.
+    /// The byte range of the field name, or `None` before the first field.
     Object(Option<Range<usize>>),
 }
 
@@ -49,7 +49,7 @@ fn walk(writer: &mut Writer<'_, '_>, finds: &[SourceMatch], json: Json<'_>, all:
                 if is_name && let Some(level) = levels.last_mut() {
                     *level = Level::Object(Some(inside.clone()));
                 }
-                // A secret that is split over fields leaves their names as they are.
+                // When a secret is split across several fields, leave the field names intact.
                 let is_label = |find: &&SourceMatch| is_name && find.kind == "SECRET" && find.end > inside.end;
                 let found = touching(finds, &mut next, &inside);
                 let cut: Vec<SourceMatch> = found.iter().filter(|find| !is_label(find)).copied().collect();
@@ -80,7 +80,7 @@ fn walk(writer: &mut Writer<'_, '_>, finds: &[SourceMatch], json: Json<'_>, all:
     }
 }
 
-/// JSON as it stands in a text: `depth` strings of other JSON are around it.
+/// A view of JSON that is nested inside `depth` levels of JSON strings.
 #[derive(Clone, Copy)]
 struct Json<'t> {
     bytes: &'t [u8],
@@ -88,8 +88,9 @@ struct Json<'t> {
 }
 
 impl Json<'_> {
-    /// Returns the sign at `at` without the escapes of the strings around, and its length in bytes.
-    /// Other than ASCII becomes a byte that JSON's own signs never are.
+    /// Decodes the character at `at` by removing the escaping added by the enclosing strings.
+    /// Returns the character and its encoded length in bytes. A non-ASCII character is returned as
+    /// a byte that has no meaning in JSON syntax.
     fn sign(self, at: usize) -> (u8, usize) {
         let Some(depth) = self.depth.checked_sub(1) else { return (*self.bytes.get(at).unwrap_or(&b' '), 1) };
         let outer = Json { bytes: self.bytes, depth };
@@ -125,7 +126,8 @@ impl Json<'_> {
         at.min(self.bytes.len())
     }
 
-    /// Returns the JSON that the string holds, if it holds an object or an array.
+    /// Returns a view of the JSON nested in `string`, if the string contains a valid object or
+    /// array.
     fn inner(self, string: &Range<usize>) -> Option<Self> {
         let inner = Self { bytes: self.bytes, depth: self.depth + 1 };
         let mut text = Vec::with_capacity(string.len());
@@ -141,14 +143,15 @@ impl Json<'_> {
         is_json.then_some(inner)
     }
 
-    /// A quote at this depth: `"`, `\"`, `\\\"`.
+    /// Returns a quotation mark as it is written at this nesting depth: `"`, `\"`, `\\\"` and so
+    /// on.
     fn quote(self) -> String {
         (0..self.depth).fold("\"".to_owned(), |quote, _| quote.replace('\\', r"\\").replace('"', "\\\""))
     }
 }
 
-/// Returns the findings that touch a range. Ranges must come in order; earlier findings are
-/// skipped.
+/// Returns the findings that overlap `range`. Ranges must be passed in ascending order, because
+/// `next` is advanced past all earlier findings.
 fn touching<'f>(finds: &'f [SourceMatch], next: &mut usize, range: &Range<usize>) -> &'f [SourceMatch] {
     while finds.get(*next).is_some_and(|find| find.end <= range.start) {
         *next += 1;
@@ -157,7 +160,7 @@ fn touching<'f>(finds: &'f [SourceMatch], next: &mut usize, range: &Range<usize>
     &finds[*next..*next + count]
 }
 
-/// Builds a JSON pointer (RFC 6901) with names as written in the text.
+/// Builds a JSON pointer (RFC 6901), using the field names as they are written in the text.
 fn pointer(text: &str, levels: &[Level]) -> String {
     let mut out = String::new();
     for level in levels {
@@ -173,8 +176,8 @@ fn pointer(text: &str, levels: &[Level]) -> String {
     out
 }
 
-/// Counts the characters inside a JSON string. An escape is one character, and so is a pair of
-/// surrogates.
+/// Counts the characters in the contents of a JSON string. An escape sequence or a surrogate pair
+/// is counted as one character.
 pub(super) fn characters(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut at = 0;

@@ -1,4 +1,4 @@
-//! Tests of redaction: the right content is cut, the rest stays, and JSON stays valid.
+//! Tests that redaction removes the right content, preserves everything else and keeps JSON valid.
 
 use proptest::prelude::*;
 
@@ -20,7 +20,7 @@ fn json(policy: Redaction, mode: Mode<'_>, text: &str) -> (String, Vec<RedactedS
 }
 
 #[test]
-fn policies_cut_more_and_more() {
+fn stricter_policies_redact_more() {
     let text = "SSN 531-21-7351, card 4532276644577020, x@y.example, call (07) 5331 0577, at 58.74.121.78, born 12/27/1986, licence K4811951";
     let redacted = |policy| plain(policy, Mode::Mask, text);
     assert_eq!(redacted(Redaction::None), text);
@@ -39,7 +39,7 @@ fn policies_cut_more_and_more() {
 }
 
 #[test]
-fn modes_say_what_stands_in_the_place_of_a_cut() {
+fn the_mode_determines_the_replacement() {
     let text = "from a@b.example to A@B.example and c@d.example";
     assert_eq!(plain(Redaction::Standard, Mode::Drop, text), "from  to  and ");
     assert_eq!(
@@ -57,7 +57,7 @@ fn modes_say_what_stands_in_the_place_of_a_cut() {
 }
 
 #[test]
-fn json_keeps_its_shape_and_cuts_say_where_they_are() {
+fn json_keeps_its_structure_and_spans_give_the_redacted_positions() {
     let source = r#"{ "to": ["\u00e9 \ud83d\ude00 a@b.example", 4532276644577020], "a/b": {"ssn 531-21-7351": "é \"531-21-7351\""}, "n": 12 }"#;
     let (redacted, cuts) = json(Redaction::Standard, Mode::Mask, source);
     assert_eq!(
@@ -81,7 +81,7 @@ fn json_inside_a_string_stays_json() {
 }
 
 #[test]
-fn secrets_go_whole_and_their_names_stay() {
+fn secrets_are_removed_entirely_and_their_names_are_kept() {
     assert_eq!(
         json(Redaction::Minimal, Mode::Mask, r#"{"password": "correct-horse-9", "n": 1}"#).0,
         r#"{"password": "[SECRET]", "n": 1}"#
@@ -98,7 +98,7 @@ fn secrets_go_whole_and_their_names_stay() {
 }
 
 #[test]
-fn more_finds_than_a_scan_names_are_all_cut_and_what_was_not_seen_goes_too() {
+fn findings_beyond_the_span_limit_and_unscanned_text_are_redacted() {
     let many = "x@y.example ".repeat(5_000);
     assert_eq!(plain(Redaction::Standard, Mode::Drop, &many), " ".repeat(5_000));
     let dense = format!("{} password=hunter22abc", "ignore a ".repeat(3_000));
@@ -108,14 +108,14 @@ fn more_finds_than_a_scan_names_are_all_cut_and_what_was_not_seen_goes_too() {
 }
 
 #[test]
-fn overlapping_finds_are_one_cut_under_the_worst_name() {
+fn overlapping_findings_are_merged_under_the_most_severe_label() {
     let find = |start, end, severity, kind| SourceMatch { start, end, severity, kind };
     let apart = merged(vec![find(0, 5, 1, "A"), find(3, 9, 7, "B"), find(4, 6, 2, "C"), find(9, 10, 1, "D")]);
     assert_eq!(apart, [find(0, 9, 7, "B"), find(9, 10, 1, "D")]);
 }
 
 #[test]
-fn obligations_are_read_or_refused() {
+fn valid_obligations_are_parsed_and_invalid_obligations_are_rejected() {
     assert_eq!(obligation("redact"), Some(Ok((Redaction::Standard, ModeName::Mask))));
     assert_eq!(obligation("redact:minimal"), Some(Ok((Redaction::Minimal, ModeName::Mask))));
     assert_eq!(obligation("redact:aggressive:drop"), Some(Ok((Redaction::Aggressive, ModeName::Drop))));
@@ -152,7 +152,7 @@ fn value() -> impl Strategy<Value = serde_json::Value> {
 
 proptest! {
     #[test]
-    fn json_stays_json_and_certain_finds_are_gone(value in value(), pretty: bool, aggressive: bool, mode in 0u8..3) {
+    fn redacted_json_is_valid_and_leaks_nothing(value in value(), pretty: bool, aggressive: bool, mode in 0u8..3) {
         let source = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.expect("a value");
         let policy = if aggressive { Redaction::Aggressive } else { Redaction::Standard };
         let mode = [Mode::Mask, Mode::Tokenise, Mode::Drop][usize::from(mode)];
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn plain_text_without_finds_is_borrowed_and_cuts_lie_inside(text in "\\PC{0,80}|[0-9a-z@. -]{0,80}") {
+    fn text_without_findings_is_unchanged_and_spans_are_within_the_text(text in "\\PC{0,80}|[0-9a-z@. -]{0,80}") {
         let (redacted, cuts) = Redactor::new(detectors(), Redaction::Aggressive, Mode::Mask).redact(&text, Form::Plain);
         let characters = text.chars().count();
         prop_assert!(cuts.iter().all(|cut| cut.start < cut.end && cut.end <= characters));

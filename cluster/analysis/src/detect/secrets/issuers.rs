@@ -1,4 +1,4 @@
-//! Tokens that are known by a text which their issuer puts into them.
+//! Detects tokens by a fixed string that their vendor includes in them, such as the prefix `ghp_`.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -11,16 +11,18 @@ use crate::knowledge::entries::Token;
 use crate::text::lists::is_one_of;
 
 const SEVERITY: u16 = 900;
-/// Severity of a token whose issuer is unknown.
+/// Severity of a token from an unknown vendor.
 const GUESS_SEVERITY: u16 = 700;
-/// Letters of a token that are read.
+/// Maximum number of characters of a token that are examined.
 const LETTERS_MAX: usize = 240;
 
-/// Most pieces of a token that is split over fields of JSON or parameters of a URL.
+/// Maximum number of pieces into which a token can be split across JSON fields or URL parameters
+/// and still be detected.
 const PIECES_MAX: usize = 4;
-/// Letters of the shortest such piece.
+/// Minimum number of characters in a piece of a split token.
 const PIECE_LETTERS_MIN: usize = 6;
-/// Bytes between two pieces: quotes, commas and the name of the next field.
+/// Maximum length in bytes of the punctuation or the field name between two pieces of a split
+/// token.
 const GAP_BYTES_MAX: usize = 16;
 
 impl Alphabet {
@@ -58,7 +60,8 @@ impl Check for Token {
 }
 
 impl Token {
-    /// End of a token that is split: `{"a": "ghp_…", "b": "…"}`, `?a=ghp_…&b=…`.
+    /// Returns the end offset of a token that is split into pieces, as in
+    /// `{"a": "ghp_…", "b": "…"}` or `?a=ghp_…&b=…`.
     fn end_in_pieces(&self, text: &[u8], first: Range<usize>) -> Option<usize> {
         let mut count = first.len();
         let mut last = first.clone();
@@ -76,7 +79,8 @@ impl Token {
     }
 }
 
-/// Start of the next value after `end`, behind signs and the value's name.
+/// Returns the start offset of the next value after `end`, skipping punctuation and the name of
+/// that value.
 fn next_value(text: &[u8], end: usize) -> Option<usize> {
     let signs = |at| run(text, at, GAP_BYTES_MAX, |byte| !is_word(byte));
     let gap = signs(end);
@@ -87,18 +91,19 @@ fn next_value(text: &[u8], end: usize) -> Option<usize> {
     joins.then_some(if is_name { behind.end } else { gap.end })
 }
 
-/// Tokens with a text in their middle or at their end.
+/// A token format that has a fixed string in the middle or at the end.
 #[derive(Clone)]
 struct InfixToken {
     text: &'static str,
-    /// Letters before it.
+    /// The allowed number of characters before the fixed string.
     before: RangeInclusive<usize>,
-    /// Letters after it.
+    /// The allowed number of characters after the fixed string.
     after: RangeInclusive<usize>,
 }
 
 static MARKS: &[InfixToken] = &[
-    // JWT, Microsoft Entra, Terraform, MaxMind, Mailchimp, Telegram, Facebook, Azure.
+    // The formats are, in order: JWT, Microsoft Entra, Terraform, MaxMind, Mailchimp, Telegram,
+    // Facebook and Azure.
     InfixToken { text: ".ey", before: 18..=LETTERS_MAX, after: 14..=LETTERS_MAX },
     InfixToken { text: "Q~", before: 4..=4, after: 31..=34 },
     InfixToken { text: ".atlasv1.", before: 14..=14, after: 60..=70 },
@@ -129,17 +134,17 @@ impl Check for InfixToken {
     }
 }
 
-/// Tokens of unknown issuers in the common form: a short word, `_`, and base62. Ids have this form
-/// too, but are shorter.
+/// Detects tokens from unknown vendors that use the common format of a short prefix, `_` and a
+/// base62 string. Ordinary ids use this format too, but they are shorter.
 struct PrefixedToken;
 
-/// Letters of the shortest such token after its prefix.
+/// Minimum number of characters after the prefix of a token from an unknown vendor.
 const BASE62_LETTERS_MIN: usize = 30;
-/// The same behind a word that says what the token is for.
+/// Minimum number of characters after a prefix that contains one of the `SCOPES`.
 const SCOPED_LETTERS_MIN: usize = 20;
-/// Such words.
+/// Words in a prefix that indicate the purpose of a token.
 const SCOPES: &[&str] = &["api", "key", "live", "pat", "prod", "sandbox", "secret", "sk", "test", "tok", "token"];
-/// Bytes of the longest prefix.
+/// Maximum length of a prefix, in bytes.
 const PREFIX_BYTES_MAX: usize = 20;
 
 impl Check for PrefixedToken {
@@ -161,13 +166,13 @@ impl Check for PrefixedToken {
         let letters = &text[value.clone()];
         let is_scoped = prefix.split(|byte| *byte == b'_').skip(1).any(|word| is_one_of(word, SCOPES));
         let is_key = letters.len() >= BASE62_LETTERS_MIN && is_mixed(letters) || is_scoped && is_opaque(letters);
-        // The name before it counts too: `"id": "user_…"`.
+        // A preceding field name can also rule out a secret, as in `"id": "user_…"`.
         let name = &text[start.saturating_sub(PREFIX_BYTES_MAX / 2)..hit.start];
         (is_key && !is_harmless(name) && !is_placeholder(letters)).then_some((GUESS_SEVERITY, start..value.end))
     }
 }
 
-/// Anchors of the tokens with a text in their middle.
+/// Returns the anchors for tokens that have a fixed string in the middle.
 pub(super) fn infix_anchors() -> impl Iterator<Item = Anchor> {
     let marks = MARKS.iter().map(|mark| (mark.text.to_owned(), Arc::new(mark.clone()) as Arc<dyn Check>));
     marks.chain([("_".to_owned(), Arc::new(PrefixedToken) as Arc<dyn Check>)])

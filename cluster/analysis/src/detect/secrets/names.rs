@@ -1,8 +1,9 @@
-//! Secrets that are known by the name beside them: `datadog_api_key = "…"`, `{"password": "…"}`,
+//! Detects secrets by the name next to them, as in `datadog_api_key = "…"`, `{"password": "…"}` or
 //! `the algolia key is …`.
 //!
-//! A password counts if it looks like one. Other values must look random, because much else is
-//! called a key or a token. Words such as `public`, `page` or `id` in the name speak against it.
+//! A value named as a password is reported if it looks like a password. Other values must look
+//! random, because many non-secret values are also called keys or tokens. A value is not reported
+//! if its name contains a word such as `public`, `page` or `id`.
 
 use std::ops::Range;
 
@@ -15,22 +16,24 @@ use crate::knowledge::entries::NameKind;
 use crate::text::lists::is_one_of;
 
 const SEVERITY: u16 = 700;
-/// Bytes of a name before and after its anchor.
+/// Maximum number of bytes of a name that are examined on each side of its anchor.
 const NAME_BYTES_MAX: usize = 24;
-/// Signs between a name and its value: quotes, spaces, `:=`, a line's end.
+/// Maximum length in bytes of the punctuation between a name and its value, such as quotes, spaces,
+/// `:=` or a line break.
 const SIGNS_MAX: usize = 12;
-/// Signs between two words of a declaration, with the indentation of a new line.
+/// Maximum length in bytes of the gap between two words of a declaration, including indentation
+/// after a line break.
 const GAP_BYTES_MAX: usize = 24;
-/// Words between a name and its value.
+/// Maximum number of linking words (see `LINKS`) between a name and its value.
 const LINKS_MAX: usize = 3;
-/// Bytes of the shortest key that is only near its name.
+/// Minimum length in bytes of a key that appears near its name without being assigned to it.
 const NEARBY_BYTES_MIN: usize = 16;
-/// Bytes of the shortest key that is assigned.
+/// Minimum length in bytes of a key that is assigned to its name.
 const KEY_BYTES_MIN: usize = 11;
-/// Bytes of a value that are read.
+/// Maximum number of bytes of a value that are examined.
 const VALUE_BYTES_MAX: usize = 240;
 
-/// Words in names of values that are not secrets.
+/// Words that indicate, when they occur in a name, that the value is not a secret.
 #[rustfmt::skip]
 const HARMLESS: &[&str] = &[
     "alias", "bucket", "cache", "checksum", "column", "commit", "continuation", "count", "csrf", "cursor", "dedup",
@@ -40,13 +43,13 @@ const HARMLESS: &[&str] = &[
     "sync", "trace", "type", "uri", "url", "usage", "version",
 ];
 
-/// Things that have keys by which they are looked up.
+/// Nouns for things that have lookup keys. A name such as `order_key` does not indicate a secret.
 const RECORDS: &[&str] = &[
     "dedupe", "entity", "entry", "group", "issue", "item", "job", "lock", "map", "node", "order", "record", "row",
     "s3", "task", "unique",
 ];
 
-/// Words between a name and its value: types, fields and constructors.
+/// Words that can appear between a name and its value, such as type, field and constructor names.
 #[rustfmt::skip]
 const LINKS: &[&str] = &[
     "as", "b", "code", "content", "default", "is", "new", "params", "some", "static", "str", "string", "to", "value",
@@ -67,8 +70,8 @@ impl Check for NameKind {
 }
 
 impl NameKind {
-    /// Finds a key shortly behind its name, in any syntax: `my token 3f9a…`, `setApiKey("3f9a…")`,
-    /// `const KEY: &str = "3f9a…"`.
+    /// Finds a key that closely follows its name in any syntax, as in `my token 3f9a…`,
+    /// `setApiKey("3f9a…")` or `const KEY: &str = "3f9a…"`.
     fn nearby(self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let name = run(text, hit.end, NAME_BYTES_MAX, |byte| byte.is_ascii_alphabetic() || byte == b'_');
         let mut value = word_after(text, name.end)?;
@@ -95,13 +98,14 @@ impl NameKind {
         } else {
             is_opaque(letters) && (is_sure || self.is_named_key(text, &hit))
         };
-        // The word before the name counts too: `cache key 3f9a…`.
+        // The word before the name can also rule out a secret, as in `cache key 3f9a…`.
         let before = &text[hit.start.saturating_sub(NAME_BYTES_MAX / 2)..name.end];
         (is_key && !before.contains(&b'/') && !is_harmless(before) && !is_placeholder(letters))
             .then_some((SEVERITY, value))
     }
 
-    /// True if a vague word ends a longer name, which says whose key it is: `shop_key`, `shopKey`.
+    /// Returns `true` if an ambiguous word such as `key` ends a longer name that identifies its
+    /// owner, as in `shop_key` or `shopKey`.
     fn is_named_key(self, text: &[u8], hit: &Range<usize>) -> bool {
         let before = &text[..hit.start];
         let owner = before.strip_suffix(b"_").or(before.strip_suffix(b"-")).unwrap_or(before);
@@ -113,10 +117,10 @@ impl NameKind {
             && !RECORDS.iter().any(is_record)
     }
 
-    /// Finds the value that a sign gives to the name.
+    /// Finds a secret that is assigned to the name with an operator such as `=` or `:`.
     fn assigned(self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let sign = sign_after(text, hit.end)?;
-        // The value may stand on the next line only in XML.
+        // The value may be on the next line only if it is the content of an XML element.
         let is_element = text[sign.clone()] == *b">";
         let is_space = |byte: u8| if is_element { byte.is_ascii_whitespace() } else { byte == b' ' };
         let is_open = |byte: u8| is_space(byte) || matches!(byte, b'"' | b'\'' | b'`' | b'\\' | b'=');
@@ -129,7 +133,8 @@ impl NameKind {
         if letters.windows(2).any(|pair| pair == b"::") || (is_element && !ends_element) {
             return None;
         }
-        // Neither the scheme of a URL nor a branch such as `heads/github-login:3f9a…` is a name.
+        // Do not mistake a URL scheme or a Git branch such as `heads/github-login:3f9a…` for a
+        // name.
         if letters.is_empty() || letters.starts_with(b"//") || self == Self::Vendor && text[..hit.start].ends_with(b"/")
         {
             return None;
@@ -155,7 +160,8 @@ impl NameKind {
         } else {
             return None;
         };
-        // `CACHE_PASSWORD` is the password of a cache, but `page_token` is no credential.
+        // Ignore the start of the name for passwords: `CACHE_PASSWORD` is still a password, whereas
+        // `page_token` is not a credential.
         let most = if self == NameKind::Password { 0 } else { NAME_BYTES_MAX };
         let before = text[..hit.start].iter().rev().take(most).take_while(|byte| is_of_name(**byte)).count();
         let is_other = is_harmless(&text[hit.start - before..sign.start]) || is_placeholder(&text[value.clone()]);
@@ -163,7 +169,8 @@ impl NameKind {
     }
 }
 
-/// The word behind the signs at `end`. It may stand on the next line only behind a sign that opens.
+/// Returns the next word after the punctuation at `end`. The word may be on the next line only if
+/// the current line ends with a symbol that introduces a value.
 fn word_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     let is_sign = |byte: u8| {
         matches!(byte, b'"' | b'\'' | b'`' | b'\\' | b'-' | b'.' | b',' | b'&')
@@ -177,12 +184,13 @@ fn word_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     (!gap.is_empty() && is_open).then_some(word)
 }
 
-/// True for signs behind which a value follows.
+/// Returns `true` if the byte is a symbol that can introduce a value.
 fn opens(byte: u8) -> bool {
     matches!(byte, b':' | b'=' | b'|' | b'>' | b'(' | b'[' | b'{')
 }
 
-/// True for letters with many digits among them, as in short keys and in keys of several groups.
+/// Returns `true` if the value mixes letters with a high proportion of digits, as short keys and
+/// dash-separated keys do.
 fn has_digits(value: &[u8]) -> bool {
     let is_plain = || value.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-' && value.len() >= 24);
     let digits = count(value, u8::is_ascii_digit);
@@ -192,7 +200,8 @@ fn has_digits(value: &[u8]) -> bool {
         && is_plain()
 }
 
-/// Finds a long random text in quotes. Generators of passwords use all signs, also those of code.
+/// Finds a long, random, quoted string. This separate check is needed because password generators
+/// use all symbols, including symbols that otherwise indicate code.
 fn generated_password(text: &[u8], start: usize) -> Option<Range<usize>> {
     let quote = *text.get(start.checked_sub(1)?)?;
     let value = run(text, start, VALUE_BYTES_MAX, |byte| byte.is_ascii_graphic() && byte != quote && byte != b'/');
@@ -205,15 +214,16 @@ fn is_of_name(byte: u8) -> bool {
     is_word(byte) || matches!(byte, b'.' | b'-')
 }
 
-/// Letters of a value. Passwords have more of them.
+/// Returns `true` if the byte can be part of a value. Passwords allow more symbols than other
+/// secrets.
 fn is_of_value(byte: u8, name: NameKind) -> bool {
     let more =
         !byte.is_ascii_whitespace() && !matches!(byte, b'"' | b'\'' | b'`' | b',' | b';' | b'<' | b'>' | b'\\' | b'&');
     if name == NameKind::Password { more } else { is_token_letter(byte) || matches!(byte, b'%' | b'|' | b':') }
 }
 
-/// Finds the sign that gives the name its value: `=`, `:`, `=>`, `is`, or a comma between two
-/// arguments.
+/// Finds the operator that assigns a value to the name: `=`, `:`, `=>`, the word `is`, or a comma
+/// between two arguments.
 fn sign_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     let rest = run(text, end, NAME_BYTES_MAX, |byte| is_of_name(byte) || matches!(byte, b' ' | b'\t'));
     let quote = run(text, rest.end, 2, |byte| matches!(byte, b'"' | b'\'' | b'\\'));
@@ -229,14 +239,16 @@ fn sign_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     Some(rest.start + is..rest.start + is + 4)
 }
 
-/// End of the word `value` that follows a name in quotes: `{"name": "DB_PASSWORD", "value": "…"}`.
+/// Returns the end offset of the word `value` if it follows a quoted name, as in
+/// `{"name": "DB_PASSWORD", "value": "…"}`.
 fn value_field(text: &[u8], end: usize) -> Option<usize> {
     let signs = run(text, end, SIGNS_MAX, |byte| !is_word(byte));
     let word = text.get(signs.end..signs.end + 5)?;
     word.eq_ignore_ascii_case(b"value").then_some(signs.end + 5)
 }
 
-/// True if the name has one of the harmless words. Words end at signs and at capitals.
+/// Returns `true` if the name contains one of the `HARMLESS` words. The name is split into words at
+/// non-letters and at `camelCase` boundaries.
 pub(super) fn is_harmless(name: &[u8]) -> bool {
     let is_end =
         |one: &u8, other: &u8| !other.is_ascii_alphabetic() || (one.is_ascii_lowercase() && other.is_ascii_uppercase());
@@ -244,16 +256,17 @@ pub(super) fn is_harmless(name: &[u8]) -> bool {
     words.any(|word| is_one_of(word, HARMLESS))
 }
 
-/// True for code such as `password = user.password`.
+/// Returns `true` if the value is code that repeats the name, as in `password = user.password`.
 fn is_self_reference(value: &[u8], anchor: &[u8]) -> bool {
     !value.iter().any(u8::is_ascii_digit) && value.windows(anchor.len()).any(|part| part.eq_ignore_ascii_case(anchor))
 }
 
-/// True if a value can be a password, not a word, a type or a piece of code.
+/// Returns `true` if the value looks like a password instead of an ordinary word, a type name or
+/// code.
 fn is_password(value: &[u8], is_quoted: bool, is_assigned: bool) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphabetic();
     let has_digit = value.iter().any(u8::is_ascii_digit);
-    // In quotes, only a `$` at the beginning names a variable.
+    // In a quoted value, `$` indicates a variable only if it is the first character.
     let is_sign = |byte: &u8| matches!(byte, b'(' | b'[' | b'{') || *byte == b'$' && !is_quoted;
     let is_code = value.iter().any(is_sign) || matches!(value.first(), Some(b'/' | b'$'));
     let is_name = !has_digit && value.iter().all(|byte| is_letter(byte) || matches!(byte, b'_' | b'.' | b'-'));

@@ -1,5 +1,5 @@
-//! Secrets that are known by the place where they stand: the password in a URL, the credentials in
-//! a header, and the body of a private key.
+//! Detects secrets by their syntactic position, such as the password in a URL, the credentials in
+//! an HTTP header or the body of a private key.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,17 +8,18 @@ use super::super::anchors::{Anchor, Check, ScoredRange};
 use super::value::{is_mixed, is_opaque, is_placeholder, is_random, is_token_letter, run};
 use crate::text::lists::is_one_of;
 
-/// Bytes of the user's name or the password in a URL.
+/// Maximum length in bytes of the user name or the password in a URL.
 const PART_BYTES_MAX: usize = 64;
-/// Bytes of a header's credentials that are read.
+/// Maximum number of bytes of a header's credentials that are examined.
 const VALUE_BYTES_MAX: usize = 240;
-/// Signs and letters between a header's name and its credentials.
+/// Maximum length in bytes of the punctuation, or of the scheme, between a header name and its
+/// credentials.
 const SIGNS_MAX: usize = 12;
-/// Bytes of a private key that are read, with its first line.
+/// Maximum number of bytes of a private key's body that are examined.
 const KEY_BYTES_MAX: usize = 200;
-/// Bytes of a key's body that tell a placeholder.
+/// Minimum length in bytes of a private key's body for it to be tested as a placeholder.
 const BODY_BYTES_MIN: usize = 16;
-/// Passwords in examples of URLs, in lower case.
+/// Lowercase passwords that are common in example URLs and are therefore not reported.
 const TRIVIAL: &[&str] = &[
     "pass", "password", "passwd", "pwd", "secret", "token", "key", "changeme", "postgres", "root", "guest", "pw",
     "test", "xxx", "yyy",
@@ -50,7 +51,7 @@ static SYNTAX_CHECKS: &[(&str, SyntaxCheck)] = &[
     ("putty-user-key-file-", SyntaxCheck(in_key)),
 ];
 
-/// Anchors of these places.
+/// Returns the anchors for all syntax-based checks.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
     SYNTAX_CHECKS.iter().map(|(anchor, check)| ((*anchor).to_owned(), Arc::new(*check) as Arc<dyn Check>))
 }
@@ -73,12 +74,13 @@ fn in_url(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     (formed && host && !is_example).then_some((850, hit.end..password.end))
 }
 
-/// True for a key in the place of a user's name or of a directory.
+/// Returns `true` if a user name or URL path segment looks like a key.
 fn is_key(value: &[u8]) -> bool {
     is_opaque(value) && !is_placeholder(value)
 }
 
-/// Finds the key in the URL of a webhook. Hexadecimal parts are mostly ids and commits.
+/// Finds a key in a webhook URL. Hexadecimal path segments are ignored, because they are usually
+/// ids or commit hashes.
 fn in_webhook(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let is_of_url = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'/' | b'.' | b'-' | b'_');
     let before = text[..hit.start].iter().rev().take(PART_BYTES_MAX).take_while(|byte| is_of_url(**byte)).count();
@@ -101,12 +103,12 @@ fn in_header(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let letters = &text[value.clone()];
     let is_secret =
         if is_basic { value.len() >= 8 } else { value.len() >= 12 && is_random(letters) || is_opaque(letters) };
-    // The header's name stays when the secret is cut.
+    // Exclude the header name from the span, so that redaction preserves it.
     let first = if text[hit.start].eq_ignore_ascii_case(&b'b') { hit.start } else { signs.end };
     (is_secret && !is_placeholder(letters)).then_some((900, first..value.end))
 }
 
-/// Finds `-u user:password` or `-u token:` of a `curl`.
+/// Finds `-u user:password` or `-u token:` in a `curl` command.
 fn in_curl(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let signs = run(text, hit.end, SIGNS_MAX, |byte| matches!(byte, b' ' | b'=' | b'"' | b'\'' | b'\\'));
     let is_part = |byte: u8| !byte.is_ascii_whitespace() && !matches!(byte, b'"' | b'\'' | b'\\');
@@ -123,7 +125,7 @@ fn in_curl(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     is_curl.then_some((850, password))
 }
 
-/// Finds a private key by its first line, unless its body is only hinted at.
+/// Finds a private key by its header line, unless the body is elided or is a placeholder.
 fn in_key(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let line = run(text, hit.end, PART_BYTES_MAX, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b' ' | b':'));
     let says = |words: &[u8]| text[line.clone()].windows(words.len()).any(|window| window.eq_ignore_ascii_case(words));

@@ -1,13 +1,13 @@
-//! Judges a value by its letters: is it random, as keys are, or a placeholder that people write in
-//! its stead?
+//! Heuristics that decide whether a value looks random, like a real key, or is a placeholder for a
+//! key.
 
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use aho_corasick::AhoCorasick;
 
-/// Parts of values that stand for a secret, in lower case. A random value of forty letters has one
-/// of them by chance in less than one of ten thousand cases.
+/// Lowercase substrings that identify a placeholder. The probability that a random 40-character
+/// value contains one of them is less than 1 in 10,000.
 const PLACEHOLDERS: &[&str] = &[
     "example",
     "your",
@@ -49,43 +49,47 @@ const PLACEHOLDERS: &[&str] = &[
     "todo",
 ];
 
-/// Finds all [`PLACEHOLDERS`] in one pass. Hostile text can contain a candidate value every few bytes, so
-/// one search for each placeholder would be too slow.
+/// Searches for all [`PLACEHOLDERS`] in one pass. Adversarial text can contain a candidate value
+/// every few bytes, so a separate search for each placeholder would be too slow.
 static PLACEHOLDER_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
     let search = AhoCorasick::builder().ascii_case_insensitive(true).build(PLACEHOLDERS);
     search.expect("a few dozen short patterns fit an automaton")
 });
 
-/// Most equal letters in a row of a random value. Some issuers fill the middle with `A`.
+/// Maximum length of a run of identical characters in a random value. Runs of `A` are exempt,
+/// because some vendors use them as padding.
 const REPEATS_MAX: usize = 4;
-/// Digits of the shortest number that can be a key.
+/// Minimum number of digits in a numeric key.
 const DIGITS_ALONE_MIN: usize = 16;
-/// Letters of the shortest random value without a digit.
+/// Minimum number of letters in a random value that contains no digits.
 const LETTERS_ALONE_MIN: usize = 30;
-/// Letters and digits in one piece that make a key.
+/// Minimum length of an uninterrupted alphanumeric run that is treated as a key.
 const UNBROKEN_BYTES_MIN: usize = 20;
-/// Most consonants in a row, in any language's words.
+/// Maximum number of consecutive consonants that is expected in a natural-language word.
 const CONSONANTS_MAX: usize = 5;
 
-/// True for letters of tokens in any encoding.
+/// Returns `true` if the byte can occur in a token, in any of the common encodings.
 pub(super) fn is_token_letter(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'+' | b'/' | b'=' | b'.' | b'~')
 }
 
-/// True if the value stands for a secret: `xxxx`, `<your-key>`, `${TOKEN}`, `changeme`.
+/// Returns `true` if the value is a placeholder for a secret, such as `xxxx`, `<your-key>`,
+/// `${TOKEN}` or `changeme`.
 pub(in crate::detect) fn is_placeholder(value: &[u8]) -> bool {
     is_monotonous(value) || PLACEHOLDER_SEARCH.is_match(value)
 }
 
-/// True if repeats such as `00000` are a quarter of the value or more, and for nothing but `A`.
+/// Returns `true` if runs such as `00000` make up at least a quarter of the value. A run of `A` is
+/// included only if it is the entire value.
 fn is_monotonous(value: &[u8]) -> bool {
     let repeats = |run: &&[u8]| run.len() > REPEATS_MAX && (run[0] != b'A' || run.len() == value.len());
     let repeated: usize = value.chunk_by(|one, other| one == other).filter(repeats).map(<[u8]>::len).sum();
     repeated > 0 && repeated * 4 >= value.len()
 }
 
-/// True if letters and digits alternate as in a random value, not as in words and numbers:
-/// `3f9a0c`, but not `order_4711` or `sha256sum`. Letters alone must be many, and no words.
+/// Returns `true` if letters and digits alternate as often as they do in a random value. For
+/// example, `3f9a0c` qualifies, but `order_4711` and `sha256sum` do not. A value without digits
+/// must be long and must not look like words.
 pub(super) fn is_random(value: &[u8]) -> bool {
     let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_uppercase());
     let is_change = |pair: &&[u8]| kind(pair[0]) != kind(pair[1]) && pair.iter().all(u8::is_ascii_alphanumeric);
@@ -98,13 +102,15 @@ pub(super) fn is_random(value: &[u8]) -> bool {
     }
 }
 
-/// True if the value has the digits of a long number, in one piece or in groups.
+/// Returns `true` if the value contains enough digits to be a numeric key, whether or not the
+/// digits are grouped.
 pub(super) fn is_long_number(value: &[u8]) -> bool {
     count(value, u8::is_ascii_digit) >= DIGITS_ALONE_MIN
 }
 
-/// True for a value with many letters and digits in one piece, in whatever order. Names in programs
-/// have fewer digits.
+/// Returns `true` if the value contains a long, uninterrupted run of letters and digits, in any
+/// order. The run must contain at least three digits, because identifiers in source code usually
+/// have fewer.
 pub(super) fn is_unbroken(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
         let digits = count(piece, u8::is_ascii_digit);
@@ -113,8 +119,9 @@ pub(super) fn is_unbroken(value: &[u8]) -> bool {
     value.split(|byte| !byte.is_ascii_alphanumeric()).any(is_key)
 }
 
-/// True if a long piece of the value cannot be a name in a program: it has too many digits, too few
-/// vowels, or too many capitals. Stricter than [`is_random`], for places where names stand too.
+/// Returns `true` if the value contains a long alphanumeric run that cannot be an identifier in
+/// source code, because it has too many digits, too few vowels or too many uppercase letters. This
+/// test is stricter than [`is_random`], and is meant for positions where identifiers also occur.
 pub(super) fn is_opaque(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
         let letters = count(piece, u8::is_ascii_alphabetic);
@@ -125,7 +132,8 @@ pub(super) fn is_opaque(value: &[u8]) -> bool {
     value.split(|byte| !byte.is_ascii_alphanumeric()).any(|piece| piece.len() >= UNBROKEN_BYTES_MIN && is_key(piece))
 }
 
-/// True if capitals and small letters are mixed as in base62, not as in `camelCase`.
+/// Returns `true` if uppercase and lowercase letters are mixed as in base62, as opposed to
+/// `camelCase`.
 pub(super) fn is_mixed(value: &[u8]) -> bool {
     let capitals = count(value, u8::is_ascii_uppercase);
     let small = count(value, u8::is_ascii_lowercase);
@@ -133,7 +141,7 @@ pub(super) fn is_mixed(value: &[u8]) -> bool {
     capitals * 2 >= small && small * 3 >= capitals && pieces * 3 >= value.len() && !is_camel_case(value)
 }
 
-/// True if two thirds of the value are words that capitals set apart.
+/// Returns `true` if at least two thirds of the value consist of pronounceable `camelCase` words.
 pub(super) fn is_camel_case(value: &[u8]) -> bool {
     let is_spoken =
         |word: &&[u8]| (3..=14).contains(&word.len()) && word[0].is_ascii_alphabetic() && word.iter().any(is_vowel);
@@ -141,7 +149,7 @@ pub(super) fn is_camel_case(value: &[u8]) -> bool {
     words.map(<[u8]>::len).sum::<usize>() * 3 >= value.len() * 2
 }
 
-/// True if so many consonants follow each other.
+/// Returns `true` if the value contains at least `least` consecutive consonants.
 fn has_consonants(value: &[u8], least: usize) -> bool {
     value.split(|byte| !byte.is_ascii_alphabetic() || is_vowel(byte)).any(|run| run.len() >= least)
 }
@@ -150,18 +158,19 @@ fn is_vowel(byte: &u8) -> bool {
     matches!(byte.to_ascii_lowercase(), b'a' | b'e' | b'i' | b'o' | b'u' | b'y')
 }
 
-/// Number of the letters that are of a class.
+/// Counts the bytes of the value that satisfy `class`.
 pub(super) fn count(value: &[u8], class: impl Fn(&u8) -> bool) -> usize {
     value.iter().filter(|byte| class(byte)).count()
 }
 
-/// True for a UUID in its usual form.
+/// Returns `true` if the value is a UUID in the standard hyphenated format.
 pub(super) fn is_uuid(value: &[u8]) -> bool {
     let groups = value.split(|byte| *byte == b'-');
     groups.clone().map(<[u8]>::len).eq([8, 4, 4, 4, 12]) && groups.flatten().all(u8::is_ascii_hexdigit)
 }
 
-/// Range of the letters from `at` on that belong, at most `most` of them.
+/// Returns the range of consecutive bytes from `at` that satisfy `belongs`, limited to `most`
+/// bytes.
 pub(super) fn run(text: &[u8], at: usize, most: usize, belongs: impl Fn(u8) -> bool) -> Range<usize> {
     let from = at.min(text.len());
     from..from + text[from..].iter().take(most).take_while(|byte| belongs(**byte)).count()
