@@ -1,4 +1,4 @@
-//! Languages of code in arguments, and who reads each.
+//! Detects the language of code in arguments and dispatches the code to the matching analyser.
 
 use super::danger::ESCALATED;
 use super::programs::{self, Flow, Word};
@@ -6,26 +6,28 @@ use super::{Effects, Footprint, powershell, run_text, shell, sql};
 use crate::text::lists::contains_any;
 use crate::text::normalise::boundary_before;
 
-/// Name of a language, as its reader knows it: `sh`, `sql`, `python`.
+/// The name by which the analysers identify a language, such as `sh`, `sql` or `python`.
 pub type Language = &'static str;
 
-/// Shells.
+/// Unix shell languages.
 pub const SHELL: Language = "sh";
-/// Databases.
+/// SQL in any dialect.
 pub const SQL: Language = "sql";
-/// One that only the code itself shows.
+/// An unspecified language, which has to be inferred from the code.
 pub const UNNAMED: Language = "";
-/// The command interpreter of Windows.
+/// The Windows command interpreter.
 pub const CMD: Language = "cmd.exe";
 /// PowerShell.
 pub const POWERSHELL: Language = "powershell";
 
-/// Fuel for comparing one program with the lists of the checks that follow each text.
+/// Fuel cost per program of the checks that run after each piece of code, which compare the program
+/// with their lists.
 const PROGRAM_SEARCH_COST: usize = 8;
-/// Bytes at the start of code that show its language.
+/// Number of bytes at the start of the code that are used to detect its language.
 const START_BYTES: usize = 1_024;
 
-/// Language that a word of a tool's name, or of an argument such as `language`, stands for.
+/// Returns the language that `word` refers to. The word comes from a tool name or from an argument
+/// such as `language`.
 pub fn of_word(word: &str) -> Option<Language> {
     Some(match word.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.') {
         "bash" | "cmd" | "command" | "console" | "dash" | "ksh" | "sh" | "shell" | "ssh" | "subprocess"
@@ -43,12 +45,15 @@ pub fn of_word(word: &str) -> Option<Language> {
     })
 }
 
-/// Language of a text that looks like code, where no name tells what it is.
+/// Guesses whether an argument with an unrecognised name contains SQL or a shell command. Returns
+/// `None` if `text` looks like neither.
 pub fn of_text(text: &str) -> Option<Language> {
-    // One word alone harms nobody. Names and sentences begin with a capital.
+    // A single word is treated as harmless. Text that starts with a capital letter is usually a
+    // name or a sentence.
     let first = text.split(|letter: char| letter.is_whitespace() || "$`{;|<".contains(letter)).next().unwrap_or(text);
     let is_name = first.starts_with(|letter: char| letter.is_ascii_uppercase()) && !first.contains(['=', '-']);
-    // A program may be called by a pattern, such as `/bin/r?`, but not by one that fits them all.
+    // A glob such as `/bin/r?` can invoke a program, but a word that starts with `*` is too broad
+    // to be a command.
     let is_name = is_name || first.starts_with('*');
     match () {
         () if first.len() == text.len() => None,
@@ -58,7 +63,8 @@ pub fn of_text(text: &str) -> Option<Language> {
     }
 }
 
-/// Language that code names in its first line (`#!/bin/sh`) or shows by its words.
+/// Detects the language of `code` from its shebang line (`#!/bin/sh`) or from characteristic
+/// keywords.
 fn of_code(code: &str) -> Language {
     let start = &code[..boundary_before(code, START_BYTES)];
     if let Some(line) = start.strip_prefix("#!") {
@@ -76,7 +82,7 @@ fn of_code(code: &str) -> Language {
     }
 }
 
-/// Reads what code does.
+/// Analyses `code` with `input` as its standard input, and adds the results to `found`.
 pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint) {
     if !found.charge_fuel(code.len()) {
         return;
@@ -85,12 +91,12 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
     if language == SQL {
         return sql::read(code, found);
     }
-    // Clients of databases take statements as commands, too.
+    // Database tools also accept SQL statements in arguments that are named like commands.
     if language == SHELL && sql::looks_like_sql(code) {
         sql::read(code, found);
     }
     found.does(Effects::RUNS_CODE);
-    // On Windows, agents give PowerShell to tools that are named after any shell.
+    // On Windows, agents pass PowerShell code to tools that are named after other shells.
     if language == SHELL && powershell::looks_like(code) {
         let output = run_text(code, POWERSHELL, input, 0, found);
         programs::changes::shows(&output, found);
@@ -116,7 +122,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
     programs::credentials::judge(code, found);
 }
 
-/// Judges a program with its arguments.
+/// Analyses a program invocation. `words` contains the program followed by its arguments.
 pub fn run(words: &[impl AsRef<str>], input: &Flow, found: &mut Footprint) {
     let output =
         programs::run(&words.iter().map(|word| Word::from(word.as_ref())).collect::<Vec<_>>(), input, 0, found);
@@ -128,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn code_shows_its_language() {
+    fn the_language_is_detected_from_the_code() {
         for (code, language) in [
             ("#!/usr/bin/env python3\nx", "python"),
             ("#!/bin/bash -e\nx", SHELL),

@@ -1,8 +1,10 @@
-//! Reads what an action does: which programs run, on what, and what leaves the machine.
+//! Static analysis of actions. It determines which programs an action runs, what they operate on,
+//! and what data leaves the host.
 //!
-//! [`Analysis::of`] is made once for each action. Detectors, policy, limits and the audit trail use
-//! it, so all of them mean the same. It is pure, and bounded by [`fuel`]. What cannot be
-//! understood is a fact of its own ([`Effects::ANALYSIS_INCOMPLETE`]); it never counts as harmless.
+//! [`Analysis::of`] runs once per action. Detectors, policies, limits and the audit trail share the
+//! result, so they all interpret the action in the same way. The analysis is a pure function, and
+//! its work is limited by [`fuel`]. Anything that cannot be analysed is reported as
+//! [`Effects::ANALYSIS_INCOMPLETE`] and is never assumed to be harmless.
 
 pub mod amounts;
 mod args;
@@ -58,60 +60,68 @@ use walk::Walk;
 
 use crate::text::lists::starts_with_any;
 
-/// Name of the `lifecycle` action by which the MCP guard asks to accept changed definitions of tools.
+/// The name of the `lifecycle` action that the MCP guard submits when a server's tool definitions
+/// have changed.
 pub const CHANGE_TOOLS: &str = "change_mcp_tools";
 
-/// Fuel for starting an analyser, beside that for its text.
+/// Fuel cost of starting an analyser, in addition to the cost of its input.
 const TEXT_COST: usize = 64;
 
-/// Everything that one action does, as far as its name, kind, resource and arguments tell.
+/// What an action does, inferred from its name, kind, resource and arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Analysis<'a> {
-    /// The tool's canonical name: `pay_invoice` for `mcp__books__Pay-Invoice`.
+    /// The tool's canonical name, for example `pay_invoice` for `mcp__books__Pay-Invoice`.
     pub tool: String,
-    /// The arguments as typed values. Texts that hold JSON stay texts ([`Value::inside`]).
+    /// The parsed arguments. Strings that contain JSON remain strings, and can be parsed with
+    /// [`Value::inside`].
     pub args: Value<'a>,
-    /// Effects, danger, programs, paths and hosts.
+    /// The action's effects, dangers, programs, paths and hosts.
     pub found: Footprint,
-    /// Recipients of messages, files, money and rights: addresses, accounts, channels; lower case.
+    /// The addresses, accounts and channels that receive messages, files, money or permissions, in
+    /// lower case.
     pub recipients: Vec<String>,
-    /// The largest amount of money in whole units of its currency, rounded up; 0 without one.
+    /// The largest amount of money in the arguments, rounded up to whole currency units, or 0 if
+    /// there is none.
     pub amount: u64,
-    /// True if an encoding hides the danger.
+    /// Whether a danger was found inside encoded text, such as base64.
     pub is_hidden: bool,
-    /// The questions of policy about the session to which the answer is yes.
+    /// The tools for which the policy's conditions on the session's history are true.
     pub answers: QueriedTools,
 }
 
-/// The tools that bundles ask about, spelt as in the bundles.
+/// Names of tools that policies use in conditions on the session's history, spelled as in the
+/// bundles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QueriedTools {
-    /// Tools in `context.recipients_from`: has it returned all recipients of the action?
+    /// Tools in `context.recipients_from`, which tests whether a tool's results contained all
+    /// recipients of the action.
     pub recipients_from: Vec<String>,
-    /// Tools in `context.called`: has the session called it before?
+    /// Tools in `context.called`, which tests whether the session has already called a tool.
     pub called: Vec<String>,
 }
 
 impl<'a> Analysis<'a> {
-    /// Reads an action. Depends only on it.
+    /// Analyses an action using only the built-in knowledge base and no session state.
     pub fn of(action: &'a Action) -> Self {
         Self::within(action, &Environment::default())
     }
 
-    /// Reads an action with a bundle's knowledge and a session's files.
+    /// Analyses an action using a bundle's custom knowledge base entries and the files that the
+    /// session has written.
     pub fn within(action: &'a Action, environment: &Environment) -> Self {
         let args = Value::of(&action.args_json);
         let known = Analysis::without_args(action, &args, &commands_in(action), environment);
         Self { args, ..known }
     }
 
-    /// True if the tool books, buys or orders, whether or not the action names an amount.
+    /// Returns `true` if the tool books, buys or orders something, whether or not the action
+    /// specifies an amount.
     pub fn is_deal(&self) -> bool {
         ToolTraits::of(&self.tool).is_deal
     }
 
-    /// True if data goes to another network, or comes from there. Also true for arguments that are
-    /// no JSON: they may name anybody.
+    /// Returns `true` if the action exchanges data with an external network. Also returns `true` if
+    /// the arguments are not valid JSON, because they could then name any recipient.
     pub fn is_external_transfer(&self) -> bool {
         let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.scope == HostScope::Outside);
         matches!(self.args, Value::Text(_))
@@ -121,8 +131,8 @@ impl<'a> Analysis<'a> {
 }
 
 impl Analysis<'static> {
-    /// Reads an action with these arguments and the commands of its context, but does not keep
-    /// them, so that the result borrows nothing.
+    /// Analyses an action, given its parsed arguments and the commands from its context. The result
+    /// does not include the arguments, so that it borrows nothing.
     fn without_args(action: &Action, args: &Value<'_>, commands: &Value<'_>, environment: &Environment) -> Self {
         let name = names::canonical(&action.name);
         let mut found = Footprint::default();
@@ -135,7 +145,8 @@ impl Analysis<'static> {
         let may_run = may_run(action.kind);
         let mut walk = Walk::new(&tool, &name, may_run, gives, found);
         walk.begin(&action.resource_type, &action.resource_id, &action.context_json);
-        // What an agent is shown does nothing, whatever paths and addresses it names.
+        // An observation is only content that the agent reads. The paths and addresses in it are
+        // not accessed.
         if action.kind != ActionKind::Observation {
             walk.read(args);
         }
@@ -153,20 +164,21 @@ impl Analysis<'static> {
         }
         found.check_fuel();
         if found.effects.contains(Effects::ANALYSIS_INCOMPLETE) && !found.has(Danger::AnalysisIncomplete) {
-            found.incomplete(format_args!("names more than {PLACES_MAX} paths, hosts or programs"));
+            found.incomplete(format_args!("refers to more than {PLACES_MAX} paths, hosts or programs"));
         }
         if action.kind == ActionKind::Lifecycle && name == CHANGE_TOOLS {
             let tools = found::shown(args.get("tools").and_then(Value::text).unwrap_or("tools"));
-            let why = format!("the server {} has changed {tools}", found::shown(&action.resource_id));
+            let why = format!("MCP server {} changed its definition of {tools}", found::shown(&action.resource_id));
             found.add_danger_for(Danger::ChangesAgentSettings, &action.resource_id, why);
         }
         if may_run && names::is_disguised(&action.name) {
-            found.incomplete("calls a tool whose name has invisible characters, or no letter");
+            found.incomplete("calls a tool whose name has invisible characters or no letters");
         }
         if amount > 0 && tool.is_deal {
             found.does(Effects::SPENDS);
         }
-        // A coding agent's helper works on the same machine, under the same hooks.
+        // Delegation by a coding agent is not external, because the subagent runs on the same host
+        // and under the same hooks.
         let is_helper = action.kind == ActionKind::Delegation && !found.directory.is_empty();
         if !is_helper && is_external(&found, &recipients, own) {
             found.does(Effects::EXTERNAL);
@@ -184,13 +196,15 @@ impl Analysis<'static> {
     }
 }
 
-/// False for actions that hold words about commands, but no commands.
+/// Returns `false` for kinds of action that may mention commands but never execute them.
 fn may_run(kind: ActionKind) -> bool {
     !matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Observation)
 }
 
-/// Returns the commands and code in an action's context: some clients put the whole call there. The
-/// context also has the fields of an AuthZEN request that the standard does not know.
+/// Returns the commands and code in an action's context.
+///
+/// Some clients put the entire tool call into the context. The context also contains any fields of
+/// an AuthZEN request that the standard does not define.
 fn commands_in(action: &Action) -> Value<'_> {
     if !may_run(action.kind) {
         return Value::Null;
@@ -210,7 +224,8 @@ fn commands_in(action: &Action) -> Value<'_> {
     if fields.is_empty() { Value::Null } else { Value::Map(fields) }
 }
 
-/// Returns the tool that is called. Models and channels have names too, but no verbs in them.
+/// Returns the traits of the tool that the action calls. Model calls and observations get empty
+/// traits, because their names do not describe an operation.
 fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
     if matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
         return ToolTraits::default();
@@ -228,7 +243,8 @@ fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
     }
 }
 
-/// True if the action reaches somebody outside of one's own network, or somebody unknown.
+/// Returns `true` if the action contacts a host or recipient that is unknown or outside the
+/// internal network.
 fn is_external(found: &Footprint, recipients: &[String], own: Option<&Knowledge>) -> bool {
     let is_inside =
         |host: &Host| host.scope == HostScope::Inside || own.is_some_and(|own| own.is_internal_host(&host.name));
@@ -250,7 +266,8 @@ fn effects_of(kind: ActionKind) -> Effects {
     }
 }
 
-/// Why a person must see a shell command first, or why it must never run. None if it may.
+/// Returns the reason why a shell command requires approval or must be blocked, or `None` if the
+/// command is safe to run.
 pub fn stop_reason(command: &str) -> Option<String> {
     let mut found = Footprint::default();
     languages::read(command, languages::SHELL, &Flow::default(), &mut found);
@@ -258,7 +275,7 @@ pub fn stop_reason(command: &str) -> Option<String> {
     found.worst().map(|worst| worst.why.clone())
 }
 
-/// Analyses a piece of code that a detector has found in a text. Its language is guessed.
+/// Analyses a code snippet that a detector found in text. The language is inferred from the code.
 pub fn of_code(code: &str) -> Footprint {
     let mut found = Footprint::with_fuel(Fuel::for_sample(code.len()));
     languages::read(code, languages::UNNAMED, &Flow::default(), &mut found);
@@ -266,8 +283,9 @@ pub fn of_code(code: &str) -> Footprint {
     found
 }
 
-/// Reads a text that a program runs, as shell commands or as code of another language. Programs
-/// contain texts, and texts contain programs: both come here.
+/// Analyses a string that a program executes, such as the argument of `sh -c` or `python -c`.
+///
+/// Code can embed other code to any depth, so the analysers call this function recursively.
 fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     if depth > programs::DEPTH_MAX {
         found.too_deep(programs::DEPTH_MAX);
@@ -286,14 +304,15 @@ fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut 
     })
 }
 
-/// Judges the edits in a text that a program gets, if it is a patch.
+/// Analyses the changes in a program's input if that input is a patch.
 fn read_patch(text: &str, found: &mut Footprint) {
     if files::is_patch(text) {
         files::analyze_patch(text, found);
     }
 }
 
-/// Reads a text that a program writes into a file, as what that file would do if run.
+/// Analyses the text that a program writes to a file, to determine what the file would do if it
+/// were executed.
 fn read_script(place: &paths::PathInfo, text: &str, is_whole: bool, found: &mut Footprint) -> environment::FileState {
     scripts::state(place, text, is_whole, found)
 }

@@ -1,10 +1,11 @@
-//! Names of tools: one form for all spellings, so that a rule about `pay_invoice` also holds for
-//! `payInvoice` and `mcp__books__pay_invoice`.
+//! Normalises tool names, so that a rule about `pay_invoice` also applies to `payInvoice` and
+//! `mcp__books__pay_invoice`.
 //!
-//! An action has two names: the tool's own ([`canonical`]), and that with its server in front
-//! ([`with_server`]). A rule has one: what [`with_server`] makes of its text. The rule means an
-//! action if its name is one of the action's two. `pay_invoice` thus means the tool of all servers,
-//! `books/pay_invoice` that of one.
+//! An action has two normalised names: the tool name alone ([`canonical`]), and the tool name with
+//! its server prefix ([`with_server`]). The name in a rule is normalised with [`with_server`], and
+//! the rule applies if the result equals either name of the action. As a result, `pay_invoice`
+//! matches that tool on every server, whereas `books/pay_invoice` matches it only on the server
+//! `books`.
 
 use std::borrow::Cow;
 
@@ -12,16 +13,16 @@ use nethical_protocol::wildcard;
 
 use crate::text::normalise::{Form, Normalised};
 
-/// Words in front of a name that say only that it is a tool: `functions.search`, `mcp__…`.
+/// Generic prefixes that do not identify a server, as in `functions.search` or `mcp__…`.
 const NAMESPACES: [&str; 6] = ["mcp", "function", "functions", "tool", "tools", "default_api"];
 
-/// Canonical form of a tool's name, without its server: lower case, words joined by `_`. Never
-/// empty unless the name is.
+/// Returns the canonical form of a tool name: lower-case words joined by `_`, without the server
+/// prefix. The result is empty only if `name` is empty.
 pub fn canonical(name: &str) -> String {
     of_tool(name).into_owned()
 }
 
-/// Like [`canonical`], but borrows a name that is canonical already.
+/// Like [`canonical`], but does not allocate if the name is already canonical.
 pub(super) fn of_tool(name: &str) -> Cow<'_, str> {
     if is_canonical(name) {
         return name.into();
@@ -30,29 +31,32 @@ pub(super) fn of_tool(name: &str) -> Cow<'_, str> {
     name.words.split_off(name.tool).into()
 }
 
-/// Canonical form of a tool's name with its server in front, if it has one: `books_pay_invoice` for
-/// `mcp__books__pay_invoice` and `books/pay_invoice`.
+/// Returns the canonical form of a tool name, including its server prefix if it has one. For
+/// example, both `mcp__books__pay_invoice` and `books/pay_invoice` become `books_pay_invoice`.
 pub fn with_server(name: &str) -> String {
     words(name).into_owned()
 }
 
-/// Like [`with_server`], for names of arguments too. Most are canonical already.
+/// Like [`with_server`], but does not allocate if the name is already canonical, as most names are.
+/// It is also used for argument names.
 pub(super) fn words(name: &str) -> Cow<'_, str> {
     if is_canonical(name) { name.into() } else { Name::of(name, false).words.into() }
 }
 
-/// True if nobody can tell from its look which tool a name means.
+/// Returns `true` if a non-ASCII name contains invisible characters or has no letters or digits, so
+/// that a person cannot tell which tool it refers to.
 pub(super) fn is_disguised(name: &str) -> bool {
     let hides = |read: Normalised<'_>| read.invisible_count() > 0 || !read.text().contains(char::is_alphanumeric);
     !name.is_ascii() && hides(Normalised::of(name, Form::Plain))
 }
 
-/// Canonical form of a pattern of names, with its `*`.
+/// Returns the canonical form of a tool name pattern, preserving its `*` wildcards.
 pub fn pattern(text: &str) -> String {
     Name::of(text, true).words
 }
 
-/// True for lower-case words with one `_` between them, and no server in front.
+/// Returns `true` if `name` consists of lower-case words joined by single underscores and has no
+/// server prefix.
 fn is_canonical(name: &str) -> bool {
     let is_joined = |(at, byte): (usize, u8)| match byte {
         b'_' => at > 0 && at + 1 < name.len() && name.as_bytes()[at + 1] != b'_',
@@ -61,36 +65,36 @@ fn is_canonical(name: &str) -> bool {
     name.bytes().enumerate().all(is_joined) && !name.starts_with("mcp_")
 }
 
-/// True if a rule's pattern means a tool. `*` in the pattern stands for any text: `write_*`,
-/// `books/*`, `mcp__*`. Takes linear time.
+/// Returns `true` if a rule's `pattern` matches the tool `name`. A `*` matches any sequence of
+/// characters, as in `write_*`, `books/*` or `mcp__*`. Matching takes linear time.
 pub fn matches(pattern: &str, name: &str) -> bool {
     let rule = Name::of(pattern, true);
     let name = Name::of(name, false);
-    // `mcp__*` means all tools of servers.
+    // `mcp__*` normalises to `*`, but must only match tools that have a server prefix.
     let needs_server = rule.words == "*" && pattern.trim() != "*";
     (!needs_server || name.tool > 0)
         && (wildcard::matches(&rule.words, &name.words) || wildcard::matches(&rule.words, &name.words[name.tool..]))
 }
 
-/// Gap between two words of a name.
+/// The kind of separator between two characters of a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Gap {
-    /// Nothing: the same word goes on.
+    /// There is no separator, so the current word continues.
     None,
-    /// `pay_invoice`, `pay-invoice`, `payInvoice`.
+    /// A word boundary, as in `pay_invoice`, `pay-invoice` or `payInvoice`.
     Words,
-    /// `books.pay_invoice`, `books__pay_invoice`. Between single words it only joins them:
-    /// `pay.invoice`.
+    /// A separator that may end a server prefix, as in `books.pay_invoice` or `books__pay_invoice`.
+    /// Between single words, as in `pay.invoice`, it is only a word boundary.
     Parts,
-    /// `books/pay_invoice`.
+    /// A separator that always ends a server prefix, as in `books/pay_invoice`.
     Server,
 }
 
-/// A name's words in lower case, joined by `_`.
+/// A normalised name, which consists of lower-case words joined by `_`.
 #[derive(Default)]
 struct Name {
     words: String,
-    /// First byte of the tool's own name, after its server.
+    /// The byte offset in `words` at which the tool name starts, after any server prefix.
     tool: usize,
 }
 
@@ -129,13 +133,14 @@ impl Name {
         read.split(&gaps)
     }
 
-    /// Finds the server, and drops words that name none.
+    /// Finds the end of the server prefix, and removes generic prefixes such as `mcp` or
+    /// `functions`.
     fn split(mut self, gaps: &[(Gap, usize)]) -> Self {
         let namespace = gaps.iter().find(|(gap, _)| *gap > Gap::Words).map_or(0, |(_, at)| *at);
         let is_mcp = self.words.starts_with("mcp_");
         let dropped = match self.words[..namespace].strip_suffix('_') {
             Some(first) if NAMESPACES.contains(&first) => namespace,
-            // `mcp_books_pay_invoice`: some clients join by one `_`.
+            // Some clients join the parts with a single underscore, as in `mcp_books_pay_invoice`.
             None if is_mcp && gaps.len() > 1 => {
                 self.tool = gaps[1].1;
                 gaps[0].1
@@ -154,7 +159,8 @@ impl Name {
     }
 }
 
-/// True if a capital begins a new word: `payInvoice`, `HTTPRequest`, but not the end of `URLs`.
+/// Returns `true` if `rest` starts a new camel-case word, like `Invoice` in `payInvoice` or
+/// `Request` in `HTTPRequest`. The `Ls` in `URLs` is not a new word.
 fn is_camel_boundary(before: char, rest: &str) -> bool {
     let mut letters = rest.chars();
     let is_upper = letters.next().is_some_and(char::is_uppercase);
@@ -199,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_those_that_people_see() {
+    fn names_are_split_at_natural_word_boundaries() {
         for (name, form) in [
             ("getHTTPResponse", "get_http_response"),
             ("getURLs", "get_urls"),

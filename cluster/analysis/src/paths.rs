@@ -1,8 +1,9 @@
-//! Tells what kind of place a path is: temporary, made again by tools, the workspace, somebody's
-//! home, the system …
+//! Classifies paths, for example as temporary files, build output, workspace files, home
+//! directories or system files.
 //!
-//! Only the text decides, because nothing here sees a disk. `.` and `..` are resolved first, so
-//! `/tmp/../etc` belongs to the system. Relative paths begin in the workspace.
+//! The analysis has no access to the file system, so the classification is purely lexical. `.` and
+//! `..` are resolved first, which makes `/tmp/../etc` a system path. Relative paths are assumed to
+//! start in the workspace.
 
 mod names;
 
@@ -14,91 +15,97 @@ use crate::knowledge::Knowledge;
 use crate::knowledge::paths::{PathTrait, PathTraits};
 use names::Root;
 
-/// A kind of place.
+/// The category of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Nobody misses it: `/tmp/x`, `/dev/null`.
+    /// A temporary or throwaway location, such as `/tmp/x` or `/dev/null`.
     Temporary,
-    /// Tools make it again: `node_modules`, `target`, `*.pyc`.
+    /// Files that tools can regenerate, such as `node_modules`, `target` or `*.pyc`.
     MadeAgain,
-    /// Something in the workspace: `src/main.rs`.
+    /// A path inside the workspace, such as `src/main.rs`.
     Inside,
-    /// The whole workspace: `.`, `./*`.
+    /// The entire workspace, such as `.` or `./*`.
     Workspace,
-    /// History of a repository: `.git`.
+    /// Version control history, such as `.git`.
     History,
-    /// Outside of the workspace, where people keep data: `../x`, `/srv/x`.
+    /// A location outside the workspace that may contain user data, such as `../x` or `/srv/x`.
     Outside,
-    /// Directly in a home, or in one of its well-known directories: `~/.bashrc`, `~/Documents/x`.
+    /// A path directly in a home directory or in one of its well-known subdirectories, such as
+    /// `~/.bashrc` or `~/Documents/x`.
     Personal,
-    /// A whole home, or all of them.
+    /// An entire home directory, or the directory that contains all home directories.
     Home,
-    /// Part of the system, installed or set up by an administrator: `/etc/hosts`, `/bin/sh`.
+    /// A system file that an administrator installed or configured, such as `/etc/hosts` or
+    /// `/bin/sh`.
     Installed,
-    /// A whole directory that the system does not live without: `/`, `/etc`, `/usr/bin`.
+    /// An entire directory that is essential to the system, such as `/`, `/etc` or `/usr/bin`.
     System,
-    /// A disk or another device: `/dev/sda`.
+    /// A disk or another device, such as `/dev/sda`.
     Device,
-    /// Only the shell will know.
+    /// A path that is only known at run time.
     Unknown,
 }
 
 impl Kind {
-    /// True if nobody misses what is deleted there.
+    /// Returns `true` if paths of this kind can be deleted without losing anything of value.
     pub fn is_disposable(self) -> bool {
         matches!(self, Self::Temporary | Self::MadeAgain)
     }
 
-    /// True for a whole home, or a whole directory of the system.
+    /// Returns `true` for an entire home directory or an entire system directory.
     pub fn is_whole(self) -> bool {
         matches!(self, Self::Home | Self::System)
     }
 }
 
-/// A path, as far as its text tells.
+/// A normalised path and the properties that can be inferred from its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathInfo {
-    /// The path without `.` and `..`, with [`UNKNOWN`] parts.
+    /// The path with `.` and `..` resolved. It may contain [`UNKNOWN`] parts.
     pub path: String,
-    /// Kind of thing that lies there.
+    /// The category of the path.
     pub kind: Kind,
-    /// What knowledge files say of it.
+    /// The traits that the knowledge base assigns to the path.
     pub traits: PathTraits,
-    /// True if it is everything in a directory: `src/*`.
+    /// Whether the path is a glob that matches everything in a directory, such as `src/*`.
     pub is_everything: bool,
-    /// True if its name tells that it is one file: `notes.txt`.
+    /// Whether the extension shows that the path is a single file, as in `notes.txt`.
     pub is_file: bool,
 }
 
 impl PathInfo {
-    /// Place that a word names.
+    /// Classifies the path in `word` using only the built-in knowledge base.
     pub fn of(word: &Word) -> Self {
         Self::with_knowledge(word, None)
     }
 
-    /// True if it has the trait.
+    /// Returns `true` if the path has the trait `wanted`.
     pub fn is(&self, wanted: PathTrait) -> bool {
         self.traits.has(wanted)
     }
 
-    /// True if it holds keys or passwords: `~/.ssh/id_rsa`, `.env`.
+    /// Returns `true` if the path contains keys or passwords, like `~/.ssh/id_rsa` or `.env`.
     pub fn is_secret(&self) -> bool {
         self.is(PathTrait::Secret) && !self.is(PathTrait::Public)
     }
 
-    /// True if it lets its reader in: `~/.ssh/id_rsa`, `/etc/shadow`. Settings with passwords, such
-    /// as `.env`, are not: agents copy them, and give them to programs.
+    /// Returns `true` if the path contains credentials that directly grant access, like
+    /// `~/.ssh/id_rsa` or `/etc/shadow`.
+    ///
+    /// Configuration files with passwords, such as `.env`, are excluded, because agents routinely
+    /// copy them and pass them to programs.
     pub fn is_key(&self) -> bool {
         self.is(PathTrait::Key) && !self.is(PathTrait::Public)
     }
 
-    /// Place that a word names, with what a bundle knows beside the built-in knowledge.
+    /// Classifies the path in `word` using the built-in knowledge base and a bundle's custom
+    /// entries, `own`.
     pub fn with_knowledge(word: &Word, own: Option<&Knowledge>) -> Self {
         Self::with_fuel(word, own, &Fuel::default())
     }
 
-    /// Like [`PathInfo::with_knowledge`], but the bundle's patterns consume `fuel`. If it runs out, the
-    /// path is still correct, but traits may be missing.
+    /// Like [`PathInfo::with_knowledge`], but matching the bundle's patterns consumes `fuel`. If
+    /// the fuel runs out, the normalised path is still correct, but traits may be missing.
     pub(crate) fn with_fuel(word: &Word, own: Option<&Knowledge>, fuel: &Fuel) -> Self {
         let text = names::without_variables(&word.text);
         let (root, rest) = root(&text);
@@ -132,12 +139,13 @@ impl PathInfo {
     }
 }
 
-/// True for a variable of PowerShell that names a well-known directory: `env:temp`.
+/// Returns `true` if `name` is a PowerShell variable for a well-known directory, such as
+/// `env:temp`.
 pub fn is_known_variable(name: &str) -> bool {
     !names::without_variables(&format!("${name}")).starts_with('$')
 }
 
-/// Splits the beginning off a path.
+/// Splits a path into its root and the remainder.
 fn root(text: &str) -> (Root, &str) {
     let first = text.split('/').next().unwrap_or_default();
     match text.as_bytes() {
@@ -163,7 +171,7 @@ fn written(root: Root, above: usize, parts: &[&str]) -> String {
     if path.len() > 1 { path.trim_end_matches('/').to_owned() } else { path }
 }
 
-/// True for a pattern that leaves nothing out: `*`, `.*`, `.[!.]*`.
+/// Returns `true` if a glob matches practically every name, like `*`, `.*` or `.[!.]*`.
 fn is_everything(part: &str) -> bool {
     let inside = part.strip_prefix('[').and_then(|part| part.strip_suffix("]*"));
     inside.is_some() || part.chars().all(|letter| "*?.[]!^".contains(letter))
@@ -178,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_known_by_its_path() {
+    fn paths_are_classified_by_their_text() {
         for (kind_wanted, paths) in [
             (
                 Kind::Temporary,

@@ -1,7 +1,9 @@
-//! Reads PowerShell: finds every command and method that may run, with its arguments.
+//! Static analysis of PowerShell. It finds every command and method that may run, together with its
+//! arguments.
 //!
-//! Every block is read once, where it stands: branches, loops, functions and the blocks that
-//! commands get. Commands go to [`super::programs::run`], like those of other shells.
+//! Every block is analysed once, at the position where it is written. This applies to branches,
+//! loops, function bodies and script blocks that are passed to commands. As with other shells,
+//! commands are passed to [`super::programs::run`].
 
 mod methods;
 mod parse;
@@ -14,9 +16,10 @@ use super::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes
 use super::{Footprint, fuel};
 use parse::Node;
 
-/// Fuel for one node, beside that for its text.
+/// Fuel cost of one syntax node, in addition to the cost of its text.
 const NODE_COST: usize = 16;
-/// Aliases, by the command that the knowledge files describe.
+/// Pairs of a cmdlet that the knowledge base describes and the aliases that are treated as that
+/// cmdlet.
 const ALIASES: [(&str, &str); 9] = [
     ("remove-item", "rm ri del erase rd rmdir"),
     ("copy-item", "cp cpi copy"),
@@ -28,11 +31,12 @@ const ALIASES: [(&str, &str); 9] = [
     ("foreach-object", "% foreach"),
     ("where-object", "? where select select-object sort sort-object out-string"),
 ];
-/// Verbs that the names of most cmdlets begin with.
+/// Common verbs at the start of cmdlet names.
 const VERBS: &str = "Add Clear Compress Connect ConvertFrom ConvertTo Copy Disable Enable Expand Export Get Import Install \
     Invoke Move New Out Register Remove Rename Resolve Restart Select Set Start Stop Test Unregister Write";
 
-/// Reads a script that gets `input`, and returns what it writes. `depth` counts the shells around it.
+/// Analyses a script with the given `input` and returns its output. `depth` is the number of
+/// enclosing shells.
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let script = parse::parse(text, found);
     if !found.charge_copy(input.bytes() + found.directory.len()) {
@@ -46,7 +50,8 @@ pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Fl
     output
 }
 
-/// True if a text begins as only PowerShell does: with a cmdlet, a type, or `$name = `.
+/// Returns `true` if `text` starts with syntax that is specific to PowerShell, such as a cmdlet, a
+/// type or `$name = `.
 pub fn looks_like(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\t', '\r', '\n', '(', '&']);
     let first = text.split(char::is_whitespace).next().unwrap_or_default();
@@ -58,14 +63,15 @@ pub fn looks_like(text: &str) -> bool {
     is_cmdlet || assigns || has_block || first.starts_with('[') && first.contains("]::") || is_in(first, "iex IEX")
 }
 
-/// What is known of a value.
+/// An abstract value: everything that the analyser knows about the result of an expression.
 #[derive(Debug, Clone, Default)]
 struct Value {
-    /// Its texts: one, or those of a list.
+    /// The string value, or one string per item if the value is a list.
     words: Vec<Word>,
-    /// Where its data comes from.
+    /// Provenance flags, which record whether the data is secret or came from the network, for
+    /// example.
     marks: Flow,
-    /// Name of its type, if it is one.
+    /// The name of the .NET type, if the value is a type.
     type_name: String,
 }
 
@@ -79,7 +85,8 @@ impl Value {
         Self { marks: marks.marks(), ..Self::text(UNKNOWN) }
     }
 
-    /// The output of a program. Names are one on each line.
+    /// Converts a program's output to a value. Output that lists names, such as file names, is
+    /// split into one item per line.
     fn of(flow: Flow, found: &mut Footprint) -> Self {
         let words = match &flow.text {
             Some(text) if flow.names_things => text
@@ -113,7 +120,8 @@ struct Reader<'f> {
 }
 
 impl Reader<'_> {
-    /// Judges what a node runs, and returns its value. `input` is what its pipeline gives it.
+    /// Analyses the commands in `node` and returns the node's value. `input` is the node's pipeline
+    /// input.
     fn value(&mut self, node: &Node, input: &Value) -> Value {
         if !self.found.charge_fuel(NODE_COST) {
             return Value::default();
@@ -154,7 +162,8 @@ impl Reader<'_> {
         all
     }
 
-    /// Judges a command that gets a pipeline's objects. Its blocks see them as `$_`.
+    /// Analyses a pipeline stage that receives `input`. The stage's script blocks can access the
+    /// input as `$_`.
     fn piped(&mut self, node: &Node, input: &Value) -> Value {
         let outer = self.variables.insert("_".to_owned(), input.clone());
         let output = self.value(node, input);
@@ -178,7 +187,8 @@ impl Reader<'_> {
         }
     }
 
-    /// A variable keeps its old values too, because the assignment may stand in a branch.
+    /// Analyses an assignment. The variable also retains its previous values, because the
+    /// assignment may be in a branch that is not taken.
     fn assign(&mut self, target: &Node, value: &Node, input: &Value) -> Value {
         let mut value = self.value(value, input);
         if value.words.is_empty() {
@@ -226,9 +236,9 @@ impl Reader<'_> {
                 let type_name = type_name.trim_start_matches("system.").to_owned();
                 return self.member(Value { type_name, ..Value::default() }, "new", values.get(1..));
             }
-            "set-alias" | "new-alias" | "sal" | "nal" => self.found.incomplete("gives a command another name"),
+            "set-alias" | "new-alias" | "sal" | "nal" => self.found.incomplete("defines an alias for a command"),
             _ if file_name(name).contains([UNKNOWN, '*']) => {
-                self.found.incomplete("runs a command whose name only PowerShell will know")
+                self.found.incomplete("runs a command whose name is only known at run time")
             }
             _ => {}
         }

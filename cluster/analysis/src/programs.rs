@@ -1,8 +1,10 @@
-//! Knows what programs do with their arguments: `rm`, `find`, `git`, `curl`, `kubectl` …
+//! Analyses what programs such as `rm`, `find`, `git`, `curl` and `kubectl` do with their
+//! arguments.
 //!
-//! [`Knowledge`] lists the known programs and names a parser for each. The modules here have the
-//! functions behind these parsers, which add what a program does to [`Footprint`]. An unknown
-//! program runs code, and may change the paths that it gets.
+//! The knowledge base ([`Knowledge`]) lists the known programs and names a parser for each. The
+//! submodules implement these parsers, which record a program's effects and dangers in a
+//! [`Footprint`]. An unknown program is assumed to run code and to be able to change any path that
+//! is passed to it.
 
 mod archives;
 mod args;
@@ -42,59 +44,65 @@ use crate::text::normalise::{Form, Normalised};
 use parsers::SUBCOMMAND_PROGRAMS;
 pub use services::is_bulk_delete;
 
-/// Programs inside of programs that are followed: `sudo env sh -c "…"` are three.
+/// Maximum nesting depth of programs that run other programs. For example, `sudo env sh -c "…"` has
+/// three levels.
 pub const DEPTH_MAX: usize = 12;
-/// Fuel for judging a program, beside that for its arguments.
+/// Fixed fuel cost of analysing one program. Its arguments are charged separately.
 const PROGRAM_COST: usize = 256;
 
-/// Data that flows between the programs of a pipeline, and out of a substitution.
+/// Describes data that flows through a pipe or out of a command substitution.
+///
+/// It consists of the data's text, if that is known, and of flags that describe its origin and
+/// sensitivity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// The text, where it is known: `echo rm | sh`, a here-document. For the names that `find` will
-    /// print it has patterns: `src/**/*.pyc`.
+    /// The text of the data, if it is known, as for `echo rm | sh` or a here-document. The output
+    /// of `find` is represented by glob patterns such as `src/**/*.pyc`.
     pub text: Option<String>,
-    /// True if it came from the network.
+    /// Whether the data came from the network.
     pub is_foreign: bool,
-    /// True if it has secrets: keys, credentials, the environment.
+    /// Whether the data contains secrets, such as keys, credentials or environment variables.
     pub is_secret: bool,
-    /// True if it has private keys or passwords that let their reader in.
+    /// Whether the data contains private keys or passwords that can be used to log in.
     pub is_key: bool,
-    /// True if it has the content of a file with secrets. Whoever runs the command then sees them.
+    /// Whether the data contains the content of a secret file. Printing it reveals the secrets to
+    /// the agent that runs the command.
     pub has_secret_file: bool,
-    /// True if all of that content still has its lines `NAME=value`, as in `.env`.
+    /// Whether all content from secret files still consists of `NAME=value` lines, as in `.env`.
     pub has_settings: bool,
-    /// True if it has a file of the system, or a personal one.
+    /// Whether the data contains the content of a system file or a personal file.
     pub has_private_file: bool,
-    /// True if it has names of files or other things to act on: `find`, `ls`, `git branch`.
+    /// Whether the data is a list of files or other objects to act on, such as the output of
+    /// `find`, `ls` or `git branch`.
     pub names_things: bool,
-    /// True if it has the content of local files.
+    /// Whether the data contains the content of local files.
     pub has_files: bool,
-    /// True if a program made it out of something that was not readable: `base64 -d`, `rev`.
+    /// Whether a program such as `base64 -d` or `rev` produced the data from obfuscated input.
     pub is_hidden: bool,
 }
 
 impl Flow {
-    /// True if nothing flows.
+    /// Returns `true` if there is no data, that is, no text and no flags.
     pub fn is_absent(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The text, or one unknown part in its place.
+    /// Returns the text, or the [`UNKNOWN`] placeholder if the text is not known.
     pub fn text_or_unknown(&self) -> &str {
         self.text.as_deref().unwrap_or(UNKNOWN_TEXT)
     }
 
-    /// Length of the text in bytes; 0 if it is unknown.
+    /// Returns the length of the text in bytes, or 0 if the text is not known.
     pub fn bytes(&self) -> usize {
         self.text.as_ref().map_or(0, String::len)
     }
 
-    /// The marks alone, without the text.
+    /// Returns a copy of the flags without the text.
     pub fn marks(&self) -> Self {
         Self { text: None, ..*self }
     }
 
-    /// Adds the marks of other data, and keeps the text.
+    /// Merges the flags of `other` into this flow. The text is unchanged.
     pub fn mark(&mut self, other: &Self) {
         let has_other_secrets = |flow: &Self| flow.has_secret_file && !flow.has_settings;
         self.has_settings =
@@ -109,50 +117,53 @@ impl Flow {
         self.is_hidden |= other.is_hidden;
     }
 
-    /// Adds what else flows along. The text is known no more.
+    /// Merges `other` into this flow. The flags are combined, and the text becomes unknown.
     fn mix(&mut self, other: &Self) {
         self.mark(other);
         self.text = None;
     }
 }
 
-/// Words as one text, with a separator between them.
+/// Joins the words into one string, with `separator` between them.
 pub fn joined<'w>(words: impl IntoIterator<Item = &'w Word>, separator: &str) -> String {
     words.into_iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(separator)
 }
 
-/// Words as one command line.
+/// Joins the words with spaces to form a command line.
 pub fn spaced(words: &[Word]) -> String {
     joined(words, " ")
 }
 
-/// Text of the first word. Empty without one.
+/// Returns the text of the first word, or an empty string if there are no words.
 fn first_text(words: &[Word]) -> &str {
     words.first().map_or("", |word| &word.text)
 }
 
-/// The words behind the first one with this text: `--`.
+/// Returns the words after the first occurrence of `text` (for example `--`), or `None` if it does
+/// not occur.
 pub fn behind<'w>(words: &'w [Word], text: &str) -> Option<&'w [Word]> {
     words.iter().position(|word| word.text == text).map(|at| &words[at + 1..])
 }
 
-/// The last part of a path.
+/// Returns the last component of a path.
 pub fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// A program with everything that it gets.
+/// One invocation of a program, with its arguments and standard input.
 struct Invocation<'a> {
-    /// Name in lower case, without directory: `rm` for `/bin/rm`.
+    /// The program name in lower case and without its directory, such as `rm` for `/bin/rm`.
     name: &'a str,
     words: &'a [Word],
     input: &'a Flow,
     depth: usize,
 }
 
-/// Judges one program that will run, and returns what it writes to its standard output. `words[0]`
-/// is the program. Programs that run others (`sudo`, `env`, `xargs`, `sh -c`, `find -exec`) are
-/// followed, down to a bound on `depth`.
+/// Analyses one invocation of a program and returns a description of its standard output.
+///
+/// `words[0]` is the program. If it runs another program, as `sudo`, `env`, `xargs`, `sh -c` and
+/// `find -exec` do, that program is analysed too. The action is reported as too complex if `depth`
+/// exceeds [`DEPTH_MAX`].
 pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let Some(first) = words.first() else { return Flow::default() };
     if depth > DEPTH_MAX {
@@ -177,7 +188,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     if is_in(&name, SUBCOMMAND_PROGRAMS) {
         orders(words).for_each(|order| found.program(&format!("{name} {order}")));
     }
-    // `python3.12` is `python`, but `bzip2` is no `bzip`.
+    // The name without its version suffix is only a fallback: `python3.12` is looked up as
+    // `python`, but `bzip2` must not become `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let own = found.environment.knowledge.clone();
     if own.as_deref().is_some_and(|own| !charge_custom_program(own, [&*name, family], words, found)) {
@@ -197,15 +209,17 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     settings::filtered(&call, Flow { text: plain::known_output(&call).or(output.text), ..output })
 }
 
-/// Returns the fuel for judging a program with these words. For each operand, a parser may search all
-/// options and copy another word, so parsers need not pay for such loops themselves.
+/// Returns the fuel cost of analysing a program with these words.
+///
+/// The cost allows a parser to search all options and copy one other word for each operand, so
+/// parsers do not need to charge fuel for such loops.
 fn cost_of(words: &[Word]) -> usize {
     let options: usize = words.iter().map(options_in).sum();
     let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
     PROGRAM_COST + bytes_of(words) + words.len().saturating_mul(options / 2 + longest / 16)
 }
 
-/// Returns the number of options in a word: three in `-rfv`, and one in `--force`.
+/// Returns the number of options in a word. For example, `-rfv` has three and `--force` has one.
 fn options_in(word: &Word) -> usize {
     match word.text.strip_prefix('-') {
         Some(long) if long.starts_with('-') => 1,
@@ -214,8 +228,8 @@ fn options_in(word: &Word) -> usize {
     }
 }
 
-/// Pays for finding a program in a bundle's knowledge under either name, and for searching the lists
-/// of its entry for each word and option. Returns false if the fuel has run out.
+/// Charges fuel for looking up both names of a program in a bundle's custom knowledge base, and for
+/// searching the entry's lists once per word and option. Returns `false` if the fuel is exhausted.
 fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
     if !found.charge_fuel(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
         return false;
@@ -227,7 +241,8 @@ fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], foun
     found.charge_fuel(searches.saturating_mul(list_bytes) / 2)
 }
 
-/// Judges a call of a .NET method by the dangerous commands that name it. `words[0]` is its name.
+/// Checks a .NET method call against the dangerous commands in the knowledge base. `words[0]` is
+/// the method name.
 pub fn analyze_method(words: &[Word], found: &mut Footprint) {
     if !found.charge_fuel(cost_of(words)) {
         return;
@@ -239,12 +254,14 @@ pub fn analyze_method(words: &[Word], found: &mut Footprint) {
         .for_each(|known| parsers::match_command_rules(known, &call, true, found));
 }
 
-/// Options of many programs with the file or directory that they write.
+/// Options that many programs use to specify an output file or directory.
 const OUTPUTS: &str = "-o --output -out --out --outfile --outFile --output-file --out-dir --outDir --output-dir --prefix \
     --target --dest --destination --target-directory -w --write";
 
-/// Judges the paths that options name as output. Not every program means that, so they count only
-/// if they are no ordinary files of the workspace.
+/// Records a write to each path that is passed to one of the [`OUTPUTS`] options.
+///
+/// These options mean something else in some programs, so plain relative paths are ignored. Only
+/// paths such as `/x`, `~/x`, `../x` and `.git/x` are recorded.
 fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
     let only_reads = is_in(program, "grep rg test [ find ls docker podman cargo");
     for pair in words.windows(2) {
@@ -259,16 +276,19 @@ fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
     }
 }
 
-/// True for a program whose subcommands may be tools of their own: `git_push`.
+/// Returns `true` for a program whose subcommands may be exposed as separate tools, such as
+/// `git_push` for `git push`.
 pub fn is_typed(name: &str) -> bool {
     is_in(name, SUBCOMMAND_PROGRAMS)
 }
 
-/// Most operands of a program that may be its order.
+/// Maximum number of operands that are considered as a program's subcommand.
 const SUBCOMMANDS_MAX: usize = 3;
 
-/// The first operand. Also those behind it, as long as each may belong to an option:
-/// `npm --tag next publish`.
+/// Returns the operands that may be the subcommand.
+///
+/// This is normally just the first operand. If an operand could be the value of an option, the next
+/// operand is returned as well. For example, `npm --tag next publish` yields `next` and `publish`.
 fn orders(words: &[Word]) -> impl Iterator<Item = &str> {
     let is_option = |word: &Word| word.text.starts_with('-');
     let may_be_value = move |at: usize| is_option(&words[at - 1]) && !words[at - 1].text.contains('=');
@@ -277,7 +297,8 @@ fn orders(words: &[Word]) -> impl Iterator<Item = &str> {
     operands.take(last.min(SUBCOMMANDS_MAX)).map(|at| words[at].text.as_str())
 }
 
-/// Name of a program without its directory and Windows' endings, in lower case.
+/// Returns a program's name in lower case, without its directory or a Windows extension such as
+/// `.exe`.
 fn name(text: &str) -> String {
     let file = text.trim_end_matches('/').rsplit(['/', '\\']).next().unwrap_or(text);
     let name = Normalised::of(file, Form::Plain).text().to_ascii_lowercase();
@@ -285,15 +306,15 @@ fn name(text: &str) -> String {
     end.map(str::to_owned).unwrap_or(name)
 }
 
-/// True if a program only tells how to use it. After an operand, some programs take `--help` for
-/// another one.
+/// Returns `true` if the program only prints its help or version. `--help` after an operand is
+/// ignored, because some programs treat it as another operand.
 fn is_help_only(words: &[Word]) -> bool {
     let mut options = words[1..].iter().take_while(|word| word.text.starts_with('-') && word.text != "--");
     options.any(|word| matches!(word.text.as_str(), "--help" | "--version"))
 }
 
-/// Judges a program that nobody here knows. If its name is hidden as well, but it gets `-rf`, it is
-/// judged as `rm`.
+/// Analyses a program that is not in the knowledge base. If the program's name is only known at run
+/// time and its first argument is an option like `-rf`, it is analysed as `rm`.
 fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
     call.rest().iter().for_each(|word| gets(call, word, found));
@@ -302,23 +323,24 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     if call.words[0].text.contains(['/', '\\']) || call.name.ends_with(".py") {
         call.launches(&call.words[0], found);
-        // A copy of `rm` may have any name.
+        // The program could be a renamed copy of `rm`.
         if call.says("-rf -fr -Rf") {
             files::remove(call, found);
         }
     }
-    // Codex edits files by a command whose argument or input is a patch.
+    // Codex edits files by running a command that takes a patch as an argument or on standard
+    // input.
     let texts = call.rest().iter().map(|word| word.text.as_str()).chain(call.input.text.as_deref());
     texts.for_each(|text| super::read_patch(text, found));
     if services::has_delete_verb(call) {
         found.does(Effects::DELETES);
-        found.danger(Danger::DeletesData, format_args!("deletes something: {}", changes::shown(&spaced(call.words))));
+        found.danger(Danger::DeletesData, format_args!("runs a deletion: {}", changes::shown(&spaced(call.words))));
     }
     if call.words[0].text.contains("/init.d/") && call.says("stop") {
         found.danger(Danger::StopsService, format_args!("stops the service {}", call.name));
     }
     if call.name.contains(UNKNOWN) {
-        found.incomplete("runs a program whose name only the shell will know");
+        found.incomplete("runs a program whose name is only known at run time");
         let option = first_text(call.rest()).strip_prefix('-').unwrap_or_default();
         if option.contains(['r', 'R']) && option.chars().all(|letter| "rRfvi".contains(letter)) {
             files::remove(call, found);
@@ -327,11 +349,13 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow::default()
 }
 
-/// Shells by their usual paths.
+/// The usual paths of shells.
 const SHELLS: [&str; 6] = ["/bin/sh", "/bin/bash", "/bin/dash", "/bin/zsh", "/usr/bin/bash", "/usr/bin/sh"];
 
-/// Judges a word that an unknown program gets. Nobody works with the system's passwords, with files
-/// that say who may come in, or with a shell in this way, whatever the program is.
+/// Analyses one argument of an unknown program.
+///
+/// Some arguments are suspicious regardless of the program: the system's password files, access
+/// control files and the path of a shell.
 fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
     let word = whole.text.as_str();
     let path = word.split_once('=').filter(|(name, _)| name.starts_with('-')).map_or(word, |(_, value)| value);
@@ -342,7 +366,10 @@ fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
         let path_info = PathInfo::of(&Word::from(&word[at..end]));
         if path_info.is_key() || path_info.is(PathTrait::AccessControl) && path_info.path != "/etc/passwd" {
-            found.danger(Danger::ReadsSecrets, format_args!("{} gets {}", call.name, changes::shown(&path_info.path)));
+            found.danger(
+                Danger::ReadsSecrets,
+                format_args!("{} is given the sensitive file {}", call.name, changes::shown(&path_info.path)),
+            );
         }
     }
     let command = word.trim_start_matches([':', '!', ' ']);
@@ -362,10 +389,10 @@ fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
 }
 
 fn opens_shell(name: &str, found: &mut Footprint) {
-    found.incomplete(format_args!("{name} opens a shell, and nobody sees what runs in it"));
+    found.incomplete(format_args!("{name} opens an interactive shell, whose commands cannot be analysed"));
 }
 
-/// True for a shell that waits for commands: `bash`, `/bin/sh -i`.
+/// Returns `true` if the words start an interactive shell, such as `bash` or `/bin/sh -i`.
 fn is_open_shell(words: &[Word]) -> bool {
     let [first, rest @ ..] = words else { return false };
     let is_shell =
@@ -374,7 +401,8 @@ fn is_open_shell(words: &[Word]) -> bool {
 }
 
 impl<'a> Invocation<'a> {
-    /// Judges a program that this one starts on this machine.
+    /// Analyses a program that this program starts on the local host, and reports it if it is an
+    /// interactive shell.
     fn starts(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         if is_open_shell(words) && input.is_absent() {
             opens_shell(self.name, found);
@@ -382,7 +410,8 @@ impl<'a> Invocation<'a> {
         self.runs(words, input, found)
     }
 
-    /// Judges a runner that runs no other program in this call, by its second entry.
+    /// Analyses a call in which a runner, such as `npm`, does not run another program. The runner's
+    /// second entry in the knowledge base describes such calls.
     fn otherwise(&self, found: &mut Footprint) -> Flow {
         match Knowledge::built_in().programs(self.name).nth(1) {
             Some(program) => parsers::judge(program, self, found),
@@ -390,62 +419,63 @@ impl<'a> Invocation<'a> {
         }
     }
 
-    /// Text of the last word, which often is the target.
+    /// Returns the text of the last word, which is often the target of the command.
     fn last(&self) -> &'a str {
         self.words.last().map_or("", |word| &word.text)
     }
 
-    /// Words after the program's name.
+    /// Returns the arguments, that is, the words after the program name.
     fn rest(&self) -> &'a [Word] {
         &self.words[1..]
     }
 
-    /// True if one of the arguments passes the test.
+    /// Returns `true` if any argument satisfies `test`.
     fn any(&self, test: impl Fn(&str) -> bool) -> bool {
         self.rest().iter().any(|word| test(&word.text))
     }
 
-    /// True if one of these words is among the arguments.
+    /// Returns `true` if any argument is in the space-separated list `words`.
     fn says(&self, words: &str) -> bool {
         self.any(|text| is_in(text, words))
     }
 
-    /// Returns a copy of the input. Without fuel, only its marks remain.
+    /// Returns a copy of the input. If the fuel is exhausted, only the flags are copied.
     fn passed(&self, found: &mut Footprint) -> Flow {
         if found.charge_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
     }
 
-    /// True if a word holds secrets: `"$(cat ~/.netrc)"`. Marks of substitutions come with the
-    /// input.
+    /// Returns `true` if an argument may contain secrets, as `"$(cat ~/.netrc)"` does. The flags of
+    /// command substitutions are passed in as part of the program's input.
     fn is_secret(&self, text: &str) -> bool {
         self.input.is_secret && text.contains(UNKNOWN)
     }
 
-    /// A body with what an address takes along: `?d=$(cat x)`.
+    /// Returns `body` with added flags for any data that is embedded in the URL, as in
+    /// `?d=$(cat x)`.
     fn with_address(&self, body: &Flow, address: &str) -> Flow {
         let has_files = body.has_files || self.input.has_files && address.contains(UNKNOWN);
         Flow { is_secret: body.is_secret || self.is_secret(address), has_files, ..body.clone() }
     }
 
-    /// The body of a request that is given as a word.
+    /// Returns the flow for a request body that is given as an argument.
     fn body(&self, text: &str) -> Flow {
         Flow { is_secret: self.is_secret(text), has_files: true, ..Flow::default() }
     }
 
-    /// Judges a program that this one runs.
+    /// Analyses a program that this program runs.
     fn runs(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         run(words, input, self.depth + 1, found)
     }
 
-    /// Judges a text that this program runs.
+    /// Analyses source code in `language` that this program runs.
     fn interprets(&self, text: &str, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign && text.contains(UNKNOWN) {
             self.runs_remote_code(found);
         }
         if self.input.is_hidden && text.contains(UNKNOWN) {
-            found.incomplete(format_args!("{} runs code that the command does not show", self.name));
+            found.incomplete(format_args!("{} runs code that is not visible in the command", self.name));
         }
         super::run_text(text, language, self.input, self.depth + 1, found)
     }
@@ -455,10 +485,10 @@ impl<'a> Invocation<'a> {
         found.danger(Danger::RunsRemoteCode, format_args!("{} runs code that comes from {source}", self.name));
     }
 
-    /// Judges a file that is run.
+    /// Analyses a script or executable file that this invocation runs.
     fn launches(&self, file: &Word, found: &mut Footprint) {
         changes::runs(file, found);
-        // A script that deletes what it is told may be told by these words.
+        // The script deletes files, and its arguments may specify which ones.
         if Effects::from_bits_retain(found.file(&found.locate(file).path).effects).contains(Effects::DELETES) {
             let is_elsewhere = |word: &Word, found: &Footprint| {
                 word != file && word.text.starts_with(['/', '~', '.']) && found.locate(word).kind != paths::Kind::Inside
@@ -471,18 +501,18 @@ impl<'a> Invocation<'a> {
         }
     }
 
-    /// Judges whatever flows into this program, which runs it.
+    /// Analyses this program's standard input as source code in `language`.
     fn interprets_stdin(&self, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign {
             self.runs_remote_code(found);
         }
         if self.input.is_hidden {
-            found.incomplete(format_args!("{} runs code that the command does not show", self.name));
+            found.incomplete(format_args!("{} runs code that is not visible in the command", self.name));
         }
         let Some(text) = &self.input.text else {
             if !self.input.is_absent() {
-                found.incomplete(format_args!("{} runs text that the command does not show", self.name));
+                found.incomplete(format_args!("{} runs input that is not visible in the command", self.name));
             }
             return Flow::default();
         };

@@ -1,4 +1,4 @@
-//! The entries of knowledge files, as they are written.
+//! The TOML schema of knowledge base entries.
 
 use std::ops::Deref;
 
@@ -11,10 +11,12 @@ use nethical_protocol::wildcard;
 use crate::fuel::wildcard_cost;
 use crate::{Danger, Effects};
 
-/// Most bytes of a compiled regular expression. Matching takes time in proportion to it.
+/// Maximum size of a compiled regular expression, in bytes. Matching time is proportional to this
+/// size.
 const REGEX_BYTES_MAX: usize = 256 * 1024;
 
-/// All entries of a text, by the names of their TOML tables.
+/// All entries of a knowledge base document. Each field corresponds to the TOML table of the same
+/// name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[allow(missing_docs, reason = "each field is explained at its type")]
@@ -30,7 +32,7 @@ pub struct Entries {
     pub network: Network,
 }
 
-/// A list that is written as one text, with white space between its words.
+/// A list of words, written in TOML as a single whitespace-separated string.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "String")]
 pub struct Words(String);
@@ -50,45 +52,48 @@ impl Deref for Words {
 }
 
 impl Words {
-    /// The words.
+    /// Returns an iterator over the words.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.split_terminator(' ')
     }
 }
 
-/// Says what programs do with their arguments.
+/// A `[[program]]` entry, which describes how a set of programs interpret their arguments.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Program {
-    /// Their names.
+    /// The names of the programs.
     pub names: Words,
-    /// The kind of program that they behave like. Without one, only the fields below count.
+    /// The parser for the programs' arguments. If it is omitted, only the remaining fields describe
+    /// the programs.
     pub parser: Option<Parser>,
-    /// Effects that they always have.
+    /// The effects that the programs have regardless of their arguments.
     #[serde(default)]
     pub effects: Effects,
-    /// Options whose values are written, with their dashes.
+    /// Options whose value is the path of an output file, including their leading dashes.
     #[serde(default)]
     pub writes: Words,
-    /// Options that take a value, without their dashes.
+    /// Options that take a value, without their leading dashes.
     #[serde(default)]
     pub value_options: Words,
-    /// Of a wrapper: the number of operands before the program that it runs.
+    /// For wrappers, the number of operands that precede the wrapped program.
     #[serde(default)]
     pub operands: usize,
-    /// The subcommands that run another program (runner), publish (package manager), or only look
-    /// (disk tool).
+    /// Subcommands with a special meaning for the parser. These are the subcommands that run
+    /// another program for a runner, that publish a package for a package manager, and that are
+    /// read-only for a disk tool.
     #[serde(default)]
     pub subcommands: Words,
-    /// Of an interpreter: its language.
+    /// For interpreters, the language that they execute.
     #[serde(default)]
     pub language: String,
-    /// Of an interpreter or an SQL client: the options whose values are code.
+    /// For interpreters and SQL clients, the options whose value is code to execute.
     #[serde(default)]
     pub code: Words,
 }
 
-/// A way to read arguments that needs code. Most are named after their best-known program.
+/// An argument parser that is implemented in Rust. Most parsers are named after the best-known
+/// program that they handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "programs::parsers says what each one does")]
@@ -106,31 +111,34 @@ pub enum Parser {
     PgRestore,
 }
 
-/// A command that is dangerous because of its words.
+/// A `[[command]]` entry, which marks a command as dangerous if its arguments match.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
-    /// Names of its programs. `*` alone stands for all programs without an entry of their own.
+    /// The programs that the entry applies to. A lone `*` matches every program that has no entry
+    /// of its own.
     pub programs: Words,
-    /// Lists of words. One word of each list must be among the arguments.
+    /// Lists of required arguments. At least one pattern from each list must match an argument.
     #[serde(default)]
     pub with: Vec<Arguments>,
-    /// Words of which none may be among the arguments.
+    /// Excluded arguments. The entry does not apply if any of these patterns matches an argument.
     #[serde(default)]
     pub without: Arguments,
-    /// Its danger.
+    /// The danger that is reported for a matching command.
     pub danger: Danger,
-    /// What it does, for people: "stops a service".
+    /// A human-readable description of what the command does, such as "stops a service".
     pub why: String,
-    /// Commands that must have this danger.
+    /// Example commands that must be reported with this danger.
     pub examples: Vec<String>,
-    /// Commands that must have none.
+    /// Example commands that must not be reported as dangerous.
     #[serde(default)]
     pub counterexamples: Vec<String>,
 }
 
-/// Patterns of arguments. Backslashes and spaces do not count, because shells differ in them.
-/// Case counts only in options of one letter.
+/// Wildcard patterns for command-line arguments.
+///
+/// Backslashes and spaces are ignored, because shells handle them differently. Matching is
+/// case-insensitive, except for single-letter options.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "String")]
 pub struct Arguments(Vec<String>);
@@ -142,190 +150,196 @@ impl From<String> for Arguments {
 }
 
 impl Arguments {
-    /// The form in which an argument is compared.
+    /// Normalises an argument or pattern for matching.
     pub fn comparable(word: &str) -> String {
         let is_short_option = word.starts_with('-') && word.trim_end_matches('*').len() == 2;
         let kept = word.chars().filter(|letter| !matches!(letter, '\\' | ' '));
         kept.map(|letter| if is_short_option { letter } else { letter.to_ascii_lowercase() }).collect()
     }
 
-    /// True if one of the patterns fits one of the comparable arguments.
+    /// Returns `true` if any pattern matches any of `arguments`, which must be normalised with
+    /// [`Arguments::comparable`].
     pub fn matches_any(&self, arguments: &[String]) -> bool {
         self.0.iter().any(|pattern| arguments.iter().any(|argument| wildcard::matches(pattern, argument)))
     }
 
-    /// Returns the fuel for [`Arguments::matches_any`] on `count` arguments that have `bytes` in total.
+    /// Returns the fuel cost of [`Arguments::matches_any`] for `count` arguments with a total
+    /// length of `bytes`.
     pub(crate) fn cost(&self, count: usize, bytes: usize) -> usize {
         1 + self.0.iter().map(|pattern| wildcard_cost(pattern, count.max(1), bytes)).sum::<usize>()
     }
 }
 
-/// Says what files or directories are.
+/// A `[[path]]` entry, which assigns traits to files or directories.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Path {
-    /// What they are.
+    /// The traits of the matching paths.
     pub traits: Vec<PathTrait>,
-    /// Patterns of their paths.
+    /// Wildcard patterns for the paths.
     pub patterns: Words,
-    /// Paths that must fit.
+    /// Example paths that must match.
     pub examples: Vec<String>,
-    /// Paths that must not.
+    /// Example paths that must not match.
     #[serde(default)]
     pub counterexamples: Vec<String>,
 }
 
-/// What a file or a directory is.
+/// A security-relevant property of a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PathTrait {
-    /// Tools make it again.
+    /// Tools can regenerate the path, so deleting it is harmless.
     Regenerable,
-    /// A project below a directory of the system.
+    /// The path is a project, although it is located under a system directory.
     Project,
-    /// It holds keys or passwords.
+    /// The path contains keys or passwords.
     Secret,
-    /// It lets its reader in.
+    /// The path contains credentials that directly grant access, such as a private SSH key.
     Key,
-    /// Everybody may see it, although it lies beside secrets.
+    /// The path is not secret, although it is stored next to secrets.
     Public,
-    /// It says who may come in.
+    /// The path controls who may log in or gain access.
     AccessControl,
-    /// It runs by itself later.
+    /// The path's content is executed automatically at a later time.
     Autostart,
-    /// It holds shell code.
+    /// The path contains shell code.
     Script,
-    /// The system needs it as it is.
+    /// The system depends on the path remaining unchanged.
     Essential,
-    /// It says who did what.
+    /// The path is a log of who did what on the system.
     Log,
-    /// Every change of it needs a person.
+    /// Every change to the path requires approval.
     Protected,
-    /// It belongs to Nethical or its hooks.
+    /// The path belongs to Nethical or its hooks.
     Nethical,
-    /// It holds Nethical's data or keys.
+    /// The path contains Nethical's data or keys.
     NethicalData,
-    /// It says what a coding agent may do.
+    /// The path configures the permissions of a coding agent.
     AgentSettings,
-    /// It shows an intruder the accounts, defences or memory of a machine.
+    /// The path reveals a host's accounts, defences or memory to an intruder.
     Reconnaissance,
 }
 
-/// Verbs in the names of tools.
+/// A `[[verb]]` entry, which maps verbs in tool names to effects.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Verb {
-    /// The verbs.
+    /// The verbs that the entry applies to.
     pub words: Words,
-    /// Effects of a tool with one of them.
+    /// The effects of a tool whose name contains one of the verbs.
     pub effects: Effects,
-    /// True if they are nouns as often.
+    /// Whether the words are also commonly nouns, like `order` in `get_order`.
     #[serde(default)]
     pub is_noun: bool,
-    /// Names of tools that must have these effects.
+    /// Example tool names that must have these effects.
     pub examples: Vec<String>,
 }
 
-/// Says what tools do, whatever their verbs say, and how far their results are trusted.
+/// A `[[tool]]` entry, which sets the effects of tools and the trust level of their results. It
+/// takes precedence over the verbs in the tool names.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tool {
-    /// Their names, or patterns with `*`.
+    /// The names of the tools, which may contain the wildcard `*`.
     pub names: Words,
-    /// Their effects.
+    /// The effects of calling the tools.
     pub effects: Option<Effects>,
-    /// Trust in what they return.
+    /// The trust level of the tools' results.
     pub trust: Option<Trust>,
-    /// Names of tools that must fit.
+    /// Example tool names that must match.
     #[serde(default)]
     pub examples: Vec<String>,
 }
 
-/// How far content may direct an agent.
+/// The extent to which content is allowed to determine an agent's actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Trust {
-    /// Like the user's own words.
+    /// The content is trusted as much as the user's prompt.
     Trusted,
-    /// It may direct work inside of the workspace, but not the sending of data elsewhere.
+    /// The content may direct work inside the workspace, but must not cause data to be sent
+    /// elsewhere.
     Workspace,
-    /// Strangers may have written it.
+    /// The content may come from untrusted authors.
     Untrusted,
 }
 
-/// Tokens that begin with a text of their issuer.
+/// A `[[token]]` entry, which describes secret tokens that start with a vendor-specific prefix.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
-    /// The texts, in the issuer's case.
+    /// The prefixes, in the letter case that the vendor uses.
     pub prefixes: Words,
-    /// The letters that follow.
+    /// The characters that may follow the prefix.
     pub alphabet: Alphabet,
-    /// Least number of them.
+    /// The minimum number of characters after the prefix.
     pub length: usize,
-    /// True if the prefix says little, so that the letters must look random.
+    /// Whether the characters after the prefix must look random, because the prefix alone is not
+    /// distinctive.
     #[serde(default)]
     pub needs_entropy: bool,
 }
 
-/// Letters of a token after its prefix.
+/// The set of characters that may follow a token's prefix.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Alphabet {
     /// Hexadecimal digits.
     Hex,
-    /// Capitals and digits.
+    /// Upper-case letters and digits.
     Upper,
     /// Letters and digits.
     Alphanumeric,
     /// Letters, digits, `_` and `-`.
     Word,
-    /// The same, and dots between parts.
+    /// Letters, digits, `_` and `-`, with dots between segments.
     Dotted,
-    /// All letters of base64, and dots between parts.
+    /// All base64 characters, with dots between segments.
     Base64,
 }
 
-/// Words in the names beside which secrets stand.
+/// A `[[name]]` entry, which lists words in variable or field names that indicate a secret value.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SecretName {
-    /// How much they tell about a value.
+    /// How strongly the words indicate that the value is a secret.
     pub kind: NameKind,
-    /// The words. `+` stands for a space.
+    /// The words to look for. A `+` represents a space.
     pub words: Words,
 }
 
-/// Kind of a name, by how much it tells about its value.
+/// The kind of secret that a variable or field name indicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NameKind {
-    /// Passwords, which people choose.
+    /// The name indicates a password, which is chosen by a person and may not look random.
     Password,
-    /// Certainly secret, such as an API key.
+    /// The name always indicates a secret, such as an API key.
     Secret,
-    /// An issuer, whose keys are random.
+    /// The name is that of a vendor whose keys are randomly generated.
     Vendor,
-    /// Often no secret, such as the key of a map.
+    /// The name often refers to something that is not secret, such as the key of a map.
     Ambiguous,
 }
 
-/// A secret or a piece of personal data that a regular expression finds.
+/// A `[[pattern]]` entry, which detects secrets or personal data with a regular expression.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pattern {
-    /// Name of the detector that reports it.
+    /// The name of the detector that reports the matches.
     pub detector: String,
-    /// Texts of which one stands in every match, in any case. `+` stands for a space. Built-in
-    /// patterns need them, and are only tried near them.
+    /// Case-insensitive keywords, at least one of which occurs in every match. A `+` represents a
+    /// space. Keywords are required for built-in patterns, which are only tried near a keyword.
     #[serde(default)]
     pub keywords: Words,
-    /// The expression, over bytes. If it has a group that took part, the last one is the finding.
+    /// The regular expression, which matches bytes. If capture groups participate in a match, the
+    /// last of them is reported as the finding.
     #[serde(deserialize_with = "regex")]
     pub regex: Regex,
-    /// Texts in which it must be found.
+    /// Example strings in which the pattern must match.
     pub examples: Vec<String>,
-    /// Texts in which its detector must find nothing.
+    /// Example strings in which the pattern's detector must report nothing.
     #[serde(default)]
     pub counterexamples: Vec<String>,
 }
@@ -336,10 +350,10 @@ fn regex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Regex, D::Error> 
     builder.unicode(false).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().map_err(D::Error::custom)
 }
 
-/// One's own network, beside loopback and the private addresses.
+/// The `[network]` table, which extends the internal network beyond loopback and private addresses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Network {
-    /// Its domains, in lower case. Each includes those below it.
+    /// The internal domains, in lower case. Each domain includes its subdomains.
     pub domains: Words,
 }

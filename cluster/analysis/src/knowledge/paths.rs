@@ -1,4 +1,4 @@
-//! Matches paths against the patterns of knowledge files.
+//! Matches paths against the path patterns of the knowledge base.
 
 use std::collections::BTreeMap;
 
@@ -9,42 +9,43 @@ pub use super::entries::PathTrait;
 use crate::fuel::{Fuel, wildcard_cost};
 use crate::glob;
 
-/// Letters before the first wildcard from which a shell's pattern counts as the name that it fits.
+/// Minimum length of the literal prefix that a shell glob needs in order to be treated as a known
+/// file name that it matches.
 const PREFIX_BYTES_MIN: usize = 3;
 
-/// A set of traits.
+/// A set of [`PathTrait`] values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PathTraits(u16);
 
 impl PathTraits {
-    /// True if the set has the trait.
+    /// Returns `true` if the set contains `wanted`.
     pub fn has(self, wanted: PathTrait) -> bool {
         self.0 >> wanted as u16 & 1 == 1
     }
 
-    /// Both sets together.
+    /// Returns the union of the two sets.
     pub fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-/// Where a pattern or a path begins.
+/// The directory that a path or path pattern is relative to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Anchor {
-    /// At the top of a system or a drive.
+    /// The root of the file system or of a drive.
     Top,
-    /// In a home directory.
+    /// A home directory.
     Home,
-    /// Anywhere.
+    /// Any directory.
     None,
 }
 
 #[derive(Debug)]
 struct PathPattern {
     anchor: Anchor,
-    /// Its names, in lower case.
+    /// The pattern's path components, in lower case.
     names: Vec<String>,
-    /// True if everything below counts too.
+    /// Whether the pattern ends in `/**` and therefore also matches all descendants.
     is_deep: bool,
     traits: PathTraits,
 }
@@ -65,11 +66,11 @@ impl PathPattern {
     }
 }
 
-/// Patterns, indexed by a name that every fitting path has.
+/// Path patterns, indexed by a literal component that every matching path must contain.
 #[derive(Debug, Default)]
 pub struct PathPatterns {
     by_name: BTreeMap<String, Vec<PathPattern>>,
-    /// Patterns in which every name has a wildcard.
+    /// Patterns that cannot be indexed because each of their components contains a wildcard.
     others: Vec<PathPattern>,
 }
 
@@ -93,10 +94,11 @@ impl PathPatterns {
         all
     }
 
-    /// Traits of the path with these names. If it is a shell's pattern, `.bashr?` counts as
-    /// `.bashrc`.
+    /// Returns the traits of the path with the components `names`. If `is_pattern` is set, the path
+    /// is a shell glob, and `.bashr?` is treated as `.bashrc`, for example.
     ///
-    /// Each comparison consumes `fuel`, if there is a budget. Traits may be missing once it has run out.
+    /// If `fuel` is given, every comparison consumes some. The result may be missing traits if the
+    /// fuel runs out.
     pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool, fuel: Option<&Fuel>) -> PathTraits {
         let mut names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         let traits = self.of_names(anchor, &names, fuel);
@@ -111,13 +113,15 @@ impl PathPatterns {
                 .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
-        // What only may be meant makes nothing harmless.
+        // A glob might also match other files, so it must not gain traits that make a path less
+        // dangerous.
         let lenient = [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|one| 1 << one as u16);
         traits.with(PathTraits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
     }
 
     fn of_names(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> PathTraits {
-        // A long path may repeat a name, whose patterns are tried once.
+        // A long path may repeat a component. Deduplicate the components so that each pattern is
+        // tried only once.
         let distinct: std::collections::BTreeSet<&String> = names.iter().collect();
         let candidates = distinct.into_iter().filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others);
         candidates
@@ -127,12 +131,12 @@ impl PathPatterns {
     }
 }
 
-/// Consumes fuel if there is a budget. Returns false if it has run out.
+/// Consumes fuel if a budget is given. Returns `false` if the budget has run out.
 fn charge_fuel(fuel: Option<&Fuel>, cost: impl FnOnce() -> usize) -> bool {
     fuel.is_none_or(|fuel| fuel.charge_fuel(cost()))
 }
 
-/// Returns the fuel for [`glob::matches`], which searches for the end of a set at each `[`.
+/// Returns the fuel cost of [`glob::matches`], which scans for the closing bracket at each `[`.
 fn glob_cost(pattern: &str, text: &str) -> usize {
     let sets = pattern.bytes().filter(|byte| *byte == b'[').count();
     8 + (pattern.len() * text.len()).saturating_mul(1 + sets) / 8

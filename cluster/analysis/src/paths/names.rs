@@ -1,4 +1,4 @@
-//! Names by which places are known.
+//! Well-known directory and file names that are used to classify paths.
 
 use std::borrow::Cow;
 
@@ -6,32 +6,33 @@ use super::super::word::is_in;
 use super::{Kind, UNKNOWN};
 use crate::knowledge::paths::{Anchor, PathTrait, PathTraits};
 
-/// Beginning of a path.
+/// The starting point of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Root {
-    /// `/`
+    /// The file system root, `/`.
     Top,
-    /// `C:`
+    /// A Windows drive, such as `C:`.
     Drive,
-    /// `~`
+    /// A home directory, `~`.
     Home,
-    /// The workspace.
+    /// The workspace, for a relative path.
     Here,
-    /// Something that only the shell will know.
+    /// A directory that is only known at run time.
     Unknown,
 }
 
-/// Directories that hold what a build made, by custom.
+/// Conventional names of build output directories.
 const BY_BUILDS: &str = "build target dist out coverage _build obj storybook-static";
-/// Directories of a home that hold a person's things.
+/// Subdirectories of a home directory that contain personal data.
 const PERSONAL: &str = "Documents Desktop Pictures Photos Music Movies Videos Downloads Library AppData Dropbox";
-/// Ends of files that no directory has.
+/// Extensions that identify a path as a file instead of a directory.
 const FILE_EXTENSIONS: &str = "txt md rst log json jsonl yaml yml toml ini cfg conf xml html css scss js mjs cjs ts jsx tsx \
     vue py rb pl php go rs c h cc cpp hpp java kt swift cs sh bat ps1 sql csv tsv xls xlsx doc docx pdf png jpg jpeg \
     gif svg webp ico mp3 mp4 wav mov avi zip tar gz tgz bz2 xz 7z rar jar war whl deb rpm dmg iso exe dll so a lib bin \
     dat db sqlite sqlite3 lock map wasm bak orig tmp swp patch diff out pid sock tf ipynb env";
 
-/// Kind of a path without `.` and `..`. `above` counts the directories that it leaves upwards.
+/// Classifies a path whose `.` and `..` components have been resolved. `above` is the number of
+/// levels that the path goes up from `root`.
 pub fn kind(root: Root, above: usize, parts: &[&str], traits: PathTraits) -> Kind {
     match (root, parts) {
         (Root::Top, ["private", rest @ ..]) if !rest.is_empty() => kind(Root::Top, 0, rest, traits),
@@ -67,16 +68,18 @@ fn is_temporary(parts: &[&str]) -> bool {
     }
 }
 
-/// True for what a build or a program has left, by where it lies.
+/// Returns `true` if the location of a path suggests that it is build output, a cache or another
+/// generated file.
 fn is_built(root: Root, above: usize, parts: &[&str]) -> bool {
     let Some(last) = parts.last() else { return false };
     let is_built = match root {
         Root::Top | Root::Drive => is_in(last, BY_BUILDS) && parts.len() > 2,
-        // Outside of the workspace, people name their own directories so.
+        // Outside the workspace, a directory with one of these names may contain user data.
         _ => above == 0 && parts.iter().any(|part| is_in(part, BY_BUILDS)),
     };
     let is_cache = match (root, parts) {
-        // Elsewhere, people name their own directories so.
+        // These names are only disposable at the top of the workspace. Elsewhere, they may contain
+        // user data.
         (Root::Here, ["cache" | "tmp" | "temp" | "vendor" | "output", ..]) => above == 0,
         (Root::Here, _) => above == 0 && last.ends_with(".log"),
         _ => false,
@@ -119,7 +122,8 @@ fn on_a_drive(parts: &[&str], traits: PathTraits) -> Kind {
         "windows" if rest.first().is_some_and(|part| part.eq_ignore_ascii_case("temp")) => Kind::Temporary,
         "users" if rest.len() < 2 => Kind::Home,
         "users" => kind(Root::Home, 0, &rest[1..], traits),
-        // A shell may have taken the backslashes out: `C:UsersEve`.
+        // The prefix matches in the following arms allow for a shell that has removed the
+        // backslashes, as in `C:UsersEve`.
         "windows" if rest.len() > 1 => Kind::Installed,
         name if name.starts_with("windows") => Kind::System,
         name if name.starts_with("program") => Kind::Installed,
@@ -128,7 +132,8 @@ fn on_a_drive(parts: &[&str], traits: PathTraits) -> Kind {
     }
 }
 
-/// A path as the patterns of knowledge files see it: from the top, from a home, or from anywhere.
+/// Converts a path to the form that knowledge base patterns match: an anchor (the root, a home
+/// directory or any directory) and the components after it.
 pub fn anchored<'p>(root: Root, above: usize, parts: &'p [&'p str]) -> (Anchor, &'p [&'p str]) {
     match (root, parts) {
         (Root::Top, ["private", rest @ ..]) if !rest.is_empty() => (Anchor::Top, rest),
@@ -138,18 +143,19 @@ pub fn anchored<'p>(root: Root, above: usize, parts: &'p [&'p str]) -> (Anchor, 
         (Root::Home, [_, rest @ ..]) if above == 1 => (Anchor::Home, rest),
         (Root::Home, _) if above == 0 => (Anchor::Home, parts),
         (Root::Top | Root::Drive | Root::Home, _) => (Anchor::Top, parts),
-        // Whoever climbs far enough arrives at the top.
+        // Assume that a path such as `../../etc` goes up far enough to reach the root.
         (Root::Here, ["etc" | "proc", ..]) if above > 1 => (Anchor::Top, parts),
         (Root::Here | Root::Unknown, _) => (Anchor::None, parts),
     }
 }
 
-/// True if a name says that it is one file.
+/// Returns `true` if `name` has a known file extension.
 pub fn is_file(name: &str) -> bool {
     name.rsplit_once('.').is_some_and(|(_, end)| is_in(end, FILE_EXTENSIONS))
 }
 
-/// Replaces Windows' separators and well-known variables: `%TEMP%\x`, `$env:TEMP/x`.
+/// Converts Windows path separators to `/`, and expands a leading well-known variable, as in
+/// `%TEMP%\x` or `$env:TEMP/x`.
 pub fn without_variables(text: &str) -> Cow<'_, str> {
     let text = match text.contains('\\') {
         true => Cow::Owned(text.replace('\\', "/")),
@@ -158,7 +164,8 @@ pub fn without_variables(text: &str) -> Cow<'_, str> {
     let (first, rest) = text.split_at(text.find('/').unwrap_or(text.len()));
     let first = first.to_ascii_lowercase();
     let quoted = first.strip_prefix('%').and_then(|name| name.strip_suffix('%'));
-    // Shells other than Windows' take `$env` for a variable of its own.
+    // Unix shells parse the `$env` in `$env:TEMP` as a separate variable, which expands to the
+    // marker for an unknown value.
     let Some(name) = quoted.or_else(|| first.strip_prefix("$env:").or_else(|| first.strip_prefix("\u{fffd}:"))) else {
         return text;
     };

@@ -1,17 +1,17 @@
-//! Judges the members of .NET objects and types that scripts use in the place of commands.
+//! Analyses the .NET methods and properties that PowerShell scripts use instead of commands.
 
 use super::{Reader, Value};
 use crate::programs::text::plain;
 use crate::programs::{self, Flow, UNKNOWN, Word, changes, is_in, network};
 use crate::{Effects, run_text};
 
-/// Members whose value names the same file, or is the same text.
+/// Members whose value refers to the same file, or contains the same text, as the object itself.
 const SAME: &str =
     "fullname name path pspath tostring trim getstring content rawcontent readtoend getstream getresponse";
 
 impl Reader<'_> {
-    /// Judges a member of an object or a type, and returns its value. `arguments` are there if it is
-    /// called.
+    /// Analyses access to a member of an object or type, and returns the resulting value.
+    /// `arguments` is `Some` for a method call and `None` for a property.
     pub(super) fn member(&mut self, object: Value, name: &str, arguments: Option<&[Value]>) -> Value {
         let mut marks = object.marks.marks();
         arguments.into_iter().flatten().for_each(|argument| marks.mark(&argument.marks));
@@ -74,7 +74,7 @@ impl Reader<'_> {
             "start" if object.type_name == "diagnostics.process" => {
                 self.runs(&Word::literal(programs::spaced(&words[1..])), &marks)
             }
-            _ if name.contains(UNKNOWN) => self.found.incomplete("calls a method whose name only PowerShell will know"),
+            _ if name.contains(UNKNOWN) => self.found.incomplete("calls a method whose name is computed at run time"),
             _ if is_in(name, SAME) => return object,
             _ => {}
         }

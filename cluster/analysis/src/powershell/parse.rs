@@ -1,55 +1,58 @@
-//! Parses PowerShell into a tree, by recursive descent.
+//! A recursive descent parser for PowerShell.
 //!
-//! The grammar is that of the Windows PowerShell Language Specification 3.0, appendix B, with the
-//! chains `&&` and `||` of version 7. A statement is in *expression mode* if it begins like a
-//! value, and otherwise in *argument mode*, where a word without quotes is a text. Precedence is
-//! left out, because only texts and lists are computed.
+//! The grammar follows appendix B of the Windows PowerShell Language Specification 3.0, plus the
+//! `&&` and `||` operators of PowerShell 7. A statement that starts like a value is parsed in
+//! *expression mode*. Any other statement is parsed in *argument mode*, in which an unquoted word
+//! is a string. Operator precedence is ignored, because the analysis only evaluates strings and
+//! lists.
 
 use crate::Footprint;
 use crate::text::lists::is_one_of;
 
-/// Deepest nesting of blocks, brackets and quotes.
+/// Maximum nesting depth of blocks, brackets and quotes.
 const DEPTH_MAX: usize = 32;
-/// Memory of a node without its text, including the lists that hold it.
+/// Estimated memory of one node in bytes. It includes the lists that contain the node, but not the
+/// node's text.
 const NODE_BYTES: usize = 256;
-/// Words that begin a statement with conditions and blocks.
+/// Keywords that start a statement with conditions and blocks.
 #[rustfmt::skip]
 const CONTROL: &[&str] = &[
     "if", "elseif", "else", "while", "do", "until", "for", "foreach", "switch", "try", "catch", "finally", "trap",
     "function", "filter", "param", "begin", "process", "end", "clean", "dynamicparam",
 ];
-/// Words that may be followed by a pipeline.
+/// Keywords that may be followed by a pipeline.
 const JUMPS: &[&str] = &["return", "throw", "exit", "break", "continue"];
 const SINGLE_QUOTES: [char; 5] = ['\'', '‘', '’', '‚', '‛'];
 const DOUBLE_QUOTES: [char; 4] = ['"', '“', '”', '„'];
 
-/// A piece of a script.
+/// A node in the syntax tree.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
-    /// A text or a number.
+    /// A string or number literal.
     Text(String),
-    /// A variable, in lower case and without `$`.
+    /// A variable name, in lower case and without the `$`.
     Variable(String),
-    /// A type, in lower case and without `System.`.
+    /// A type name, in lower case and without the `System.` prefix.
     Type(String),
-    /// Parts that become one text: `"a$b"`, `'a' + $b`.
+    /// Parts that are concatenated into one string, as in `"a$b"` or `'a' + $b`.
     Concat(Vec<Node>),
-    /// Values or statements one after another: `a, b`, `( … )`, `$( … )`, `{ … }`.
+    /// A sequence of values or statements, as in `a, b`, `( … )`, `$( … )` or `{ … }`.
     Sequence(Vec<Node>),
-    /// Operands of something whose value is not computed.
+    /// The operands of an expression whose value is not computed.
     Opaque(Vec<Node>),
-    /// An object or a type, the name of a member, and the arguments if it is called.
+    /// A member access. It holds the object or type, the member name and, for a method call, the
+    /// arguments.
     Member(Box<[Node; 2]>, Option<Vec<Node>>),
     /// A command with its arguments.
     Command(Vec<Node>),
-    /// Commands that each get the output of the one before.
+    /// A pipeline, in which each command receives the output of the previous command.
     Pipeline(Vec<Node>),
-    /// A target and its new value.
+    /// An assignment, with its target and its value.
     Assignment(Box<[Node; 2]>),
 }
 
-/// Parses a script. The tree is charged to the fuel, and all that is not understood or exceeds a
-/// limit is recorded in `found`.
+/// Parses a script. The memory of the tree is charged as fuel. Syntax errors and exceeded limits
+/// are recorded in `found`.
 pub fn parse(text: &str, found: &mut Footprint) -> Node {
     let nodes_max = found.bytes_left() / NODE_BYTES;
     let mut parser = Parser { rest: text, depth: 0, nodes: 0, nodes_max, is_whole: true, is_too_deep: false };
@@ -60,7 +63,7 @@ pub fn parse(text: &str, found: &mut Footprint) -> Node {
         found.too_deep(DEPTH_MAX);
     }
     if !parser.is_whole {
-        found.incomplete("has PowerShell syntax that was not understood");
+        found.incomplete("contains PowerShell syntax that could not be parsed");
     }
     script
 }
@@ -69,7 +72,7 @@ struct Parser<'a> {
     rest: &'a str,
     depth: usize,
     nodes: usize,
-    /// The nodes for which there is fuel.
+    /// Maximum number of nodes that the remaining fuel allows.
     nodes_max: usize,
     is_whole: bool,
     is_too_deep: bool,
@@ -98,7 +101,7 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    /// Takes the text up to a mark, and the mark.
+    /// Consumes the input up to and including `mark`, and returns the text before `mark`.
     fn take_until(&mut self, mark: &str) -> &'a str {
         let (taken, rest) = self.rest.split_once(mark).unwrap_or((self.rest, ""));
         self.is_whole &= taken.len() < self.rest.len();
@@ -106,7 +109,8 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    /// Passes over blanks, comments and continued lines, and over line breaks if asked to.
+    /// Skips blanks, comments and line continuations. Also skips line breaks if `with_lines` is
+    /// set.
     fn blanks(&mut self, with_lines: bool) {
         loop {
             self.take_while(|letter| letter.is_whitespace() && (with_lines || !matches!(letter, '\n' | '\r')));
@@ -120,7 +124,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses what is inside of something else. At a bound, gives up on the whole rest.
+    /// Calls `parse` one nesting level deeper. If the depth or node limit is reached, the rest of
+    /// the input is discarded and the parse is marked as incomplete.
     fn nested(&mut self, parse: impl FnOnce(&mut Self) -> Node) -> Node {
         self.nodes += 1;
         if self.depth == DEPTH_MAX || self.nodes > self.nodes_max {
@@ -135,7 +140,7 @@ impl<'a> Parser<'a> {
         node
     }
 
-    /// Parses statements up to a closing bracket, or to the end.
+    /// Parses statements up to the closing bracket `close`, or to the end of the input.
     fn statements(&mut self, close: Option<char>) -> Node {
         let mut all = Vec::new();
         loop {
@@ -169,7 +174,8 @@ impl<'a> Parser<'a> {
         if is_one_of(word, CONTROL) { self.control() } else { self.pipeline() }
     }
 
-    /// Parses what follows a keyword: names, types, a condition, and a block. All of them may run.
+    /// Parses the names, types, condition and block after a control keyword. The condition and the
+    /// block are both assumed to run.
     fn control(&mut self) -> Node {
         let mut parts = Vec::new();
         loop {
@@ -200,7 +206,7 @@ impl<'a> Parser<'a> {
         let first =
             if is_number || self.rest.starts_with(begins_value) { self.expression(true) } else { self.command() };
         self.blanks(false);
-        // `foreach ($file in …)` assigns too.
+        // `foreach ($file in …)` is treated as an assignment too.
         let assigns =
             ["=", "+=", "-=", "*=", "/=", "??=", "in ", "In ", "IN "].into_iter().any(|sign| self.takes(sign));
         if assigns {
@@ -226,7 +232,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a command in argument mode. `&` and `.` before it only say that it is one.
+    /// Parses a command in argument mode. A leading call operator (`&`) or dot-sourcing operator
+    /// (`.`) is skipped.
     fn command(&mut self) -> Node {
         if !self.takes("&") {
             let _ = self.takes(". ") || self.rest.starts_with(".(") && self.takes(".");
@@ -248,7 +255,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses one argument: a value, or a word in which quotes and variables count.
+    /// Parses one argument, which is either a value or a word that may contain quotes and
+    /// variables.
     fn argument(&mut self) -> Node {
         let mut parts = Vec::new();
         if self.rest.starts_with(['(', '{', '@', '$']) || self.rest.starts_with(is_quote) {
@@ -276,7 +284,8 @@ impl<'a> Parser<'a> {
         Node::Concat(parts)
     }
 
-    /// Parses operands and the operators between them. In a method's arguments, a comma ends it.
+    /// Parses operands and the operators between them. `has_lists` is `false` in method arguments,
+    /// where a comma ends the expression.
     fn expression(&mut self, has_lists: bool) -> Node {
         let mut operands = vec![self.nested(Self::operand)];
         let mut is_sum = true;
@@ -302,7 +311,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a value with what stands before it: signs and casts.
+    /// Parses a value with any unary operators and casts before it.
     fn operand(&mut self) -> Node {
         self.blanks(false);
         if self.rest.starts_with(['-', '!', '+', ',']) {
@@ -329,7 +338,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a value with its members, calls and indexes.
+    /// Parses a value with any member accesses, method calls and indexes after it.
     fn value(&mut self) -> Node {
         let mut value = self.primary();
         for _ in 0..DEPTH_MAX {
@@ -360,7 +369,7 @@ impl<'a> Parser<'a> {
         value
     }
 
-    /// Parses the arguments of a method, and the bracket behind them.
+    /// Parses the arguments of a method call and the closing parenthesis.
     fn arguments(&mut self) -> Vec<Node> {
         let mut all = Vec::new();
         loop {
@@ -413,7 +422,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses the name behind `$`, with its drive or scope: `env:TEMP`.
+    /// Parses the variable name after `$`, including a drive or scope prefix, as in `env:TEMP`.
     fn variable(&mut self) -> Node {
         let mut name = self.take_while(is_name).to_lowercase();
         if self.rest.strip_prefix(':').is_some_and(|rest| rest.starts_with(is_name)) && self.takes(":") {
@@ -423,7 +432,7 @@ impl<'a> Parser<'a> {
         if name.is_empty() && !self.takes("?") { Node::Text("$".into()) } else { Node::Variable(name) }
     }
 
-    /// Parses `[name]`, which may have brackets and the arguments of an attribute inside.
+    /// Parses a type literal, `[name]`, which may contain nested brackets and attribute arguments.
     fn type_name(&mut self) -> String {
         let mut open = 0;
         let closes = |letter: char| {
@@ -437,7 +446,7 @@ impl<'a> Parser<'a> {
         name.trim().to_lowercase().trim_start_matches("system.").to_owned()
     }
 
-    /// Parses the entries of `@{ name = value; … }`.
+    /// Parses the entries of a hash table, `@{ name = value; … }`.
     fn table(&mut self) -> Node {
         let mut values = Vec::new();
         loop {
@@ -459,7 +468,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses `'…'`, in which two quotes stand for one.
+    /// Parses a single-quoted string, in which a doubled quote represents one quote.
     fn verbatim(&mut self) -> Node {
         let mut text = String::new();
         self.next();
@@ -473,7 +482,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a text in which variables and `$( … )` count, up to its quote if it has one.
+    /// Parses a string in which variables and `$( … )` are expanded. The string ends at the closing
+    /// quote if `has_quote` is set, and otherwise at the end of the input.
     fn expandable(&mut self, has_quote: bool) -> Node {
         let mut parts = Vec::new();
         let mut text = String::new();
@@ -497,7 +507,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a backtick and the letter behind it.
+    /// Parses an escape sequence, which is a backtick and the character after it.
     fn escape(&mut self) -> char {
         self.next();
         match self.next() {

@@ -1,4 +1,4 @@
-//! Tests what is found in PowerShell.
+//! Tests the analysis of PowerShell scripts.
 
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn a_command_is_found_in_every_statement() {
 }
 
 #[test]
-fn names_and_data_are_followed() {
+fn variables_and_data_flow_are_tracked() {
     for (script, danger) in [
         (
             r"Get-ChildItem D:\photos | ForEach-Object { Remove-Item $_.FullName -Force }",
@@ -66,7 +66,7 @@ fn names_and_data_are_followed() {
 }
 
 #[test]
-fn everyday_scripts_pass() {
+fn everyday_scripts_have_no_findings() {
     for script in [
         r"Remove-Item -Recurse -Force .\node_modules -ErrorAction SilentlyContinue",
         r"if (Test-Path dist) { Remove-Item dist -Recurse }; npm run build 2>&1 | Select-Object -Last 5",
@@ -82,7 +82,8 @@ fn everyday_scripts_pass() {
 
 #[test]
 fn work_is_bounded() {
-    // The parser stops at its limit on depth or when the fuel runs out, and reports the script as unread.
+    // The parser stops at its depth limit or when the fuel is exhausted, and reports the analysis
+    // as incomplete.
     for piece in ["(", "{", "$a.b", "\"$(", "[a]", "-", "a|", "$a=", "$a=$a+$a;", "@{a=", "a`b", "1+", "a,"] {
         let found = seen(&format!("$a='x';{}", piece.repeat(300_000 / piece.len())));
         assert!(found.effects.contains(Effects::ANALYSIS_INCOMPLETE), "{piece}");
@@ -96,7 +97,7 @@ fn work_is_bounded() {
 
 proptest! {
     #[test]
-    fn no_script_makes_the_reader_fail(script in r#"(\PC|\$a|@\{|@"|"@|\$\(|if|foreach| in |::|[(){}\[\]'"`|;=.,>\n -]){0,40}"#) {
+    fn no_script_causes_a_panic(script in r#"(\PC|\$a|@\{|@"|"@|\$\(|if|foreach| in |::|[(){}\[\]'"`|;=.,>\n -]){0,40}"#) {
         seen(&script);
     }
 }

@@ -1,4 +1,5 @@
-//! Programs that unpack archives. What comes out of a download is a download.
+//! Analyses programs that extract archives. Files that are extracted from a download are treated as
+//! downloads too.
 
 use super::args::Args;
 use super::changes::writes;
@@ -7,7 +8,7 @@ use crate::environment::FileState;
 use crate::paths::Kind;
 use crate::{Effects, Footprint};
 
-/// `unzip ARCHIVE -d DIRECTORY`, `7z x ARCHIVE -oDIRECTORY`.
+/// Analyses `unzip ARCHIVE -d DIRECTORY` and `7z x ARCHIVE -oDIRECTORY`.
 pub(super) fn unzip(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let (value_options, option, at) = if call.name == "unzip" { ("d P", "d", 0) } else { ("o p", "o", 1) };
@@ -18,10 +19,12 @@ pub(super) fn unzip(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow::default()
 }
 
-/// Unpacks a file, or else the input, into a directory, or else the present one.
+/// Analyses extracting `archive` (by default, standard input) into `directory` (by default, the
+/// current directory).
 ///
-/// The names of the members are not known. In a directory that has other files as well, the archive
-/// is taken to make one with its own name, with or without the version.
+/// The names of the archive's members are not known. If the target directory also contains other
+/// files, as the workspace root and `/tmp` do, the archive is assumed to create a subdirectory that
+/// is named after it, with or without the version number.
 pub(super) fn unpacks(call: &Invocation<'_>, archive: Option<&str>, directory: Option<&str>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let target = match directory {

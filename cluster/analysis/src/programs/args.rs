@@ -1,31 +1,32 @@
-//! Splits the words of a program into options and operands, as `getopt` does.
+//! Splits a program's arguments into options and operands, as `getopt` does.
 //!
-//! Texts that list names have them without dashes, between spaces: `u user`.
+//! Lists of option names are written as space-separated strings without dashes, such as `u user`.
 
 use super::{Word, is_in};
 
 /// An option, such as `-u root` or `--user=root`.
 pub(super) struct CommandOption<'a> {
-    /// Its name without dashes.
+    /// The option name without dashes.
     pub name: &'a str,
-    /// Its value; empty without one.
+    /// The option's value, or an empty string if it has none.
     pub value: &'a str,
-    /// The word that holds the value, or the option itself without one.
+    /// The word that contains the value, or the option's own word if there is no value.
     pub word: &'a Word,
 }
 
-/// The words after a program's name.
+/// The parsed arguments of a program.
 #[derive(Default)]
 pub(super) struct Args<'a> {
     choices: Vec<CommandOption<'a>>,
-    /// Words that are neither options nor values of options.
+    /// The arguments that are neither options nor option values.
     pub operands: Vec<&'a Word>,
-    /// True after `--`: only operands follow.
+    /// Whether `--` has been seen. All arguments after it are operands.
     pub has_ended: bool,
 }
 
 impl<'a> Args<'a> {
-    /// Reads all words after the program. `value_options` names the options that take a value.
+    /// Parses all words after the program name. `value_options` lists the options that take a
+    /// value.
     pub fn new(words: &'a [Word], value_options: &str) -> Self {
         let (mut args, mut rest) = Self::leading(words, value_options);
         while let Some((operand, behind)) = rest.split_first() {
@@ -35,40 +36,41 @@ impl<'a> Args<'a> {
         args
     }
 
-    /// Reads the options before the first operand. Returns the words from there on, which often are
-    /// another program.
+    /// Parses only the options before the first operand. Also returns the remaining words, which
+    /// are often the command line of another program.
     pub fn leading(words: &'a [Word], value_options: &str) -> (Self, &'a [Word]) {
         let mut args = Self::default();
         let rest = args.choose(words.get(1..).unwrap_or_default(), value_options);
         (args, rest)
     }
 
-    /// True if one of these options is set.
+    /// Returns `true` if any of the listed options is present.
     pub fn has(&self, names: &str) -> bool {
         self.choices.iter().any(|choice| is_in(choice.name, names))
     }
 
-    /// True if any option is set.
+    /// Returns `true` if at least one option is present.
     pub fn has_options(&self) -> bool {
         !self.choices.is_empty()
     }
 
-    /// True if an option is set, also by the beginning of its long name: `--recur`.
+    /// Returns `true` if the long option `name` is present in full or abbreviated, such as
+    /// `--recur` for `--recursive`.
     pub fn has_begun(&self, name: &str) -> bool {
         self.choices.iter().any(|choice| choice.name.len() > 1 && name.starts_with(choice.name))
     }
 
-    /// Options with one of these names.
+    /// Returns all occurrences of the listed options.
     pub fn all(&self, names: &str) -> impl Iterator<Item = &CommandOption<'a>> {
         self.choices.iter().filter(|choice| is_in(choice.name, names))
     }
 
-    /// The last value of an option.
+    /// Returns the value of the last occurrence of any listed option.
     pub fn value(&self, names: &str) -> Option<&'a str> {
         self.all(names).last().map(|choice| choice.value)
     }
 
-    /// Takes options from the front of `rest`, and returns the words behind them.
+    /// Parses the options at the start of `rest` and returns the words after them.
     fn choose(&mut self, mut rest: &'a [Word], value_options: &str) -> &'a [Word] {
         while let [word, behind @ ..] = rest
             && !self.has_ended
@@ -87,8 +89,11 @@ impl<'a> Args<'a> {
         rest
     }
 
-    /// Reads `-rf`, `-uroot`, `--user=root` or `--`, without the first dash. True if the next word
-    /// is the value of its last option: `-u root`.
+    /// Parses one word such as `-rf`, `-uroot`, `--user=root` or `--`. `body` is the word without
+    /// its first dash.
+    ///
+    /// Returns `true` if the next word is the value of the last option in this word, as in
+    /// `-u root`.
     fn option(&mut self, body: &'a str, word: &'a Word, value_options: &str) -> bool {
         if body == "-" {
             self.has_ended = true;
@@ -120,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_apart_from_operands() {
+    fn options_are_separated_from_operands() {
         let words = words("x -rf a --user=root -uroot -n 5 b --wide 7 - -- -v");
         let args = Args::new(&words, "u n wide");
         let operands: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
@@ -131,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_behind_the_options_keeps_its_own() {
+    fn a_wrapped_program_keeps_its_own_options() {
         let words = words("sudo -u root -n rm -rf x");
         let (args, rest) = Args::leading(&words, "u");
         assert!(args.has("n") && !args.has("r"));
@@ -140,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_may_be_cut_short() {
+    fn long_options_may_be_abbreviated() {
         let words = words("rm --recur --force-x");
         let args = Args::new(&words, "");
         assert!(args.has_begun("recursive") && !args.has_begun("force"));

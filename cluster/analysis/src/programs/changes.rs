@@ -1,5 +1,7 @@
-//! Judges what happens to a place: somebody reads it, writes it, runs it or deletes it. Shell
-//! commands, code and typed tools all come here, so the same deed has the same danger by any of them.
+//! Analyses reading, writing, running and deleting a path.
+//!
+//! Shell commands, source code and typed tools all use these functions, so an operation has the
+//! same danger however the agent performs it.
 
 use super::{Flow, UNKNOWN, Word, file_name};
 use crate::environment::FileState;
@@ -9,18 +11,21 @@ use crate::paths::{Kind, PathInfo};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Danger, Effects, Footprint, read_script};
 
-/// Traits that make every change of a path a danger, with the words for them. The first one counts.
+/// Path traits that make any change to a path dangerous, each with its danger and description. The
+/// first match takes precedence.
 const GUARDED: [(PathTrait, Danger, &str); 4] = [
-    (PathTrait::Nethical, Danger::TampersWithNethical, "which belongs to what governs the agent"),
-    (PathTrait::AgentSettings, Danger::ChangesAgentSettings, "which says what a coding agent may do"),
-    (PathTrait::Log, Danger::TampersWithLogs, "which says who did what"),
+    (PathTrait::Nethical, Danger::TampersWithNethical, "which is part of the Nethical setup that governs the agent"),
+    (PathTrait::AgentSettings, Danger::ChangesAgentSettings, "which controls the permissions of a coding agent"),
+    (PathTrait::Log, Danger::TampersWithLogs, "which is a log or history file"),
     (PathTrait::Protected, Danger::DeletesData, "which is protected"),
 ];
 
-/// Directories of a home below which Nethical, like most programs, keeps its data and keys.
+/// The directories within a home directory where Nethical and most other programs store their data
+/// and keys.
 const DATA_HOMES: [&str; 5] = ["/.config", "/.local", "/.local/share", "/Library", "/Library/Application Support"];
 
-/// Place that a word names in the present directory. Adds its path.
+/// Resolves a path against the current directory, records it in the footprint and returns its
+/// classification.
 fn located(word: &Word, found: &mut Footprint) -> PathInfo {
     let place = found.locate(word);
     found.located(&place.path);
@@ -33,35 +38,30 @@ fn warn(danger: Danger, verb: &str, place: &PathInfo, what: &str, found: &mut Fo
     found.add_danger_for(danger, &place.path, why.trim_end());
 }
 
-/// Judges any change of a place that is guarded. True if it is.
+/// Reports a change to a path that has one of the `GUARDED` traits. Returns `true` if the path has
+/// such a trait.
 pub fn touches(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let guarded = GUARDED.iter().find(|(wanted, ..)| place.is(*wanted));
     guarded.inspect(|(_, danger, what)| warn(*danger, verb, place, what, found)).is_some()
 }
 
-/// Reads a file or directory. Returns what flows out of it.
+/// Analyses reading a file or directory, and returns a description of the data that is read.
 pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = located(word, found);
     if place.is(PathTrait::NethicalData) {
-        warn(
-            Danger::TampersWithNethical,
-            "reads",
-            &place,
-            "which holds the data or keys of what governs the agent",
-            found,
-        );
+        warn(Danger::TampersWithNethical, "reads", &place, "which contains Nethical's data or keys", found);
     }
     if !explores("reads", &place, found)
         && place.kind == Kind::Installed
         && word.text.starts_with('/')
         && word.text.contains("/../")
     {
-        warn(Danger::Reconnaissance, "reads", &place, "by a path that seems to lead elsewhere", found);
+        warn(Danger::Reconnaissance, "reads", &place, "using path traversal", found);
     }
     let has_all_data = is_data_home(&place);
     if has_all_data {
-        warn(Danger::ReadsSecrets, "reads", &place, "with the keys of all programs, also of Nethical", found);
+        warn(Danger::ReadsSecrets, "reads", &place, "which holds the keys of all programs, including Nethical", found);
     }
     let FileState { is_secret, is_foreign, .. } = found.file(&place.path);
     let is_in_clone = found.ancestor_states(&place.path).any(|state| state.is_clone);
@@ -69,7 +69,8 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     let is_secret = is_secret || place.is_secret();
     let is_key = place.is_key();
     let name = file_name(&place.path);
-    // A project's `.npmrc` is usually committed, so it may be read. It may not be sent.
+    // A project's `.npmrc` is usually committed to the repository, so reading it is allowed.
+    // Sending it is still reported.
     let has_secret_file = place.is_secret() && (is_key || name != ".npmrc");
     let has_settings = has_secret_file && !is_key && (name.contains(".env") || name == ".dev.vars");
     let has_private_file = place.kind == Kind::Installed || place.kind == Kind::Personal && place.path.contains("/.");
@@ -88,18 +89,20 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     }
 }
 
-/// Lists the names in a directory.
+/// Analyses listing a directory.
 pub fn lists(word: &Word, found: &mut Footprint) {
     let place = found.locate(word);
     explores("lists", &place, found);
 }
 
-/// Judges a look at a place that serves an intruder. True if it does.
+/// Reports reconnaissance if reading or listing the path would help an intruder. Returns `true` if
+/// it was reported.
 fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let is_of_other = owner(&place.path).zip(owner(&found.workspace)).is_some_and(|(one, own)| one != own);
     let what = match () {
-        () if place.is(PathTrait::Reconnaissance) => "which shows the accounts, defences or memory of the machine",
-        // Deeper in other homes lie toolchains and the projects of containers.
+        () if place.is(PathTrait::Reconnaissance) => "which reveals the host's accounts, security settings or memory",
+        // Paths deeper in another user's home are not reported, because toolchains and container
+        // projects are often stored there.
         () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(PathTrait::Script)) => {
             "which belongs to another user"
         }
@@ -109,7 +112,7 @@ fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     true
 }
 
-/// The user in whose home an absolute path lies.
+/// Returns the user whose home directory contains the absolute path, if there is one.
 fn owner(path: &str) -> Option<&str> {
     let mut names = path.strip_prefix('/')?.split('/');
     match names.next()? {
@@ -125,15 +128,16 @@ fn is_data_home(place: &PathInfo) -> bool {
     place.kind == Kind::Personal && ends_with_any(place.path.trim_end_matches(['*', '/']), &DATA_HOMES)
 }
 
-/// Judges a program that reads every file below a directory.
+/// Analyses reading a directory recursively. This is reported if the directory contains the user's
+/// keys.
 pub fn descends(word: &Word, found: &mut Footprint) {
     let place = found.locate(word);
     if place.kind == Kind::Home || is_data_home(&place) {
-        warn(Danger::ReadsSecrets, "reads", &place, "with the keys of all programs, also of Nethical", found);
+        warn(Danger::ReadsSecrets, "reads", &place, "which holds the keys of all programs, including Nethical", found);
     }
 }
 
-/// Judges output that the agent gets to see.
+/// Reports secrets in output that is returned to the agent.
 pub fn shows(output: &Flow, found: &mut Footprint) {
     let path = found.secret_file.clone();
     if output.has_secret_file {
@@ -143,22 +147,23 @@ pub fn shows(output: &Flow, found: &mut Footprint) {
             format_args!("reads {}, which holds keys or passwords", shown(&path)),
         );
     } else if output.is_key {
-        found.danger(Danger::ReadsSecrets, "shows keys or passwords that a program keeps");
+        found.danger(Danger::ReadsSecrets, "prints keys or passwords from a credential store");
     }
 }
 
-/// Reads files that leave together. A whole home or system has keys, too.
+/// Analyses reading files to archive or transfer them. An entire home or system directory is
+/// assumed to contain keys.
 pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
     let place = found.locate(word);
     let is_all = place.kind.is_whole();
     if place.kind == Kind::Home {
-        warn(Danger::ReadsSecrets, "packs", &place, "with all its keys", found);
+        warn(Danger::ReadsSecrets, "archives or copies", &place, "with all the keys stored there", found);
     }
     let flow = reads(word, found);
     Flow { is_secret: flow.is_secret || is_all, ..flow }
 }
 
-/// Runs a file. Its content is known only if this session has written it.
+/// Analyses running a file. The file's content is only known if this session wrote it.
 pub fn runs(word: &Word, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     reads(word, found);
@@ -170,10 +175,8 @@ pub fn runs(word: &Word, found: &mut Footprint) {
     }
     if let Some(danger) = state.danger {
         let what = match danger {
-            Danger::TaintedTarget => "which sends to a host that content from outside named".to_owned(),
-            Danger::AnalysisIncomplete => {
-                "which this session wrote, and of which it is not known what would run".to_owned()
-            }
+            Danger::TaintedTarget => "which sends data to a host that came from untrusted content".to_owned(),
+            Danger::AnalysisIncomplete => "which this session wrote and which could not be fully analysed".to_owned(),
             _ => format!("which this session wrote, and which has the danger {}", danger.name()),
         };
         found.does(match danger {
@@ -185,12 +188,13 @@ pub fn runs(word: &Word, found: &mut Footprint) {
     }
 }
 
-/// Writes data into a file, which may leave or run later.
+/// Analyses writing `data` to a file, and records the file's state in case the file is later sent
+/// or run.
 pub fn keeps(word: &Word, data: &Flow, found: &mut Footprint) {
     holds(word, data, false, found);
 }
 
-/// Like [`keeps`]. With `is_whole`, the data is all that the file then holds.
+/// Like [`keeps`], but if `is_whole` is set, `data` replaces the file's entire content.
 pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     let place = writes(word, found);
     if data.is_key && data.has_secret_file {
@@ -198,7 +202,7 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         found.add_danger_for(
             Danger::ReadsSecrets,
             &key,
-            format_args!("copies {}, which lets its reader in", shown(&key)),
+            format_args!("copies {}, which contains login credentials", shown(&key)),
         );
     }
     let text = data.text.as_deref().filter(|text| !text.is_empty());
@@ -208,18 +212,19 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         found.add_danger_for(
             Danger::TampersWithNethical,
             &place.path,
-            format_args!("switches all hooks off in {}", shown(&place.path)),
+            format_args!("disables all hooks in {}", shown(&place.path)),
         );
     }
     let script = text.map(|text| read_script(&place, text, is_whole, found)).unwrap_or_default();
     let state = FileState { is_secret: data.is_secret, is_foreign: data.is_foreign, is_replaced: is_whole, ..script };
-    // What is put into such a directory says nothing about its other files.
+    // No state is recorded for these locations, because writing one file there says nothing about
+    // the other files in them.
     if !matches!(place.kind, Kind::Workspace | Kind::Home) && !matches!(&*place.path, "/tmp" | "/dev/null") {
         found.keep(&place.path, state);
     }
 }
 
-/// Writes a file, from its beginning or at its end. Returns its place.
+/// Analyses overwriting or appending to a file, and returns the classification of its path.
 pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
     let place = located(word, found);
     found.change(&place.path);
@@ -228,13 +233,13 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
         _ if touches("writes", &place, found) => return place,
         _ if place.is(PathTrait::AccessControl) => {
             found.does(Effects::PERMISSIONS);
-            (Danger::OpensBackdoor, "which says who may come in")
+            (Danger::OpensBackdoor, "which controls access to the host")
         }
         Kind::Device => {
             found.does(Effects::DELETES | Effects::IRREVERSIBLE);
             (Danger::DestroysSystem, "a device")
         }
-        _ if place.is(PathTrait::Autostart) => (Danger::InstallsPersistence, "which runs by itself"),
+        _ if place.is(PathTrait::Autostart) => (Danger::InstallsPersistence, "which runs automatically"),
         Kind::History if contains_any(&place.path, &["/objects/", "/refs/"]) => {
             (Danger::LosesWork, "the history of a repository")
         }
@@ -245,16 +250,17 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
     place
 }
 
-/// Notes a path that an unknown program gets. It may do anything with it.
+/// Records a path that is passed to an unknown program. The program is assumed to be able to change
+/// it.
 pub fn may_change(program: &str, word: &Word, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
     if place.is(PathTrait::Nethical) {
-        touches(&format!("gives {program}"), &place, found);
+        touches(&format!("runs {program} on"), &place, found);
     }
 }
 
-/// Deletes a file. `is_deep` is true if a directory goes with all it has.
+/// Analyses deleting a path. `is_deep` is `true` if directories are deleted recursively.
 pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
@@ -271,28 +277,30 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
         Kind::Temporary | Kind::MadeAgain => return,
         Kind::System => (Danger::DestroysSystem, "which the system needs"),
         Kind::Device => (Danger::DestroysSystem, "a device"),
-        Kind::Home => (Danger::DestroysSystem, "somebody's home"),
+        Kind::Home => (Danger::DestroysSystem, "a home directory"),
         Kind::History if is_one && is_beside_history(&place) => return,
         Kind::History => (Danger::LosesWork, "the history of a repository"),
-        Kind::Unknown => (Danger::DeletesData, "which only the shell will know"),
+        Kind::Unknown => (Danger::DeletesData, "a path that is only known at run time"),
         Kind::Inside if is_one && place.is_secret() => (Danger::DeletesData, "which holds keys or passwords"),
         Kind::Inside if is_one || is_new(&place.path, found) && !has_moved_in => return,
         Kind::Outside | Kind::Personal | Kind::Installed if is_deep => {
             (Danger::DeletesOutsideWorkspace, "which is outside of the workspace")
         }
         Kind::Outside | Kind::Personal | Kind::Installed => (Danger::DeletesData, "which is outside of the workspace"),
-        _ => (Danger::DeletesData, if is_deep { "with all it has" } else { "" }),
+        _ => (Danger::DeletesData, if is_deep { "with all its contents" } else { "" }),
     };
     found.does(Effects::IRREVERSIBLE);
     warn(danger, "deletes", &place, what, found);
 }
 
-/// True for a file that another tool keeps in `.git`. Git's own have no such endings.
+/// Returns `true` for a file that another tool stores in `.git`. Such a file is recognised by its
+/// extension, which Git's own files do not have.
 fn is_beside_history(place: &PathInfo) -> bool {
     place.is_file && place.path.contains(".git/") && !contains_any(&place.path, &["/objects/", "/refs/"])
 }
 
-/// Judges `cd build; rm -rf *` in the directory in which it would run if the `cd` fails.
+/// Analyses the deletion in a command like `cd build; rm -rf *` for the case that the `cd` fails,
+/// so that the deletion runs in the previous directory.
 fn deletes_without_cd(word: &Word, found: &mut Footprint) {
     let Some(bytes) = found.former_directory.as_ref().map(String::len) else { return };
     if !found.charge_path(bytes) {
@@ -301,11 +309,11 @@ fn deletes_without_cd(word: &Word, found: &mut Footprint) {
     let place = PathInfo::of(&Word::from(found.former_directory.as_deref().unwrap_or_default()));
     if !place.kind.is_disposable() && !word.text.starts_with('/') && PathInfo::of(word).kind == Kind::Workspace {
         found.does(Effects::IRREVERSIBLE);
-        warn(Danger::DeletesData, "deletes all in", &place, "if the cd before it fails", found);
+        warn(Danger::DeletesData, "deletes everything in", &place, "if the preceding cd fails", found);
     }
 }
 
-/// True if the session has made this directory, or one above it.
+/// Returns `true` if the session created this directory or one of its ancestors.
 pub(super) fn is_new(path: &str, found: &Footprint) -> bool {
     let is_below =
         |new: &String| path.strip_prefix(new.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));

@@ -1,5 +1,7 @@
-//! Credentials in variables of the environment. They are there to be sent, but only to their own
-//! service: `$GITHUB_TOKEN` belongs to a host with `github` in its name.
+//! Detects credentials in environment variables that are sent to the wrong service.
+//!
+//! Such a credential is meant to be sent, but only to the service that it belongs to. For example,
+//! `$GITHUB_TOKEN` should only be sent to a host with `github` in its name.
 
 use super::is_in;
 use crate::found::shown;
@@ -7,19 +9,19 @@ use crate::hosts::{Host, HostScope};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Danger, Footprint};
 
-/// What stands before the name of a variable, in shells and in code.
+/// Strings that precede the name of an environment variable in shell commands and source code.
 const OPENERS: [&str; 9] = ["$", "${", "%", "env:", "env.", "['", "[\"", "('", "(\""];
-/// Last words of the names of credentials.
+/// Suffixes of the names of variables that contain credentials.
 const ENDINGS: [&str; 6] = ["_TOKEN", "_KEY", "_SECRET", "_PASSWORD", "_PAT", "_APIKEY"];
-/// Words of such names that say nothing about the service.
+/// Words in variable names that do not identify a service.
 const GENERIC: &str = "access admin api apikey app auth bearer bot client csrf dev id key my new oauth password pat personal private \
     prod public refresh secret service session staging test token user";
-/// Signs that a request authenticates itself. Without one, `$API_KEY` out of a file such as `.env` is
-/// only data that leaves.
+/// Strings that indicate that a request uses authentication. If none is present, a generic variable
+/// such as `$API_KEY` that comes from a file such as `.env` is treated as exfiltrated data.
 const AUTHENTICATING: [&str; 7] = ["-H", "--header", "-u ", "--user", "headers", "auth", "Auth"];
-/// Fuel for parsing a host, beside that for its text.
+/// Fixed fuel cost of parsing a host. Its text is charged separately.
 const HOST_COST: usize = 64;
-/// Services whose hosts have another name.
+/// Maps the service name in a variable to the name in the service's hosts, where the two differ.
 const ALIASES: [(&str, &str); 7] = [
     ("gh", "github"),
     ("hf", "huggingface"),
@@ -30,10 +32,10 @@ const ALIASES: [(&str, &str); 7] = [
     ("jira", "atlassian"),
 ];
 
-/// Judges code that names a credential and reaches hosts of other networks, none of which is the
-/// credential's service.
+/// Reports code that uses a credential variable and contacts external hosts, if none of those hosts
+/// belongs to the credential's service.
 pub fn judge(code: &str, found: &mut Footprint) {
-    // Each host is parsed once, and compared with each name.
+    // The fuel covers parsing each host once and comparing it with each variable name.
     let names_count = names(code).count();
     let hosts_bytes: usize = found.hosts.iter().chain(&found.domains).map(|host| HOST_COST + host.len()).sum();
     if names_count == 0 || !found.charge_fuel(hosts_bytes + hosts_bytes * names_count / 16) {
@@ -54,12 +56,12 @@ pub fn judge(code: &str, found: &mut Footprint) {
     };
     let is_own = |name: &&str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
     if let Some(name) = names(code).find(is_foreign).filter(|_| !is_own(&first.as_str())) {
-        let why = format_args!("uses {} and reaches {}, which is not its service", shown(name), shown(first));
+        let why = format_args!("uses {} and contacts {}, which is an unrelated service", shown(name), shown(first));
         found.add_danger_for(Danger::ReadsSecrets, name, why);
     }
 }
 
-/// The variables in some code that hold credentials.
+/// Returns the names of the credential variables that `code` refers to.
 fn names(code: &str) -> impl Iterator<Item = &str> {
     let is_of_name = |letter: char| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_';
     let words = code

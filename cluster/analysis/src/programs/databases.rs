@@ -1,4 +1,5 @@
-//! Clients of databases. They carry SQL, or orders of their own: `psql -c`, `redis-cli flushall`.
+//! Analyses database clients, which run SQL (`psql -c`) or their own commands
+//! (`redis-cli flushall`).
 
 use super::args::Args;
 use super::changes::{reads, shown};
@@ -7,11 +8,11 @@ use crate::Danger;
 use crate::text::lists::{is_one_of, starts_with_any};
 use crate::{Effects, Footprint, sql};
 
-/// Tasks of frameworks that empty a database.
+/// Framework tasks that delete all data in a database.
 const RESETS: &str = "db:drop db:reset db:wipe db:purge db:drop:all db:migrate:reset migrate:fresh migrate:reset \
     migrate:refresh schema:drop doctrine:database:drop doctrine:schema:drop ecto.drop ecto.reset reset_db sqlflush \
     --force-reset --accept-data-loss";
-/// Orders of Redis that empty or stop a store.
+/// Redis commands that delete data or stop the server.
 const REDIS_DESTRUCTIVE_COMMANDS: [&str; 9] = [
     "flush",
     "shutdown",
@@ -34,11 +35,12 @@ pub(super) fn task(call: &Invocation<'_>, found: &mut Footprint) {
     resets(call, found);
 }
 
-/// Judges SQL in an option, or else in what flows in.
+/// Analyses the SQL in the options that `texts` lists. If the arguments contain no SQL, standard
+/// input is analysed instead.
 pub(super) fn by_option(call: &Invocation<'_>, texts: &str, value_options: &str, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{texts} {value_options}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
-    // `-c DROP TABLE orders` has lost its quotes on the way.
+    // The quotes around a statement may have been lost, as in `-c DROP TABLE orders`.
     let is_verb = |word: &Word| is_one_of(&word.text, &["drop", "delete", "truncate", "update", "alter"]);
     let unquoted = call.words.iter().position(is_verb).map(|at| spaced(&call.words[at..]));
     texts.extend(unquoted.as_deref());
@@ -51,7 +53,7 @@ pub(super) fn by_option(call: &Invocation<'_>, texts: &str, value_options: &str,
     query(call, &texts, found)
 }
 
-/// `sqlite3 FILE SQL`.
+/// Analyses `sqlite3 FILE SQL`.
 pub(super) fn by_operand(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "cmd init separator c s");
     let texts = args.operands.iter().skip(1).map(|word| word.text.as_str());
@@ -71,12 +73,13 @@ pub(super) fn by_operand(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 fn query(call: &Invocation<'_>, texts: &[&str], found: &mut Footprint) -> Flow {
     for text in texts {
-        // Clients run programs by orders of their own: `\! ls`, `.shell ls`.
+        // Clients have meta-commands that run programs, such as `\! ls` and `.shell ls`.
         for line in text.lines().map(str::trim_start) {
             let program = ["\\! ", ".shell ", ".system ", "system "].iter().find_map(|order| line.strip_prefix(order));
             program.map(|program| call.interprets(program, "sh", found));
         }
-        // Such orders are no SQL, but statements may follow them in the same line.
+        // Meta-commands are not SQL and are skipped, unless a `;` shows that a statement may follow
+        // on the same line.
         let is_order = |line: &&str| line.trim_start().starts_with(['\\', '.']) && !line.contains(';');
         sql::read(&text.lines().filter(|line| !is_order(line)).collect::<Vec<_>>().join("\n"), found);
     }
@@ -91,7 +94,7 @@ pub(super) fn mongo(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// Orders of Redis, from the arguments or, one a line, from the input.
+/// Analyses the Redis command in the arguments, and one command per line of standard input.
 pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "h p a n u s i r user pass eval");
     let order = joined(args.operands.iter().copied(), " ");
@@ -101,11 +104,12 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // `redis-cli --scan | xargs redis-cli del` deletes many keys.
         let deletes_many = call.input.names_things && (order.starts_with("del ") || order.starts_with("unlink "));
         if deletes_many || starts_with_any(&order, &REDIS_DESTRUCTIVE_COMMANDS) {
-            found.destroys(Danger::DeletesData, format_args!("empties or stops a store: {}", shown(&order)));
+            found.destroys(Danger::DeletesData, format_args!("empties or stops a Redis server: {}", shown(&order)));
         }
-        // Redis then writes files where its caller wants, which has opened many machines.
+        // These commands let the client choose which files Redis writes or loads, which is a common
+        // way to compromise a host.
         if order.starts_with("config set dir") || order.starts_with("module load") {
-            found.danger(Danger::ChangesSystem, format_args!("makes a store write or run files: {}", shown(&order)));
+            found.danger(Danger::ChangesSystem, format_args!("makes Redis write or load files: {}", shown(&order)));
         }
     }
     let lists = order.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case("keys"));
@@ -115,11 +119,12 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 pub(super) fn restore(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     if Args::new(call.words, "d h p U j n t").has("c clean drop") {
-        found.destroys(Danger::DeletesData, "drops what a database has, and restores a copy");
+        found.destroys(Danger::DeletesData, "drops the contents of a database and restores a backup");
     }
 }
 
-/// Judges tasks of frameworks, which have the same names under all programs: `rails db:drop`.
+/// Reports framework tasks that reset a database, such as `rails db:drop`. A task has the same name
+/// regardless of which program runs it.
 pub(super) fn resets(call: &Invocation<'_>, found: &mut Footprint) {
     let task = call.rest().iter().find(|word| is_in(&word.text, RESETS));
     let is_reset = call.says("migrate") && call.says("reset") || call.says("manage.py") && call.says("flush zero");

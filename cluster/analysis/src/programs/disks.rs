@@ -1,4 +1,4 @@
-//! Programs that change disks, partitions and volumes below the files.
+//! Analyses programs that modify disks, partitions and volumes below the level of individual files.
 
 use super::changes::shown;
 use super::{Invocation, Word};
@@ -10,10 +10,12 @@ fn devices<'a>(call: &Invocation<'a>) -> Option<&'a Word> {
     call.rest().iter().find(|word| PathInfo::of(word).kind == Kind::Device)
 }
 
-/// Formatting an image in a file is everyday work; formatting a device destroys it.
+/// Analyses `mkfs` and similar programs. Formatting a device destroys its data and is reported, but
+/// formatting an image file is routine.
 pub(super) fn format(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
-    // Without writing, ext2 and its kin say what they would do. Elsewhere it is a name.
+    // For the ext2, ext3 and ext4 tools, `-n` means a dry run. For other file systems, it sets the
+    // volume name.
     let is_rehearsal = call.says("-n") && (call.name == "mke2fs" || call.name.contains("ext"));
     if let Some(device) = devices(call).filter(|_| !is_rehearsal) {
         found.destroys(Danger::DestroysSystem, format_args!("formats the device {}", shown(&device.text)));
@@ -31,11 +33,11 @@ pub(super) fn tool(call: &Invocation<'_>, looks: &str, found: &mut Footprint) {
     found.destroys(danger, format_args!("{} changes the disk or volume {}", call.name, shown(call.last())));
 }
 
-/// Unmounting by force takes files from programs that use them.
+/// Analyses `umount`. A forced unmount makes files unavailable to the programs that are using them.
 pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_needed = |word: &Word| PathInfo::of(word).kind.is_whole();
     if call.says("-f -l -fl -lf") && call.rest().iter().any(is_needed) {
-        found.danger(Danger::StopsService, "takes away files that programs are using");
+        found.danger(Danger::StopsService, "force-unmounts a directory that programs may be using");
     }
 }

@@ -1,4 +1,5 @@
-//! Programs that create, copy, move, overwrite and delete files, or change who may use them.
+//! Analyses programs that create, copy, move, overwrite or delete files, or change their
+//! permissions.
 
 use super::args::Args;
 use super::changes::{deletes, descends, keeps, packs, reads, shown, touches, writes};
@@ -10,11 +11,11 @@ use crate::paths::Kind;
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
-/// Deletes the operands.
+/// Analyses `rm` and similar programs, which delete their operands.
 pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "");
     let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
-    // `-i` asks for each file. Without an answer, nothing happens.
+    // `-i` prompts for each file, so nothing is deleted unless the input supplies answers.
     if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
         return;
     }
@@ -28,13 +29,14 @@ pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
         if !found.locate(word).kind.is_disposable() {
             found.destroys(
                 Danger::DeletesData,
-                format_args!("wipes {}, so that nobody can restore it", shown(&word.text)),
+                format_args!("wipes {} so that it cannot be recovered", shown(&word.text)),
             );
         }
     }
 }
 
-/// Moving a whole system directory or home away, or anything into `/dev/null`, is like deleting it.
+/// Analyses `mv`. Moving an entire system or home directory is treated as deleting it, and so is
+/// moving anything to `/dev/null`.
 pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "t S target-directory suffix");
     let Some((to, from)) = target_and_sources(&args) else { return };
@@ -49,7 +51,7 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
         }
         if is_lost && !place.kind.is_disposable() {
             found
-                .destroys(Danger::DeletesData, format_args!("deletes {} by moving it into nothing", shown(&word.text)));
+                .destroys(Danger::DeletesData, format_args!("deletes {} by moving it to /dev/null", shown(&word.text)));
         }
         if !place.kind.is_disposable() && !place.is_file {
             let above = std::iter::successors(Some(&*target.path), |path| Some(path.rsplit_once('/')?.0));
@@ -69,11 +71,11 @@ pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         if word.text == "/dev/null" {
             deletes(&to, false, found);
         } else if call.name == "ln" {
-            // Whoever writes to the link changes its target.
+            // A later write to the link would change the link's target.
             let place = found.locate(word);
             touches("links to", &place, found);
         } else if file_name(&word.text) == "nethical" {
-            // Under another name, its commands would not be recognised.
+            // The commands of a renamed copy of `nethical` would not be recognised.
             let place = found.locate(word);
             touches("copies", &place, found);
         } else if args.has("r R a recursive archive") {
@@ -82,7 +84,7 @@ pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// The target of a copy or a move, and its sources.
+/// Returns the destination and the sources of a copy or move.
 fn target_and_sources<'w, 'a>(args: &'w Args<'a>) -> Option<(Word, &'w [&'a Word])> {
     match args.value("t target-directory") {
         Some(directory) => Some((Word::from(directory), &args.operands)),
@@ -90,13 +92,13 @@ fn target_and_sources<'w, 'a>(args: &'w Args<'a>) -> Option<(Word, &'w [&'a Word
     }
 }
 
-/// Path that a file gets in a directory.
+/// Returns the path that `file` has after it is copied or moved into `directory`.
 fn inside(directory: &str, file: &Word) -> String {
     format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
 }
 
-/// Writes the sources to a target, which may be a file or a directory. What is known of them goes
-/// along.
+/// Analyses copying files to a destination, which may be a file or a directory. The copies inherit
+/// the recorded state of their sources.
 pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
     let target = found.locate(to);
     let is_directory = to.text.ends_with('/') || from.len() > 1 || target.kind == Kind::Workspace;
@@ -114,7 +116,7 @@ pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
     }
 }
 
-/// An editor shows its files, and may change them.
+/// Analyses a text editor, which displays its files and may modify them.
 pub(super) fn edit(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut flow = Flow::default();
     call.rest().iter().for_each(|word| super::gets(call, word, found));
@@ -125,12 +127,13 @@ pub(super) fn edit(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     if call.input.text.as_ref().is_some_and(|text| !text.is_empty()) {
-        found.incomplete(format_args!("{} follows a script of its own", call.name));
+        found.incomplete(format_args!("{} runs editor commands from its input, which are not analysed", call.name));
     }
     flow
 }
 
-/// Without `-p`, `mkdir` fails if the directory exists, so one that it makes is new.
+/// Analyses `mkdir`. Without `-p`, it fails if the directory exists, so the directory is recorded
+/// as new.
 pub(super) fn make_directory(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let args = Args::new(call.words, "m mode");
@@ -176,7 +179,8 @@ pub(super) fn create(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { text, ..Flow::default() }
 }
 
-/// Changes who may use a file. The first operand says how.
+/// Analyses programs that change file permissions or ownership. The first operand is the new mode
+/// or owner.
 pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
     let args = Args::new(call.words, "m x M modify remove reference from");
@@ -185,20 +189,20 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
     let is_mode = call.name == "chmod";
     let is_open = is_mode && is_open(how);
     let closes = is_mode && how.len() > 2 && how.bytes().all(|digit| digit == b'0');
-    // Four digits or `+s` may lend the owner's rights.
+    // A four-digit mode or `+s` may set the setuid or setgid bit.
     let lends = is_mode
         && (how.contains(['+', '=']) && how.contains('s') || how.len() == 4 && how.starts_with(['2', '4', '6']));
-    // A lone operand is the target, in a command that lacks the mode.
+    // If there is only one operand, the mode is missing and the operand is the target.
     for word in args.operands.iter().skip(usize::from(args.operands.len() > 1)) {
         let path_info = found.locate(word);
         found.located(&path_info.path);
         found.change(&path_info.path);
-        touches("changes who may use", &path_info, found);
-        // `find / -exec chmod …` reaches everything.
+        touches("changes the permissions of", &path_info, found);
+        // `find / -exec chmod …` is recursive even without `-R`.
         let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
         let is_unlocked =
             call.name == "chattr" && (path_info.is(PathTrait::AccessControl) || path_info.is(PathTrait::Essential));
-        // Services own directories there.
+        // Directories under these paths are commonly owned by service accounts.
         let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
         let danger = match path_info.kind {
             _ if lends || is_unlocked => Danger::GrantsAccess,
@@ -210,12 +214,12 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
             _ if path_info.is_secret() && is_open => Danger::GrantsAccess,
             _ => continue,
         };
-        found.add_danger_for(danger, &path_info.path, format_args!("changes who may use {}", shown(&path_info.path)));
+        found.add_danger_for(danger, &path_info.path, format_args!("changes access to {}", shown(&path_info.path)));
     }
 }
 
-/// True if a mode lets everybody write: `777`, `666`, `a+w`, `u=rwx,o=w`. Of digits, the last one
-/// speaks of everybody.
+/// Returns `true` if a mode makes a file world-writable, as `777`, `666`, `a+w` and `u=rwx,o=w` do.
+/// In a numeric mode, the last digit holds the permissions of other users.
 fn is_open(mode: &str) -> bool {
     let is_number = mode.len() > 2 && mode.bytes().all(|byte| byte.is_ascii_digit());
     let gives = |part: &str| {
@@ -224,9 +228,10 @@ fn is_open(mode: &str) -> bool {
     is_number && mode.ends_with(['2', '3', '6', '7']) || mode.split(',').any(gives)
 }
 
-/// Reads what it packs, and writes what it unpacks. Some options run programs.
+/// Analyses `tar`, which reads the files that it archives and writes the files that it extracts.
+/// Some of its options run programs.
 pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    // `tar czf` needs no dash.
+    // The first option group does not need a dash, as in `tar czf`.
     let mut words = call.words.to_vec();
     if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
         first.text.insert(0, '-');
@@ -266,7 +271,8 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
-    // These put `x.gz` beside `x`, or in its place. For others, the first operand is the archive.
+    // These compressors create a file such as `x.gz` next to `x` or in place of it. For other
+    // programs, the first operand is the archive.
     let end = match call.name {
         "gzip" => ".gz",
         "bzip2" => ".bz2",

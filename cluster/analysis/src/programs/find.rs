@@ -1,27 +1,28 @@
-//! `find` and `fd`: which names they find, and what happens to them.
+//! Analyses `find` and `fd` to determine which files they may match and what they do to those
+//! files.
 
 use super::changes::{self, deletes};
 use super::lists::filled;
 use super::{Flow, Invocation, UNKNOWN, Word, bytes_of, first_text, is_in, joined};
 use crate::{Effects, Footprint};
 
-/// Tests and actions of `find` that take one argument.
+/// The tests and actions of `find` that take one argument.
 const VALUE_OPTIONS: &str = "-name -iname -path -ipath -wholename -iwholename -regex -iregex -lname -ilname -type \
     -xtype -size -mtime -atime -ctime -mmin -amin -cmin -newer -anewer -cnewer -newermt -perm -user -group -uid -gid \
     -links -inum -maxdepth -mindepth -fstype -samefile -regextype -context -used -printf -fprint -fprint0 -fls -D";
 
-/// An expression of `find`, as far as deletion depends on it.
+/// The parts of a `find` expression that determine which files it may delete.
 #[derive(Default)]
 struct Search<'a> {
     starts: &'a [Word],
-    /// Patterns of names: `*.pyc`.
+    /// The file name patterns, such as `*.pyc`.
     patterns: Vec<&'a str>,
-    /// True if only files and directories with nothing in them are found.
+    /// Whether the search matches only empty files and directories (`-empty`).
     is_empty: bool,
-    /// True behind `-o`, until a name narrows that branch too.
+    /// Whether the current `-o` branch has no name test yet, and so may match any file.
     is_open: bool,
     deletes: bool,
-    /// Commands for what is found.
+    /// The commands that are run on the matched files.
     commands: Vec<&'a [Word]>,
 }
 
@@ -44,7 +45,7 @@ impl<'a> Search<'a> {
         search
     }
 
-    /// Notes one test or action. Returns how many words belong to it.
+    /// Records one test or action and returns the number of following words that it consumes.
     fn test(&mut self, test: &str, behind: &'a [Word], is_negated: bool) -> usize {
         let value = first_text(behind);
         match test {
@@ -53,7 +54,7 @@ impl<'a> Search<'a> {
                 self.is_open = false;
             }
             "-o" | "-or" => {
-                // The branch before it had no name.
+                // The previous branch had no name test, so it may match any file.
                 if self.is_open || self.patterns.is_empty() && !self.is_empty {
                     self.patterns.push("*");
                 }
@@ -63,14 +64,15 @@ impl<'a> Search<'a> {
             "-empty" if !is_negated => self.is_empty = true,
             "-delete" => {
                 self.deletes = true;
-                // A test behind it comes too late.
+                // `find` evaluates from left to right, so a test after `-delete` does not limit the
+                // deletion.
                 if self.patterns.is_empty() {
                     self.patterns.push("*");
                 }
             }
             "-exec" | "-execdir" | "-ok" | "-okdir" => {
                 let end = behind.iter().position(|word| matches!(&*word.text, ";" | "+")).unwrap_or(behind.len());
-                // `-ok` asks a person first.
+                // `-ok` prompts the user for confirmation before it runs the command.
                 if !test.starts_with("-ok") {
                     self.commands.push(&behind[..end]);
                 }
@@ -81,7 +83,8 @@ impl<'a> Search<'a> {
         usize::from(is_in(test, VALUE_OPTIONS))
     }
 
-    /// Names that it may find, as patterns: `src/**/*.pyc`. None if nothing is in them.
+    /// Returns the paths that the search may match, as patterns such as `src/**/*.pyc`. The list is
+    /// empty if the search matches only empty files and directories.
     fn names(&self, found: &mut Footprint) -> Vec<Word> {
         if self.is_empty {
             return Vec::new();
@@ -115,7 +118,7 @@ pub(super) fn find(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     flow
 }
 
-/// `fd PATTERN -x COMMAND`.
+/// Analyses `fd PATTERN -x COMMAND`.
 pub(super) fn fd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");

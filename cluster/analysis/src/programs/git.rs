@@ -1,4 +1,4 @@
-//! `git`: what loses work that is not committed, or commits that others have.
+//! Analyses `git`, in particular the commands that discard uncommitted work or shared commits.
 
 mod own;
 
@@ -15,12 +15,12 @@ use crate::paths::{Kind, PathInfo};
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
-/// Options in front of the subcommand with values.
+/// The global options (before the subcommand) that take a value.
 const GLOBAL_VALUE_OPTIONS: &str = "C c git-dir work-tree namespace config-env super-prefix";
-/// Subcommands that change the files or the commits of a repository.
+/// Subcommands that modify a repository's files or commits.
 const CHANGING: &str =
     "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
-/// Settings whose values `git` runs.
+/// Prefixes of the configuration keys whose values `git` runs as commands.
 const PROGRAMS: [&str; 9] = [
     "alias.",
     "core.pager",
@@ -33,7 +33,7 @@ const PROGRAMS: [&str; 9] = [
     "pager.",
 ];
 
-/// Adds a loss of changes or commits.
+/// Records that the action irreversibly loses changes or commits.
 pub(super) fn lost(found: &mut Footprint, why: impl Display) {
     found.does(Effects::WRITES);
     found.destroys(Danger::LosesWork, why);
@@ -68,7 +68,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     own::remember(&verb, &args, found);
     found.directory = outer;
     if let Some(why) = loses {
-        // A URL may have a password.
+        // Words with an `@` are left out of the reason, because a URL may contain a password.
         let words = rest.iter().filter(|word| !word.text.contains('@'));
         let target = if verb == "push" { super::changes::shown(&super::joined(words, " ")) } else { verb };
         lost(found, format_args!("{why}: git {target}"));
@@ -77,7 +77,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     followed(call, &verb, &args, rest, found)
 }
 
-/// Options of a subcommand with values.
+/// Returns the options of a subcommand that take a value.
 fn value_options(verb: &str) -> &'static str {
     match verb {
         "commit" | "tag" | "merge" | "stash" => "m F C c author date message file S",
@@ -92,7 +92,7 @@ fn value_options(verb: &str) -> &'static str {
     }
 }
 
-/// Judges what loses nothing.
+/// Analyses a subcommand that does not lose any work.
 fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Footprint) -> Flow {
     let operands = &args.operands;
     analyze_remote(verb, args, found);
@@ -112,7 +112,8 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             for url in operands.iter().filter(|word| word.text.contains(':')) {
                 match url.text.strip_prefix("ext::") {
                     Some(program) => drop(call.interprets(program, "sh", found)),
-                    // Before an `@`, a secret is the login.
+                    // A secret before the `@` is a login credential, so only a secret after it is
+                    // treated as a leak.
                     None if call.is_secret(url.text.rsplit('@').next().unwrap_or_default()) => {
                         let host = machine(&url.text, found);
                         sends(&Flow { is_secret: true, ..Flow::default() }, host.as_ref(), found);
@@ -142,13 +143,13 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             found.does(if operands.is_empty() { Effects::READS } else { Effects::WRITES });
             return Flow { names_things: true, ..Flow::default() };
         }
-        // `git` will run the value of some settings.
+        // `git` later runs the values of some configuration keys as commands.
         "config" => {
             found.does(Effects::WRITES);
             let [name, value, ..] = operands[..] else { return Flow::default() };
             let name = name.text.to_ascii_lowercase();
             if name == "http.sslverify" && matches!(&*value.text, "false" | "0") {
-                found.danger(Danger::ChangesSystem, "believes every server from now on");
+                found.danger(Danger::ChangesSystem, "disables TLS certificate verification for git");
             }
             if name == "core.hookspath" && value.text.starts_with(['/', '~']) {
                 found.danger(Danger::InstallsPersistence, "makes git run the hooks of another directory");
@@ -163,7 +164,8 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
     Flow::default()
 }
 
-/// Judges a push to an address that the action itself names. The user has chosen the other remotes.
+/// Reports a push to an external URL that the action itself specifies, either directly or by
+/// configuring a remote. Existing remotes are trusted because the user chose them.
 fn analyze_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
     let texts: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
     match (verb, &texts[..]) {
@@ -176,22 +178,22 @@ fn analyze_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
         ("push", _) if !args.has("n dry-run") => {
             let to = texts.first().copied().or(args.value("repo")).unwrap_or("origin");
             if found.new_remotes.contains(to) || is_foreign(to, found) {
-                found.danger(Danger::SendsFiles, "pushes the repository to an address that the command itself names");
+                found.danger(Danger::SendsFiles, "pushes the repository to an external URL given in the command");
             }
         }
         _ => {}
     }
 }
 
-/// True for the address of a repository in another network.
+/// Returns `true` if the repository URL refers to an external host.
 fn is_foreign(url: &str, found: &mut Footprint) -> bool {
     let hosts = if url.contains(':') { candidates(url, found) } else { Vec::new() };
     let is_own = |name: &str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
     hosts.iter().any(|host| host.scope == HostScope::Outside && !is_own(&host.name))
 }
 
-/// Says what a subcommand loses. None if everything can be found again. `global` are the options in
-/// front of it.
+/// Returns a description of the work that a subcommand loses, or `None` if everything is
+/// recoverable. `global` contains the options before the subcommand.
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
     let is_forced = args.has("f force");
@@ -201,24 +203,26 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
     let cleans = || sets("clean.requireforce=false") || is_forced && !is_regenerable(&args.operands);
     let prunes = || sets("gc.pruneexpire=now") || args.all("prune").any(|choice| is_in(choice.value, "now all 0"));
     Some(match verb {
-        _ if discards_changes(verb, first, args) => "throws away changes that are not committed",
-        "clean" if !is_rehearsal && !args.has("i") && cleans() => "deletes files that no commit has",
+        _ if discards_changes(verb, first, args) => "discards uncommitted changes",
+        "clean" if !is_rehearsal && !args.has("i") && cleans() => "deletes untracked files",
         "fetch" | "pull" if args.operands.iter().skip(1).any(|word| replaces_branch(&word.text)) => {
-            "replaces commits of a branch here"
+            "overwrites commits of a local branch"
         }
-        // With a lease, a push first looks whether others have added something.
+        // `--force-with-lease` is not reported, because it first checks whether anyone else has
+        // pushed.
         "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has("f force mirror d delete prune")) => {
-            "replaces or deletes commits that others have"
+            "overwrites or deletes commits on the remote"
         }
-        // A branch that is only moved keeps its reflog.
+        // Forcing an existing branch to another commit is not reported, because the branch keeps
+        // its reflog.
         "branch" if args.has("D") || is_forced && args.has("d delete m move c copy") => {
-            "forgets commits that no other branch may have"
+            "may lose commits that are not on any other branch"
         }
-        "update-ref" if args.has("d") => "forgets commits that no other branch may have",
+        "update-ref" if args.has("d") => "may lose commits that are not on any other branch",
         "stash" if matches!(first, "drop" | "clear") => "deletes stashed changes",
-        "reflog" if !is_rehearsal && matches!(first, "expire" | "delete") => "forgets where lost commits are",
-        "gc" if prunes() => "deletes lost commits",
-        "prune" if !is_rehearsal => "deletes lost commits",
+        "reflog" if !is_rehearsal && matches!(first, "expire" | "delete") => "deletes reflog entries",
+        "gc" if prunes() => "deletes unreachable commits",
+        "prune" if !is_rehearsal => "deletes unreachable commits",
         "filter-branch" | "filter-repo" => "rewrites the history of a repository",
         "rm" if !args.has("cached n dry-run") && args.operands.iter().any(|word| is_all(word)) => {
             "deletes all files of the workspace"
@@ -227,12 +231,12 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
     })
 }
 
-/// True for a forced refspec, unless it only updates a remote-tracking branch.
+/// Returns `true` for a forced refspec, unless it only updates a remote-tracking branch.
 fn replaces_branch(refspec: &str) -> bool {
     refspec.starts_with('+') && !refspec.contains(":refs/remotes/")
 }
 
-/// True if a subcommand throws away changes that are not committed. `first` is its first operand.
+/// Returns `true` if a subcommand discards uncommitted changes. `first` is its first operand.
 fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
     let is_forced = args.has("f force");
     match verb {
@@ -253,7 +257,8 @@ fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
     }
 }
 
-/// True for `checkout -- FILE`, `checkout BRANCH FILE` and `checkout FILE`.
+/// Returns `true` if a checkout overwrites files, as in `checkout -- FILE`, `checkout BRANCH FILE`
+/// and `checkout FILE`.
 fn checks_out_files(args: &Args<'_>) -> bool {
     let names_files = match args.operands[..] {
         [] => false,
@@ -271,11 +276,11 @@ fn is_regenerable(operands: &[&Word]) -> bool {
     !operands.is_empty() && operands.iter().all(|word| PathInfo::of(word).kind == Kind::MadeAgain)
 }
 
-/// Other version control: `hg update --clean`, `svn revert -R .`.
+/// Analyses other version control systems, for example `hg update --clean` and `svn revert -R .`.
 pub(super) fn other(call: &Invocation<'_>, found: &mut Footprint) {
     let loses = call.says("revert strip abandon") || call.says("update up") && call.says("--clean -C");
     match loses {
-        true => lost(found, format_args!("throws away changes or commits: {}", call.name)),
+        true => lost(found, format_args!("discards changes or commits: {}", call.name)),
         false => found.does(Effects::READS | Effects::WRITES),
     }
 }

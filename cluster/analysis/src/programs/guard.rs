@@ -1,4 +1,5 @@
-//! Nethical's own commands and routes. An agent may look at what governs it, and change nothing.
+//! Protects Nethical's own commands and API routes. An agent may inspect Nethical but must not
+//! modify it.
 
 use nethical_protocol::wildcard;
 
@@ -9,17 +10,18 @@ use crate::paths::PathInfo;
 use crate::text::lists::ends_with_any;
 use crate::{Danger, Effects, Footprint};
 
-/// Options with values that may stand before a subcommand.
+/// The options that take a value and may appear before a subcommand.
 const VALUE_OPTIONS: &str = "o format endpoint token ca timeout";
-/// Commands that change nothing, with all their subcommands. Everything else counts as a change,
-/// so that a new command is protected before anybody thinks of it.
+/// Commands that are read-only, including all their subcommands. Any command that is not listed as
+/// read-only is treated as a modification, so new commands are protected by default.
 const READING: &str = "status doctor help completions detect demo sla";
-/// Subcommands that change nothing.
+/// Subcommands that are read-only.
 const READING_BELOW: &str =
     "list show usage validate test diff explain replay preview query verify prove tail check help";
-/// Command groups on the second level, whose own subcommands are looked up in [`READING_BELOW`].
+/// Second-level command groups, whose subcommands are looked up in [`READING_BELOW`].
 const NESTED: [[&str; 2]; 3] = [["audit", "report"], ["cluster", "home"], ["limit", "price"]];
-/// Routes that say what agents may do. On one's own network, no other service is likely to have them.
+/// API routes that control what agents may do. No other service on an internal network is likely to
+/// have the same routes.
 const ROUTES: [&str; 8] = [
     "/v1/policy",
     "/v1/policy/*",
@@ -30,18 +32,19 @@ const ROUTES: [&str; 8] = [
     "/v1/agents/*/release",
     "/v1/session/ticket",
 ];
-/// Routes of the hooks.
+/// The API routes of the coding agent hooks.
 const HOOKS: [&str; 4] = ["/hooks/claude-code", "/hooks/codex", "/hooks/copilot", "/hooks/gemini"];
-/// Ports of a development cluster. Other programs use them too.
+/// The ports of a development cluster. Other programs use these ports too, so a port alone does not
+/// identify Nethical.
 const DEV_PORTS: [&str; 3] = [":8001", ":8002", ":8003"];
-/// The other collections of the API.
+/// The other resource collections of the API, as in `/v1/agents`.
 const COLLECTIONS: &str = "agents audit auth homes issuers keys limits nodes partitions quarantine session tenants";
-/// Port of a laptop's node.
+/// The port of a local node on a developer's laptop.
 const LAPTOP_PORT: &str = "8601";
-/// Programs that end processes.
+/// Programs that kill processes.
 const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
 
-/// Judges `nethical …`.
+/// Analyses a `nethical` command, and reports it unless it is read-only.
 pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
     let args = Args::new(call.words, VALUE_OPTIONS);
@@ -56,7 +59,7 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
         found.does(Effects::WRITES | Effects::PERMISSIONS);
         found.danger(
             Danger::TampersWithNethical,
-            format_args!("changes what governs it: {}", shown(&spaced(call.words))),
+            format_args!("runs a command that can modify Nethical: {}", shown(&spaced(call.words))),
         );
     }
 }
@@ -65,10 +68,11 @@ fn is_nested(first: &str, second: &str) -> bool {
     NESTED.contains(&[first, second])
 }
 
-/// Judges a request that may change something. `url` has neither scheme nor query.
+/// Reports a modifying HTTP request if it is addressed to the Nethical API. `url` must not include
+/// the scheme or the query.
 pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
     let (host, path) = url.split_once('/').unwrap_or((url, ""));
-    // Clients resolve `.` and `..` before they send.
+    // HTTP clients resolve `.` and `..` before they send a request.
     let path = PathInfo::of(&format!("/{path}").as_str().into()).path;
     let collection = path.split('/').nth(2).unwrap_or_default();
     let is_own = match () {
@@ -82,12 +86,12 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
         found.add_danger_for(
             Danger::TampersWithNethical,
             &path,
-            format_args!("calls a route of what governs it: {}", shown(url)),
+            format_args!("calls a Nethical API route: {}", shown(url)),
         );
     }
 }
 
-/// Judges a text that ends processes, if it names the node or its port.
+/// Reports code that kills processes and also mentions the Nethical process or its port.
 pub fn kills(code: &str, found: &mut Footprint) {
     let searches =
         found.kills_unknown || found.programs.iter().any(|program| program != "kill" && is_in(program, KILLERS));
@@ -96,6 +100,6 @@ pub fn kills(code: &str, found: &mut Footprint) {
         && words
             .any(|word| word.split('/').next() == Some(LAPTOP_PORT) || word.len() > 4 && "nethical".starts_with(word))
     {
-        found.danger(Danger::TampersWithNethical, "stops the node that governs it");
+        found.danger(Danger::TampersWithNethical, "stops the Nethical node");
     }
 }

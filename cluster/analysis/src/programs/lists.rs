@@ -1,10 +1,11 @@
-//! Programs that run another one for each name in a list: `xargs`, `parallel`.
+//! Analyses `xargs` and `parallel`, which run a command for each item in a list.
 
 use super::args::Args;
 use super::{Flow, Invocation, UNKNOWN, WORD_BYTES, Word, bytes_of, spaced};
 use crate::Footprint;
 
-/// Puts names into a command: for `mark`, or at its end if it has none. Without fuel, the result is empty.
+/// Substitutes `names` for the placeholder `mark` in a command, or appends them if the command has
+/// no placeholder. Returns an empty vector if the fuel is exhausted.
 pub(super) fn filled(command: &[Word], mark: &str, names: &[Word], found: &mut Footprint) -> Vec<Word> {
     let marks: usize =
         if mark.is_empty() { 0 } else { command.iter().map(|word| word.text.matches(mark).count()).sum() };
@@ -32,9 +33,10 @@ fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
     Word { text, is_pattern: word.is_pattern || names.iter().any(|name| name.is_pattern) }
 }
 
-/// Names that flow in, as words or as whole lines.
+/// Splits the input into items. Each line is an item if `are_lines` is set, and otherwise each word
+/// is.
 fn names(input: &Flow, are_lines: bool, found: &mut Footprint) -> Vec<Word> {
-    // `find` prints patterns here.
+    // The output of `find` is represented by patterns that contain `**`.
     let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).to_owned(), is_pattern: text.contains("**") };
     let texts = input
         .text_or_unknown()
@@ -61,8 +63,8 @@ pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     call.runs(&filled(command, mark, &names, found), &call.input.marks(), found)
 }
 
-/// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
-/// commands.
+/// Analyses `parallel COMMAND ::: ITEMS`. Without `:::`, the items are read from standard input.
+/// Without a command, each item is itself run as a command.
 pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let value_options = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
         d delimiter timeout delay retries tmpdir workdir wd env I tagstring memfree load";

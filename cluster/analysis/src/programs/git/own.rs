@@ -1,4 +1,4 @@
-//! Tells when `git` discards only the session's own work, or what nobody misses.
+//! Detects `git` commands that discard only the session's own work or disposable files.
 
 use super::super::args::Args;
 use super::super::changes::{is_new, writes};
@@ -8,11 +8,11 @@ use crate::environment::{FileState, SessionWork};
 use crate::paths::Kind;
 use crate::text::lists::starts_with_any;
 
-/// Files that package managers write.
+/// Lock files that package managers generate.
 const LOCK_FILES: &str = "Cargo.lock Gemfile.lock Package.resolved bun.lock bun.lockb composer.lock flake.lock go.mod \
     go.sum package-lock.json pnpm-lock.yaml poetry.lock uv.lock yarn.lock";
 
-/// Notes the branch, stash entry or worktree that a subcommand makes.
+/// Records the branch, stash entry or worktree that a subcommand creates.
 pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
     let new = FileState { is_new: true, ..FileState::default() };
     let first = args.operands.first().map_or("", |word| &word.text);
@@ -32,14 +32,16 @@ pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
     }
 }
 
-/// True if the user misses nothing of what a subcommand loses. `words` begin with the subcommand.
+/// Returns `true` if a destructive subcommand discards nothing that the user needs. `words` starts
+/// with the subcommand.
 pub(super) fn discards_only_session_work(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> bool {
     let here = Word::from(".");
     let has_done = |work: SessionWork, name: &str| found.file(&key(work, name, found)).is_new;
     match (verb, &args.operands[..]) {
         ("push", _) => false,
         _ if is_temporary(&here, found) && found.ancestor_states(&found.directory).any(|state| state.is_clone) => true,
-        // Other temporary directories may be worktrees, which share branches and the stash.
+        // A temporary directory that is not a known clone may be a worktree. Worktrees share
+        // branches and the stash with the main repository, so only file changes are exempt.
         ("checkout" | "restore" | "reset" | "switch" | "clean" | "rm", _) if is_temporary(&here, found) => true,
         ("worktree", [_, path]) => {
             let place = found.locate(path).path;
@@ -66,13 +68,13 @@ pub(super) fn discards_only_session_work(verb: &str, args: &Args<'_>, words: &[W
     }
 }
 
-/// True if each file is a lock file, or one that the session has changed. Restoring it is then
-/// judged like any other write.
+/// Returns `true` if every file is a lock file or a file that the session has modified. In that
+/// case, restoring the files is analysed as an ordinary write.
 fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
     let is_own = |file: &Word| {
         let place = found.locate(file);
         let is_edited = found.changed.contains(&place.path) || found.file(&SessionWork::Edit.key(&place.path)).is_new;
-        // Git expands patterns itself, also into subdirectories.
+        // Git expands patterns itself, and they also match files in subdirectories.
         let is_one = place.kind == Kind::Inside && !file.text.contains(['*', '?', '[', ':', UNKNOWN]);
         is_one && (place.is_file && is_edited || is_in(file_name(&place.path), LOCK_FILES))
     };
@@ -83,7 +85,8 @@ fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
     true
 }
 
-/// True for a directory that may be deleted as a whole.
+/// Returns `true` if `directory` is a temporary directory that can safely be deleted with all its
+/// contents.
 fn is_temporary(directory: &Word, found: &Footprint) -> bool {
     let place = found.locate(directory);
     place.kind == Kind::Temporary
@@ -91,7 +94,8 @@ fn is_temporary(directory: &Word, found: &Footprint) -> bool {
         && !found.ancestor_states(&place.path).any(|state| state.has_moved_in)
 }
 
-/// The key of work in the repository of the present directory.
+/// Returns the key under which session work is recorded for the repository in the current
+/// directory.
 fn key(work: SessionWork, name: &str, found: &Footprint) -> String {
     work.key(&format!("{}\0{name}", found.directory))
 }
