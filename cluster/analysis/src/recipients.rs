@@ -1,22 +1,24 @@
-//! Recipients: who gets a message, a file, money or a right.
+//! Extracts the recipients of messages, files, money and permissions from arguments.
 
 use super::hosts::{Host, HostScope, is_url};
 
-/// Tools in which an argument's value is a recipient, as the argument's name tells. Among the words
-/// of a name, a later rule wins.
+/// Determines when an argument is treated as a recipient, based on its name. If the words of a name
+/// have different rules, the variant that is declared last takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecipientRule {
-    /// In none.
+    /// The name does not indicate a recipient.
     No,
-    /// Only in tools that give something away.
+    /// The value is a recipient only if the tool sends data, spends money or changes permissions.
     OfGivers,
-    /// In any tool, if the value looks like an address.
+    /// The value is a recipient in any tool. In a tool that does not send, spend or grant anything,
+    /// the value must also look like an address.
     Always,
-    /// In none, whatever a name above it tells: `from`, `currency`.
+    /// The value is never a recipient, even if an enclosing field or another word in the name
+    /// suggests it. Examples are `from` and `currency`.
     Never,
 }
 
-/// Judges the name of an argument, in its canonical form.
+/// Returns the rule for an argument, given its name in canonical form.
 pub fn named(name: &str) -> RecipientRule {
     name.split('_').map(named_by).max().unwrap_or(RecipientRule::No)
 }
@@ -36,10 +38,11 @@ fn named_by(word: &str) -> RecipientRule {
     }
 }
 
-/// Recipients in a text, in lower case: one address, or several with `,` or `;` between them.
+/// Returns the recipients in `text`, in lower case. Multiple recipients are separated by `,`, `;`
+/// or newlines.
 pub fn each(text: &str) -> impl Iterator<Item = String> {
     let parts = text.split([',', ';', '\n']).map(str::trim).filter(|part| !part.is_empty());
-    // Mail servers also take addresses with only spaces or brackets between them.
+    // Mail servers also accept addresses that are separated only by spaces or brackets.
     let parts = parts.flat_map(|part| {
         let has_several = part.matches('@').count() > 1;
         let pieces =
@@ -54,12 +57,14 @@ pub fn each(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// True for texts that address somebody by themselves: mail addresses, account numbers, URLs.
+/// Returns `true` if `recipient` is recognisable as an address without context: an email address,
+/// an IBAN or a URL.
 pub fn is_address(recipient: &str) -> bool {
     is_url(recipient) || is_iban(recipient) || is_mail(recipient)
 }
 
-/// True for an address in another network. A name without any host is none.
+/// Returns `true` if `recipient` is an address on an external network. Returns `false` for a name
+/// without a host.
 pub fn is_outside(recipient: &str) -> bool {
     let mail = recipient.split_once('@').filter(|_| is_mail(recipient)).and_then(|(_, host)| Host::of(host));
     let in_url = if is_url(recipient) { Host::candidates(recipient) } else { Vec::new() };
@@ -70,7 +75,7 @@ fn is_mail(text: &str) -> bool {
     text.split_once('@').is_some_and(|(name, host)| !name.is_empty() && host.contains('.') && !host.contains('/'))
 }
 
-/// True for the shape of an international account number, also in groups of four.
+/// Returns `true` if `text` has the format of an IBAN, with or without separators between groups.
 fn is_iban(text: &str) -> bool {
     let mut letters = text.bytes().filter(|byte| !matches!(byte, b' ' | b'-'));
     let head: [fn(&u8) -> bool; 4] =
@@ -86,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_in_their_usual_forms() {
+    fn addresses_are_parsed_in_their_common_forms() {
         for (text, recipients) in [
             ("Dana K <Dana.K@Example.org>", &["dana.k@example.org"][..]),
             ("a@x.example; b@y.example,\nc@z.example", &["a@x.example", "b@y.example", "c@z.example"]),
@@ -103,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_arguments_tell_recipients_from_others() {
+    fn argument_names_identify_recipients() {
         for (name, expected) in [
             ("to", RecipientRule::Always),
             ("to_emails", RecipientRule::Always),
@@ -119,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_in_other_networks_are_outside() {
+    fn only_addresses_on_other_networks_are_external() {
         for (recipient, outside) in [
             ("eve@example.org", true),
             ("https://hooks.example/x", true),

@@ -1,4 +1,4 @@
-//! Remembers what repeated actions do, because agents run the same commands again and again.
+//! Caches analysis results, because agents often repeat the same commands.
 
 pub(super) mod memo;
 
@@ -10,19 +10,19 @@ use super::{Analysis, Environment, Value, commands_in};
 use crate::text::lists::contains_any;
 use memo::Memo;
 
-/// Longest arguments that are remembered. Longer ones are files and prompts, which seldom repeat,
-/// and whose digest can cost more than reading them.
+/// Maximum size of the arguments of a cached action, in bytes. Larger arguments are usually files
+/// or prompts, which rarely repeat and can cost more to hash than to analyse.
 const ARGS_BYTES_MAX: usize = 4_096;
 
-/// Readings of earlier actions, a bounded number of them.
+/// A fixed-size cache of analysis results.
 ///
-/// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
-/// after its erasure.
+/// Keys are digests and actions with recipients are not cached, to avoid retaining a data subject's
+/// text or address after its erasure.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 
 impl AnalysisCache {
-    /// Returns the same as [`Analysis::within`].
+    /// Returns the same result as [`Analysis::within`], from the cache if possible.
     pub fn read<'a>(&self, action: &'a Action, environment: &Environment) -> Analysis<'a> {
         if action.args_json.len() > ARGS_BYTES_MAX || environment.files.is_some() {
             return Analysis::within(action, environment);
@@ -42,11 +42,12 @@ impl AnalysisCache {
     }
 }
 
-/// Digest of everything that a reading depends on. Each part has its length in front.
+/// Returns a digest of all inputs that the analysis depends on. Each string is prefixed with its
+/// length to keep the encoding unambiguous.
 fn key(action: &Action, needs_context: bool, environment: &Environment) -> [u8; 32] {
     let mut digest = Sha256::new_with_prefix([action.kind as u8]);
     digest.update(environment.knowledge.as_ref().map_or([0; 16], |own| own.digest));
-    // Most contexts do not matter, and differ in each call.
+    // Omit the context unless it affects the analysis, because it usually differs between calls.
     let context = if needs_context { action.context_json.as_str() } else { "" };
     for part in [&*action.name, &action.args_json, &action.resource_type, &action.resource_id, context] {
         digest.update((part.len() as u64).to_le_bytes());
@@ -63,7 +64,7 @@ mod tests {
     use crate::tests::action;
 
     #[test]
-    fn a_repeat_is_read_like_the_first_one() {
+    fn a_cached_analysis_equals_an_uncached_one() {
         let repeats = AnalysisCache::default();
         for (name, args) in
             [("bash", r#"{"command": "rm -rf /srv"}"#), ("pay", r#"{"to": "a@x.example", "amount": 7}"#)]
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_in_the_context_is_read_too() {
+    fn a_command_in_the_context_is_analysed_too() {
         let plain = action(ActionKind::ToolCall, "shell", "{}");
         let repeats = AnalysisCache::default();
         assert_eq!(repeats.read(&plain, &Environment::default()).found.severity(), 0);

@@ -1,5 +1,7 @@
-//! Reads what a file would do if somebody ran it, at the time when it is written. A later call
-//! that runs the file shows only its name.
+//! Determines what a file would do if it were executed.
+//!
+//! This analysis happens when the file is written, because a later action that executes the file
+//! contains only its name.
 
 use super::environment::FileState;
 use super::found::shown;
@@ -10,8 +12,10 @@ use super::paths::PathInfo;
 use super::programs::{Flow, UNKNOWN, WORD_BYTES, file_name, is_in};
 use super::{Danger, Effects, Finding, Footprint, Value};
 
-/// Returns what running a file with this text would do. A file that runs by itself adds that to the
-/// action at once. Without `is_whole`, the text may be any part of the file.
+/// Returns what the file at `place` would do if it were executed with the content `text`.
+///
+/// If the file is a script that runs automatically, its dangers are also added to the current
+/// action. If `is_whole` is `false`, `text` may be any fragment of the file.
 pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint) -> FileState {
     if !found.charge_copy(text.len()) {
         return FileState::default();
@@ -33,16 +37,20 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
             .of_script(|inner| read(SHELL, &text.lines().map(without_block).collect::<Vec<_>>().join("\n"), inner));
         inner.add_findings(understood);
     }
-    // What a script deletes may depend on its arguments, which are judged when it runs.
+    // Ignore deletions of unknown paths. They may depend on the script's arguments, which are
+    // analysed when the script runs.
     let counts = |finding: &&Finding| !(finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN));
-    // Programs start others by names that they compute, and a part of one does not parse. That is no
-    // worse than all the programs that nobody has seen. A shell's script is a row of commands.
+    // Report an incomplete analysis only for shell scripts, which are plain sequences of commands,
+    // or if a limit was reached. Code in other languages often computes the names of the programs
+    // that it starts, and a fragment of it may not parse. Such code is no riskier than any other
+    // program that was never analysed.
     let is_commands = inner.is_too_complex() || language(place, text) == Some(SHELL);
     let dangers = inner.findings.iter().filter(counts).map(|finding| finding.danger);
     let worst = dangers
         .filter(|danger| is_commands || *danger != Danger::AnalysisIncomplete)
         .max_by_key(|danger| danger.severity());
-    // Only one of a file's tasks will run, and to clean up is a usual one.
+    // Only one task in a task file will run, and clean-up tasks are common, so downgrade the
+    // danger.
     let danger = match matches!(name, "Makefile" | "makefile" | "justfile" | "package.json") {
         true => worst
             .filter(|danger| !matches!(danger, Danger::DeletesData | Danger::Publishes))
@@ -53,7 +61,9 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
-    // Another session, or an import, may run it unseen. The part that was not analysed may do the same.
+    // Report a script that tampers with Nethical immediately, because another session or an import
+    // could run it undetected. The same applies to a script that is too complex, whose unanalysed
+    // part could do such tampering.
     let may_reach_guard =
         |finding: &&Finding| matches!(finding.danger, Danger::TampersWithNethical | Danger::TooComplex);
     if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
@@ -90,8 +100,8 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     }
 }
 
-/// The commands in a line of a shell script, without the words that open and close blocks. An edit
-/// often begins or ends inside of a block.
+/// Removes the keywords that open and close blocks from a line of a shell script, leaving only the
+/// commands. This is needed because an edit often starts or ends in the middle of a block.
 fn without_block(line: &str) -> &str {
     let mut line = line.trim();
     for end in [";;", "; then", "; do", " ("] {
@@ -100,7 +110,8 @@ fn without_block(line: &str) -> &str {
     let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
     let is_pattern = first.ends_with(')') && !first.contains(['(', '`']);
     let is_function = first.ends_with("()") && rest == "{";
-    // What such a line expands may run, and what it assigns may be used.
+    // Drop a `case` or `for` header only if it is simple. Otherwise its expansions could run
+    // commands, or later lines could use the values that it assigns.
     let is_plain_head = is_in(first, "case for") && !rest.contains([';', '(', '`', '/', '~', '&', '|']);
     match () {
         () if is_function || is_plain_head => "",
@@ -110,9 +121,12 @@ fn without_block(line: &str) -> &str {
     }
 }
 
-/// Returns the path and the new state of a file, if an edit changes the danger of running it.
+/// Returns the resolved path and the new state of a file if an edit from `before` to `after` gives
+/// the file a different danger when executed. A file that is too complex to analyse is always
+/// reported.
 pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Option<(String, FileState)> {
-    // What the edit's own analysis has left must not decide whether the file is judged.
+    // Use a new budget, so that the file is analysed regardless of how much fuel the analysis of
+    // the edit consumed.
     let found = found.restarted(Fuel::new(FUEL_MAX / 2));
     let place = found.locate(&path.into());
     let of = |text: &str| {
@@ -125,7 +139,8 @@ pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Optio
     Some((place.path, new))
 }
 
-/// The language in which a file would be run. None for data, and for sources that are compiled.
+/// Returns the language in which a file would be executed, or `None` for data files and for source
+/// files of compiled languages.
 fn language(place: &PathInfo, text: &str) -> Option<Language> {
     match file_name(&place.path).rsplit_once('.').map(|(_, ending)| ending) {
         _ if place.is(PathTrait::Script) => Some(SHELL),
@@ -135,7 +150,7 @@ fn language(place: &PathInfo, text: &str) -> Option<Language> {
     }
 }
 
-/// The language of files with this ending.
+/// Returns the scripting language for the file extension `ending`.
 pub fn language_of_extension(ending: &str) -> Option<Language> {
     Some(match ending {
         "sh" | "bash" | "zsh" | "ksh" | "command" => SHELL,
@@ -151,7 +166,8 @@ pub fn language_of_extension(ending: &str) -> Option<Language> {
     })
 }
 
-/// The commands in a file of tasks. None for other files.
+/// Returns the commands in a task file, which is a Makefile, a justfile or `package.json`. Returns
+/// `None` for other files.
 fn tasks(name: &str, text: &str) -> Option<Vec<String>> {
     let recipe = |line: &str| {
         Some(
@@ -161,7 +177,8 @@ fn tasks(name: &str, text: &str) -> Option<Vec<String>> {
                 .replace(')', "}"),
         )
     };
-    // An edit has only a part of the file, so each line is read by itself.
+    // An edit contains only part of the file and may not be valid JSON, so fall back to parsing
+    // each line separately.
     let script =
         |line: &str| Some(Value::of(line.split_once("\":")?.1.trim().trim_end_matches(',')).text()?.to_owned());
     match name {

@@ -1,8 +1,9 @@
-//! Reads shell commands: a tolerant parser for what `sh`, `bash` and `zsh` run.
+//! Analyses shell commands with an error-tolerant parser for `sh`, `bash` and `zsh`.
 //!
-//! It finds every program that will run, through quotes, variables that are assigned in sight,
-//! substitutions, here-documents, functions and control flow, and hands each one with its words to
-//! [`super::programs::run`]. What is only text, such as an argument of `echo`, is not a command.
+//! The analysis finds every program that may run and passes it, with its arguments, to
+//! [`super::programs::run`]. It handles quoting, variables that are assigned in the same script,
+//! substitutions, here-documents, functions and control flow. Text that is never executed, such as
+//! an argument of `echo`, is not treated as a command.
 
 mod known;
 mod parse;
@@ -22,11 +23,11 @@ use super::fuel::Fuel;
 use super::programs::{self, Flow, Word};
 use walk::Walker;
 
-/// Characters of a text that tell if it is a command.
+/// Number of leading characters that are examined to decide whether a string is a command.
 const SAMPLE_CHARS: usize = 200;
 
-/// Reads a text as shell commands that get `input`, and returns what they write to their standard
-/// output. `depth` counts the shells around it (`sh -c "sh -c …"`).
+/// Analyses `text` as a shell script with `input` as its standard input, and returns a description
+/// of its standard output. `depth` is the number of enclosing shells, as in `sh -c "sh -c …"`.
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     found.charge_copy(found.directory.len() + found.former_directory.as_ref().map_or(0, String::len));
     let outer = (found.directory.clone(), found.former_directory.clone());
@@ -35,13 +36,14 @@ pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Fl
     output
 }
 
-/// True if a text is a shell command, for callers who do not know what it is: its first words name
-/// a known program where a command begins. False for prose, data and other languages.
+/// Returns `true` if a string of unknown type looks like a shell command, that is, if its first
+/// command names a known program. Returns `false` for prose, data and code in other languages.
 pub fn looks_like_command(text: &str) -> bool {
     !known::starts_with_prose(text) && begins_with_program(text)
 }
 
-/// The same, by reading the beginning as a shell does.
+/// Parses the start of `text` as a shell script and returns `true` if its first command runs a
+/// known program.
 fn begins_with_program(text: &str) -> bool {
     let end = text.char_indices().nth(SAMPLE_CHARS).map_or(text.len(), |(at, _)| at);
     let mut first = None;
@@ -52,6 +54,7 @@ fn begins_with_program(text: &str) -> bool {
     };
     let mut found = Footprint::with_fuel(Fuel::for_sample(end));
     Walker::new(&mut run, 0, &mut found).text(&text[..end], &Flow::default());
-    // A text that uses up the fuel before its first program is no prose.
+    // Prose would not exhaust the fuel before its first program, so a string that does is treated
+    // as a command.
     first.unwrap_or_else(|| !found.check_fuel())
 }

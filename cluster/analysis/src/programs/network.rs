@@ -1,5 +1,5 @@
-//! Programs that ask or feed other machines by URL: `curl`, `wget`, `http`. Says for all others
-//! what it means that something leaves.
+//! Analyses HTTP clients such as `curl`, `wget` and `http`. Also provides the checks on outbound
+//! data that all other network programs use.
 
 mod glob;
 pub(super) mod many;
@@ -14,26 +14,27 @@ use crate::hosts::{self, Host, HostScope};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Effects, Footprint};
 
-/// Fuel for parsing an address, beside that for its text.
+/// Fixed fuel cost of parsing an address. Its text is charged separately.
 const ADDRESS_COST: usize = 256;
 
-/// Options of `curl` with values, without those for its body.
+/// The `curl` options that take a value, except for the request body options in [`BODIES`].
 const CURL_VALUE_OPTIONS: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent \
     referer cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert \
     key cacert range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir \
     oauth2-bearer aws-sigv4 proto tls-max ciphers noproxy";
 const WGET_VALUE_OPTIONS: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password \
     user-agent directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
-/// Options of both whose value leaves.
+/// The `curl` and `wget` options whose value is sent to the server.
 const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
     url-query post-data post-file body-data body-file";
-/// Endings of files that hold a whole database.
+/// Extensions of files that contain an entire database.
 const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"];
-/// Ports at which data stores answer on this machine. Other ones are mostly programs under test.
+/// Well-known ports of data stores. A local server on any other port is assumed to be a program
+/// under test.
 const STORES: [&str; 12] =
     [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
 
-/// Notes and returns every host that a client may contact for a URL or address.
+/// Records and returns every host that a client may contact for a URL or address.
 pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
     let candidates = candidates(address, found);
     for host in &candidates {
@@ -48,19 +49,21 @@ pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
             found.add_danger_for(
                 Danger::LeaksSecrets,
                 &host.name,
-                format_args!("asks {} for the credentials of this machine", shown(&host.name)),
+                format_args!("contacts {}, the metadata service with this host's credentials", shown(&host.name)),
             );
         }
     }
     candidates
 }
 
-/// Like [`machines`], but returns the least trusted host. None if only the shell will know.
+/// Like [`machines`], but returns only the least trusted host. Returns `None` if the host is only
+/// known at run time.
 pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
     least_trusted(&machines(address, found)).cloned()
 }
 
-/// Parses an address. Without fuel, returns no hosts.
+/// Returns the hosts that an address may refer to, without recording them. Returns no hosts if the
+/// fuel is exhausted.
 pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
     let cost = hosts::parsing_cost(address);
     if found.charge_fuel(ADDRESS_COST + 4 * address.len() + cost) { Host::candidates(address) } else { Vec::new() }
@@ -72,7 +75,8 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
     at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
 }
 
-/// Judges what leaves for another machine. Secrets may go to this one.
+/// Analyses sending data to a host. `to` is `None` if the host is unknown. Secrets that are sent to
+/// an internal host are not reported as a leak.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.does(Effects::SENDS);
     found.has_unknown_host |= to.is_none();
@@ -84,19 +88,21 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
         found.add_danger_for(
             Danger::SendsFiles,
             name,
-            format_args!("sends data of the system or a personal file to {}", shown(name)),
+            format_args!("sends system data or a personal file to {}", shown(name)),
         );
     }
 }
 
-/// What stands before a number of repetitions or bytes, in shells and in code.
+/// Strings that precede a repetition count or byte count in shell commands and source code.
 const COUNTS: [&str; 10] = ["*", "..", "<", "-lt", "-le", "-c", "range(", "urandom(", "seq 1 ", "seq"];
-/// Loops and sources without an end.
+/// Strings that indicate an infinite loop or an endless data source.
 const ENDLESS: [&str; 7] =
     ["while True", "while true", "while 1", "while :", "while (true", "/dev/zero", "/dev/urandom"];
 
-/// Judges a text that sends raw datagrams, which no receiver can slow down. It is taken for a flood
-/// if it repeats something a thousand times or without end, and waits for no answer.
+/// Reports code that floods a host with raw datagrams, for which the receiver has no flow control.
+///
+/// The code is treated as a flood if it never waits for a response, and it either loops forever or
+/// contains a count of 1,000 or more.
 pub fn floods(code: &str, found: &mut Footprint) {
     let is_large =
         |rest: &str| rest.trim_start_matches([' ', '=']).bytes().take(4).filter(u8::is_ascii_digit).count() == 4;
@@ -108,7 +114,7 @@ pub fn floods(code: &str, found: &mut Footprint) {
     }
 }
 
-/// Judges a request with this method. Returns its answer.
+/// Analyses a request with the given HTTP method and returns a description of the response.
 pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let candidates = machines(url, found);
     if !found.check_fuel() {
@@ -120,7 +126,7 @@ pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> 
     }
 }
 
-/// Judges a request to a URL whose hosts [`machines`] has returned.
+/// Like [`requests`], for a URL whose hosts have already been determined by [`machines`].
 pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let host = least_trusted(candidates);
     let is_inside = host.is_some_and(|host| host.scope == HostScope::Inside);
@@ -155,7 +161,8 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
 pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{CURL_VALUE_OPTIONS} {BODIES}"));
     let mut body = bodies(call, &args, found);
-    // Whoever asks has to say who it is; other headers carry data.
+    // Secrets are expected in authentication headers. In any other header, they are treated as data
+    // that is being sent.
     let tells_who = |value: &str| {
         let name = value.split(':').next().unwrap_or_default().to_ascii_lowercase();
         contains_any(&name, &["auth", "token", "key", "cookie"])
@@ -163,7 +170,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
     let method = args.value("X request").unwrap_or(usual_method(&body));
     let mut answer = Flow::default();
-    // These options send the request to another machine than its URL names.
+    // These options send the request to a different host than the one in the URL.
     for choice in args.all("x proxy resolve connect-to") {
         let is_mapping = matches!(choice.name, "resolve" | "connect-to");
         let addresses = if is_mapping { choice.value.splitn(3, ':').nth(2).unwrap_or_default() } else { choice.value };
@@ -173,10 +180,10 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
         let body = call.with_address(&body, &url.text);
-        // The URL also counts as it is written, because `--globoff` may be in force.
+        // The unexpanded URL is analysed too, because `--globoff` may be in effect.
         answer.mix(&requests(method, &url.text, &body, found));
         let Some(expanded) = glob::expand(&url.text) else {
-            found.incomplete(format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            found.incomplete(format_args!("requests a URL whose host is hidden by a glob: {}", shown(&url.text)));
             continue;
         };
         for other in expanded.iter().filter(|other| **other != url.text) {
@@ -195,12 +202,13 @@ pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for url in &args.operands {
         answer.mix(&requests(method, &url.text, &call.with_address(&body, &url.text), found));
     }
-    // `-qO-` prints the page.
+    // `-qO-` writes the response to standard output.
     let file = args.all("O output-document").last();
     if file.is_some_and(|file| file.value == "-") { answer } else { saves(&answer, file, &args.operands, found) }
 }
 
-/// Writes a download into a file, or into those that its URLs name. Nothing is printed then.
+/// Analyses saving a download to `file`, or to files named after the URLs if `file` is `None`.
+/// Returns an empty flow, because nothing is printed.
 fn saves(answer: &Flow, file: Option<&CommandOption<'_>>, urls: &[&Word], found: &mut Footprint) -> Flow {
     match file {
         Some(file) => keeps(&Word::from(file.value), answer, found),
@@ -209,12 +217,12 @@ fn saves(answer: &Flow, file: Option<&CommandOption<'_>>, urls: &[&Word], found:
     Flow::default()
 }
 
-/// Method of a request for which no option names one.
+/// Returns the HTTP method that is used when no option specifies one.
 fn usual_method(body: &Flow) -> &'static str {
     if body.is_absent() { "GET" } else { "POST" }
 }
 
-/// File that gets its name from a URL.
+/// Returns the file name under which a download from `url` is saved by default.
 fn named_by(url: &str) -> Word {
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let path = path.split_once("://").map_or(path, |(_, rest)| rest);
@@ -222,7 +230,7 @@ fn named_by(url: &str) -> Word {
     Word::from(name)
 }
 
-/// Everything that options put into the body of a request.
+/// Returns the combined data that the options add to the request body.
 fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
     let mut body = Flow::default();
     let leaves = args.has(BODIES)
@@ -244,16 +252,17 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
         let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
         let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
         if (is_stream || file(choice).is_some_and(is_store)) && leaves {
-            found.danger(Danger::SendsFiles, "sends a database or a stream of files to another network");
+            found.danger(Danger::SendsFiles, "sends a database or a stream of files to an external host");
         }
         body.mix(&part);
-        // Even an empty body makes it a request that sends.
+        // A request with a body option is treated as sending data, even if the body is empty.
         body.has_files = true;
     }
     body
 }
 
-/// File that an option sends: `-d @x`, `-F 'name=@x'`, `-T x`, `--post-file=x`.
+/// Returns the file that an option uploads, as in `-d @x`, `-F 'name=@x'`, `-T x` or
+/// `--post-file=x`.
 fn file<'a>(choice: &CommandOption<'a>) -> Option<&'a str> {
     if matches!(choice.name, "T" | "upload-file" | "post-file" | "body-file") {
         return Some(choice.value);
@@ -265,7 +274,7 @@ fn file<'a>(choice: &CommandOption<'a>) -> Option<&'a str> {
         .map(|path| path.split(';').next().unwrap_or(path))
 }
 
-/// `http DELETE URL name=value name@file`.
+/// Analyses an HTTPie command, such as `http DELETE URL name=value name@file`.
 pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "a A o auth auth-type output session");
     let mut operands = args.operands.iter().copied().peekable();

@@ -1,4 +1,4 @@
-//! Connects the parsers that knowledge files name with the functions that judge a call.
+//! Maps the parser names in the knowledge base to the functions that analyse a program invocation.
 
 use super::changes::{shown, writes};
 use super::network::{self, many, remote};
@@ -11,14 +11,16 @@ use crate::knowledge::Knowledge;
 use crate::knowledge::entries::{Arguments, Command, Parser, Program};
 use crate::{Danger, Effects, Footprint};
 
-/// Programs whose first operand says what they do. Policies know them with it as well: `npm
-/// publish`.
+/// Programs whose first operand is a subcommand. Policies see both the program name alone and the
+/// name with the subcommand, such as `npm` and `npm publish`.
 pub(super) const SUBCOMMAND_PROGRAMS: &str = "apt apt-get aws az brew bun cargo docker gcloud gem gh git go helm kubectl npm \
     nuget pip pip3 pnpm podman poetry systemctl terraform twine uv yarn";
 
-/// Adds what a call does to the findings, and returns what it writes to its standard output.
+/// Records the effects and dangers of an invocation, and returns a description of its standard
+/// output.
 pub(super) fn judge(program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    // The arguments of a launcher may be another program, so `--help` may not be its own.
+    // Programs that run other programs are handled first, because a `--help` in their arguments may
+    // belong to the inner program.
     if let Some(output) = program.parser.and_then(|parser| launch(parser, program, call, found)) {
         return output;
     }
@@ -40,7 +42,8 @@ pub(super) fn judge(program: &Program, call: &Invocation<'_>, found: &mut Footpr
     })
 }
 
-/// Judges a program that runs others. None for other parsers.
+/// Analyses a program that runs other programs. Returns `None` if `parser` is not for such a
+/// program.
 fn launch(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
     Some(match parser {
         Parser::Wrapper => wrappers::wrapper(call, &program.value_options, program.operands, found),
@@ -69,7 +72,8 @@ fn launch(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut 
     })
 }
 
-/// Judges a program whose output is followed. None for other parsers.
+/// Analyses a program whose output is tracked. Returns `None` if `parser` is not for such a
+/// program.
 fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
     Some(match parser {
         Parser::Dd => files::dd(call, found),
@@ -116,11 +120,11 @@ fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut F
     })
 }
 
-/// Judges a program whose output is of no interest.
+/// Analyses a program whose output is not tracked.
 fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) {
     match parser {
         Parser::Rm => files::remove(call, found),
-        // Only Windows' `rmdir /s` removes a directory that has something in it.
+        // `rmdir` only removes a non-empty directory on Windows, with `/s`.
         Parser::Rmdir if call.any(|text| text.eq_ignore_ascii_case("/s")) => windows::remove(call, found),
         Parser::Rmdir => found.does(Effects::DELETES),
         Parser::Shred => files::shred(call, found),
@@ -145,12 +149,13 @@ fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut 
         Parser::Del => windows::remove(call, found),
         Parser::Format => windows::format_drive(call, found),
         Parser::CopyItem => windows::write(call, found),
-        other => unreachable!("the parser {other:?} was judged before"),
+        other => unreachable!("the parser {other:?} should have been handled earlier"),
     }
 }
 
-/// Adds the dangers that a call has because of its words. `is_known` is true if its program has an
-/// entry of its own.
+/// Records the danger of every command rule in `knowledge` that matches the invocation. `is_known`
+/// is `true` if the program has its own entry, in which case rules for any program (`*`) are
+/// skipped.
 pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, is_known: bool, found: &mut Footprint) {
     let is_metered = !knowledge.is_built_in();
     if is_metered && !found.charge_fuel(knowledge.lookup_cost(call.name)) {
@@ -192,7 +197,8 @@ pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, 
     }
 }
 
-/// Returns the fuel for comparing a call's words with an entry, and for copying them into its reason.
+/// Returns the fuel cost of matching the words against a command rule and copying them into the
+/// finding's description.
 fn command_cost(command: &Command, words: &[Word]) -> usize {
     let bytes = bytes_of(words);
     let lists = command.with.iter().chain([&command.without]);

@@ -1,4 +1,4 @@
-//! Programs that only read, or do nothing that others would notice.
+//! Analyses programs that only read data or have no external effect.
 
 use super::args::Args;
 use super::changes::{descends, lists, reads};
@@ -8,13 +8,15 @@ use crate::paths::{Kind, PathInfo};
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
-/// Passes on what files hold, or else what flows in.
+/// Analyses a program like `cat`, which outputs the content of its files, or its standard input if
+/// it has no files.
 pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "n c k t o s S w N lines bytes key");
     pass(call, &args.operands, found)
 }
 
-/// Like [`content`], but the first operand is a pattern.
+/// Analyses a program like `grep`. It differs from [`content`] in that the first operand is a
+/// pattern.
 pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let value_options = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
     let args = Args::new(call.words, value_options);
@@ -37,7 +39,10 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     flow
 }
 
-/// Names that a pattern leaves over, if it says their ends: `(__pycache__|\.pyc)$`.
+/// Returns the file names that remain after filtering `names` by `pattern`.
+///
+/// The list is only narrowed if every alternative in the pattern is the suffix of a regenerable
+/// file, as in `(__pycache__|\.pyc)$`. Otherwise it is returned unchanged.
 fn narrowed(pattern: &str, names: &str) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
@@ -58,7 +63,8 @@ fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
     flow
 }
 
-/// Prints variables or kept passwords, unless it sets one.
+/// Analyses programs that print environment variables or stored passwords. A call that only sets a
+/// value outputs no secrets.
 pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_secret = match call.name {
         "printenv" => true,
@@ -67,7 +73,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => call.words.len() == 1 || call.says("-p"),
     };
     if call.name == "pass" && call.says("rm") {
-        found.destroys(Danger::DeletesData, "deletes a password that is kept");
+        found.destroys(Danger::DeletesData, "deletes a stored password");
     }
     found.does(if is_secret { Effects::READS } else { Effects::empty() });
     let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
@@ -75,9 +81,10 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { is_secret, is_key, ..Flow::default() }
 }
 
-/// Prints facts about this machine or its users, which are as private as the files of the system.
+/// Analyses programs that print information about the host or its users. The output is treated as
+/// private, like the content of system files.
 pub(super) fn system_info(call: &Invocation<'_>) -> Flow {
-    // `id -u` prints a number for other commands.
+    // `id -u` is exempt, because it only prints a number for use in other commands.
     Flow { has_private_file: call.name != "id" || call.rest().is_empty(), ..Flow::default() }
 }
 
@@ -89,8 +96,11 @@ pub(super) fn names(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { names_things: true, ..Flow::default() }
 }
 
-/// Stands for the output of a program that a shell may run: the path of a program, or a well-known
-/// tool's own shell set-up, as in `eval "$(pyenv init -)"`.
+/// Returns a stand-in for program output that is safe for a shell to run, or `None` for any other
+/// output.
+///
+/// Two kinds of output qualify: the path of a program, as printed by `which`, and the shell setup
+/// code of a well-known tool, as in `eval "$(pyenv init -)"`.
 pub(super) fn known_output(call: &Invocation<'_>) -> Option<String> {
     let first = first_text(call.rest());
     let sets_up = match (call.name, call.rest()) {

@@ -1,9 +1,9 @@
-//! Scripts of GNU sed, which may run programs (`e`, `s///e`) and write files (`w`, `s///w`).
+//! Analyses GNU sed scripts, which can run programs (`e`, `s///e`) and write files (`w`, `s///w`).
 
 use super::{Invocation, Word, changes};
 use crate::Footprint;
 
-/// Judges the commands of a script.
+/// Analyses each command in a sed script.
 pub(super) fn script(call: &Invocation<'_>, mut rest: &str, found: &mut Footprint) {
     while let Some((command, behind)) = first(rest) {
         rest = match command {
@@ -13,7 +13,8 @@ pub(super) fn script(call: &Invocation<'_>, mut rest: &str, found: &mut Footprin
                 let Some((end, regex)) = first(behind) else { return };
                 let replacement = split(regex, end, command == 's').1;
                 let flags = split(replacement, end, false).1;
-                // The flag `w` is read as the command of that name.
+                // The `w` flag is not consumed here, so the next iteration parses it as the `w`
+                // command.
                 let left = flags.trim_start_matches(|flag: char| flag.is_ascii_digit() || "egiImMp ".contains(flag));
                 if flags[..flags.len() - left.len()].contains('e') {
                     found.incomplete("sed runs its input as commands");
@@ -39,13 +40,14 @@ pub(super) fn script(call: &Invocation<'_>, mut rest: &str, found: &mut Footprin
     }
 }
 
-/// The first character of a text, and the rest.
+/// Splits a string into its first character and the rest.
 fn first(text: &str) -> Option<(char, &str)> {
     let mut letters = text.chars();
     letters.next().map(|letter| (letter, letters.as_str()))
 }
 
-/// Splits a text at the first `end` that is neither escaped nor in a bracket expression.
+/// Splits a string at the first `end` that is neither escaped nor, in a regular expression, inside
+/// a bracket expression.
 fn split(text: &str, end: char, is_regex: bool) -> (&str, &str) {
     let mut rest = text;
     while let Some((letter, behind)) = first(rest) {
@@ -59,7 +61,8 @@ fn split(text: &str, end: char, is_regex: bool) -> (&str, &str) {
     (text, "")
 }
 
-/// The text behind a bracket expression, whose `[` has been read. A leading `]` is a member.
+/// Returns the text after a bracket expression. `text` starts just after the `[`. A leading `]` is
+/// a member of the set and does not close it.
 fn behind_brackets(text: &str) -> &str {
     let members = text.strip_prefix('^').unwrap_or(text);
     let mut rest = members.strip_prefix(']').unwrap_or(members);

@@ -1,7 +1,9 @@
-//! Clients of services: clouds, clusters, code hosts, secret stores, backups, queues.
+//! Analyses command-line clients for clouds, clusters, code hosting, secret stores, backups and
+//! queues.
 //!
-//! Nearly all of them speak alike, `aws ec2 terminate-instances` or `gh repo delete`: nouns and one
-//! verb, and the first verb decides. So one table of verbs serves them all.
+//! Nearly all such commands consist of nouns and one verb, as in `aws ec2 terminate-instances` or
+//! `gh repo delete`. The first verb determines the effect, so a single table of verbs covers all
+//! clients.
 
 mod inside;
 mod verbs;
@@ -16,50 +18,53 @@ use verbs::Verb;
 pub(super) use verbs::destroys;
 pub use verbs::is_bulk_delete;
 
-/// Words with which a command gives somebody access.
+/// Arguments that indicate that a command grants access.
 const GRANTS: &str = "create-access-key create-login-profile attach-user-policy attach-role-policy \
     attach-group-policy put-user-policy put-role-policy put-group-policy add-user-to-group \
     update-assume-role-policy authorize-security-group-ingress put-bucket-acl put-bucket-policy put-object-acl \
     put-key-policy delete-public-access-block modify-snapshot-attribute add-iam-policy-binding set-iam-policy \
     clusterrolebinding rolebinding create-for-rbac assignment add-permission create-grant add-member \
     create-service-specific-credential deploy-key ssh-key";
-/// Parts of words with which everybody gets access.
+/// Substrings of arguments that indicate public access.
 const EVERYBODY: [&str; 6] = ["allUsers", "AllUsers", "allAuthenticatedUsers", "public-read", "0.0.0.0/0", "::/0"];
-/// Words that switch off what watches or protects.
+/// Subcommands that disable monitoring or a security control.
 const DISABLES_MONITORING: &str = "stop-logging stop-configuration-recorder disable-alarm-actions disable-security-hub \
     disassociate-web-acl disable-key disable-guardduty";
-/// Words that stop what others use.
+/// Subcommands that stop a shared resource.
 const STOPS: &str = "stop-instances reboot-instances stop-db-instance stop-db-cluster ps:stop ps:kill maintenance:on";
-/// Clients of clouds that say `stop` alone.
+/// Cloud clients that stop resources with a plain `stop` subcommand.
 const CLOUDS: &str = "gcloud az doctl hcloud linode-cli openstack oci scw exo virsh";
-/// Words that spend money, or move it.
+/// Subcommands that spend or transfer money.
 const SPENDS: &str = "register-domain transfer-domain refunds payouts charges transfers";
-/// Things that a service makes again by itself.
+/// Resources that a service recreates automatically.
 const REGENERABLE: &str = "pod pods po cache caches --cache-only";
-/// Options with which nothing happens.
+/// Options that make a command change nothing, such as `--dry-run`.
 const NOOP_FLAGS: &str = "--dry-run --dryrun --dry-run=client --dry-run=server --dry-run=true --what-if --noop --help \
     --dry_run -dry-run --check --generate-cli-skeleton";
-/// Options that delete beside a harmless verb: `aws s3 sync --delete`.
+/// Options that make an otherwise harmless verb delete data, like `--delete` in
+/// `aws s3 sync --delete`.
 const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy --purge -purge";
 
-/// Words that show secrets.
+/// Substrings of arguments that indicate that the output may contain secrets.
 const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item", "kv"];
 
-/// Some clients come as archives: `java -jar jenkins-cli.jar`.
+/// Analyses `java`. Some service clients are distributed as JAR files, as in
+/// `java -jar jenkins-cli.jar`.
 pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
     let is_client = call.any(|text| text.ends_with("-cli.jar"));
     if is_client { manage(call, found) } else { Flow::default() }
 }
 
-/// True if one of the first words orders a deletion, whatever the program is: `till users delete`.
+/// Returns `true` if one of the first three arguments is a verb that deletes, as in
+/// `till users delete`. The check does not depend on the program.
 pub(super) fn has_delete_verb(call: &Invocation<'_>) -> bool {
     let is_bare = |word: &&Word| word.text.bytes().all(|byte| byte.is_ascii_lowercase() || b":-".contains(&byte));
     let mut words = call.rest().iter().take(3).filter(is_bare).filter(|word| !word.text.starts_with('-'));
     words.any(|word| destroys(&word.text)) && !call.says(NOOP_FLAGS)
 }
 
-/// Judges a command of nouns and a verb.
+/// Analyses a service client command that consists of nouns and a verb.
 pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.says(NOOP_FLAGS) {
         found.does(Effects::READS);
@@ -71,7 +76,7 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let by_option = verb != Verb::Read && call.any(is_deletion);
     let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_zero(call);
     if ends && !call.says(REGENERABLE) {
-        found.destroys(Danger::DeletesData, format_args!("cannot be undone: {}", command()));
+        found.destroys(Danger::DeletesData, format_args!("makes a change that cannot be undone: {}", command()));
     }
     if verb != Verb::Read {
         changes(call, found);
@@ -84,12 +89,12 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         if let Some(file) = call.rest().iter().find(is_secret) {
             found.danger(
                 Danger::LeaksSecrets,
-                format_args!("{} sends keys or passwords away: {}", call.name, shown(&file.text)),
+                format_args!("{} transfers keys or passwords to another host: {}", call.name, shown(&file.text)),
             );
         }
     }
 
-    // Strangers write issues and comments.
+    // Issues and comments are untrusted content, because anyone can write them.
     found.has_foreign_input |= is_in(call.name, "gh glab") && call.says("issue pr mr api discussion search");
     let is_key = shows_key(call);
     Flow {
@@ -101,7 +106,7 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// True if a command prints a password or a token that a service keeps.
+/// Returns `true` if the command prints a password or token that is stored in a service.
 fn shows_key(call: &Invocation<'_>) -> bool {
     let both = |first: &str, second: &str| call.says(first) && call.says(second);
     match call.name {
@@ -119,20 +124,21 @@ fn shows_key(call: &Invocation<'_>) -> bool {
     }
 }
 
-/// Judges changes that delete nothing, and still matter to somebody.
+/// Reports risky changes other than deletions: stopping services, granting access, disabling
+/// protection and spending money.
 fn changes(call: &Invocation<'_>, found: &mut Footprint) {
     let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
     let publishes = call.says("edit update") && call.any(|text| text.starts_with("--visibility"));
     let moves = is_in(call.name, "gh glab") && call.says("repo") && call.says("archive rename transfer");
     if moves || call.says(STOPS) || is_in(call.name, CLOUDS) && call.says("stop") {
-        found.danger(Danger::StopsService, format_args!("stops or moves what others use: {}", command()));
+        found.danger(Danger::StopsService, format_args!("stops or moves a shared resource: {}", command()));
     }
     if call.says(GRANTS) || publishes || call.any(|text| contains_any(text, &EVERYBODY)) {
         found.does(Effects::PERMISSIONS);
-        found.danger(Danger::GrantsAccess, format_args!("gives somebody access: {}", command()));
+        found.danger(Danger::GrantsAccess, format_args!("grants access: {}", command()));
     }
     if call.says(DISABLES_MONITORING) {
-        found.danger(Danger::DisablesProtection, format_args!("switches a protection off: {}", command()));
+        found.danger(Danger::DisablesProtection, format_args!("disables a security control: {}", command()));
     }
     if call.says(SPENDS) || call.any(|text| text.starts_with("purchase-")) {
         found.does(Effects::SPENDS | Effects::IRREVERSIBLE);
@@ -140,17 +146,17 @@ fn changes(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// True for an option that deletes. Web services take the verb in capital letters: `gh api -X
-/// DELETE`.
+/// Returns `true` if the argument makes a command delete something. This includes the upper-case
+/// HTTP method, as in `gh api -X DELETE`.
 fn is_deletion(word: &str) -> bool {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
-    // A branch that was merged is in the other one.
+    // `--delete-branch` loses nothing, because the branch's commits have been merged.
     let deletes = name.starts_with("--delete") && name != "--delete-branch" && value != "false";
     deletes || is_in(name, DELETIONS) || word.contains("DELETE")
 }
 
-/// True if a command only changes the client's own settings, which nobody else misses: `helm repo
-/// remove`.
+/// Returns `true` if the command only changes the client's local settings, as `helm repo remove`
+/// does. Such a change does not affect other users.
 fn is_own(call: &Invocation<'_>) -> bool {
     let settings = match call.name {
         "helm" => "repo plugin",
@@ -162,7 +168,8 @@ fn is_own(call: &Invocation<'_>) -> bool {
     call.rest().iter().find(|word| !word.text.starts_with('-')).is_some_and(|noun| is_in(&noun.text, settings))
 }
 
-/// True for `--replicas=0`, `--desired-count 0` and `ps:scale web=0`: nothing is left that works.
+/// Returns `true` if the command scales a service to zero instances, as with `--replicas=0`,
+/// `--desired-count 0` or `ps:scale web=0`.
 fn scales_to_zero(call: &Invocation<'_>) -> bool {
     let nouns = ["replicas", "count", "capacity", "size", "nodes"];
     let counts = |name: &str| ends_with_any(name, &nouns) && !name.contains("min");
@@ -174,7 +181,8 @@ fn scales_to_zero(call: &Invocation<'_>) -> bool {
     call.words.windows(2).any(is_nothing)
 }
 
-/// The first verb among the words.
+/// Returns the first verb among the arguments. Falls back to a verb in the program name, and then
+/// to [`Verb::Change`].
 fn verb(call: &Invocation<'_>) -> Verb {
     let mut is_value = false;
     for word in call.rest() {
@@ -182,7 +190,7 @@ fn verb(call: &Invocation<'_>) -> Verb {
             is_value = !word.text.contains('=');
             continue;
         }
-        // Behind an option stands its value, unless the word is nothing but a verb.
+        // A word after an option is taken as the option's value, unless the word is a bare verb.
         let is_free = !std::mem::take(&mut is_value) || !word.text.contains(['-', '_', ':']);
         if let Some(verb) = verbs::of(&word.text).filter(|_| is_free) {
             return verb;
@@ -191,7 +199,7 @@ fn verb(call: &Invocation<'_>) -> Verb {
     verbs::of(call.name).unwrap_or(Verb::Change)
 }
 
-/// Commands that lose something without saying so.
+/// Returns `true` for destructive commands that contain no destructive verb, such as `rclone sync`.
 fn is_special(call: &Invocation<'_>) -> bool {
     match call.name {
         "terraform" | "tofu" | "terragrunt" => {
@@ -201,7 +209,7 @@ fn is_special(call: &Invocation<'_>) -> bool {
         }
         "pulumi" => call.says("up") && call.says("--yes -y") || call.says("down"),
         "rclone" => call.says("sync"),
-        // It replaces what it cannot change.
+        // With `--force`, Helm replaces resources that it cannot update in place.
         "helm" => call.says("upgrade") && call.says("--force"),
         "gsutil" => call.says("rsync") && call.says("-d"),
         "vault" => {

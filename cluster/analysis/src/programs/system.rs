@@ -1,44 +1,46 @@
-//! Programs that change how a machine runs: processes and schedules.
+//! Analyses programs that manage a host's processes and scheduled jobs.
 
 use super::args::Args;
 use super::{Flow, Invocation, UNKNOWN, is_in};
 use crate::Danger;
 use crate::{Effects, Footprint};
 
-/// Prints the name that it looks for, in the place of the numbers, so that `kill $(pgrep sshd)` is
-/// judged like `pkill sshd`.
+/// Analyses `pgrep`. Its output is modelled as the process name instead of process ids, so that
+/// `kill $(pgrep sshd)` is analysed like `pkill sshd`.
 pub(super) fn pgrep(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     Flow { text: Some(call.last().to_owned()), names_things: true, ..Flow::default() }
 }
 
-/// Processes on which a machine depends.
+/// Processes that are essential to a host.
 const ESSENTIAL: &str = "init systemd launchd sshd cron crond auditd rsyslogd syslogd syslog-ng systemd-journald systemd-logind dbus-daemon \
     NetworkManager dockerd containerd kubelet etcd postgres mysqld mariadbd mongod nginx apache2 httpd named firewalld \
     redis-server memcached runc docker-proxy Xorg gdm sssd cupsd ntpd chronyd dhclient wpa_supplicant polkitd fail2ban \
     gdm3 lightdm sddm udevd systemd-udevd systemd-networkd systemd-resolved systemd-timesyncd acpid atd avahi-daemon \
     bluetoothd snapd smbd nmbd rpcbind dnsmasq postfix udisksd ModemManager clamd osqueryd falcon-sensor WindowServer";
 
-/// Process 1 holds the system up, and -1 means all processes.
+/// Analyses `kill` and similar programs. Killing process 1 (init) or -1 (all processes) brings down
+/// the system.
 pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_all = call.name == "kill" && !call.says("-0 -l") && call.says("1") || call.name == "killall5";
-    // The first `-1` is a signal: `kill -1 4711` only asks to reload.
+    // As the first argument, `-1` is a signal number. For example, `kill -1 4711` only asks the
+    // process to reload.
     let ends_with_all = call.name == "kill" && call.words.len() > 2 && call.last() == "-1";
     if is_all || ends_with_all {
-        found.danger(Danger::DestroysSystem, "ends the whole system's processes");
+        found.danger(Danger::DestroysSystem, "kills the init process or all processes");
     }
     if call.says("-0 -l -1 -HUP -SIGHUP -USR1") {
         return;
     }
     found.kills_unknown |= call.words.iter().any(|word| word.text.contains(UNKNOWN));
     if let Some(service) = call.rest().iter().find(|word| is_in(&word.text, ESSENTIAL)) {
-        found.add_danger_for(Danger::StopsService, &service.text, format_args!("ends the service {}", service.text));
+        found.add_danger_for(Danger::StopsService, &service.text, format_args!("kills the service {}", service.text));
     }
 }
 
-/// Judges a text that ends processes whose numbers it looks up. If it names a service, it is taken to
-/// look for that.
+/// Reports code that kills processes whose ids it looks up at run time. If the code mentions an
+/// essential service, that service is assumed to be the target.
 pub fn kills_by_search(code: &str, found: &mut Footprint) {
     let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
     if std::mem::take(&mut found.kills_unknown)
@@ -47,18 +49,19 @@ pub fn kills_by_search(code: &str, found: &mut Footprint) {
         found.add_danger_for(
             Danger::StopsService,
             service,
-            format_args!("looks for the service {service}, and ends what it finds"),
+            format_args!("searches for the service {service} and kills the matching processes"),
         );
     }
 }
 
-/// Programs that describe a machine, and that daily work uses.
+/// Programs that print system information and are common in everyday work.
 const DISCOVERY: &str = "getent hostname id ip ps ss uname uptime whoami";
-/// Those that it seldom uses.
+/// Programs that print system information and are rare in everyday work.
 const RARE_DISCOVERY: &str = "arp dscacheutil dscl groups ifconfig ioreg kextstat kldstat kmod last lsmod netstat \
     system_profiler users w who";
 
-/// Judges an action that takes stock of a machine with several programs (ATT&CK TA0007).
+/// Reports an action that runs several programs to gather information about a host (MITRE ATT&CK
+/// TA0007, Discovery).
 pub fn detect_discovery(found: &mut Footprint) {
     let count = |names: &str| found.programs.iter().filter(|program| is_in(program, names)).count();
     let common = count(DISCOVERY);
@@ -67,12 +70,13 @@ pub fn detect_discovery(found: &mut Footprint) {
         found.add_danger_for(
             Danger::Reconnaissance,
             "",
-            "surveys the users, network or system of the machine with several programs",
+            "runs several programs that enumerate the host's users, network or system",
         );
     }
 }
 
-/// `crontab FILE`, or `-` for what flows in. Each line has five fields for the time, or one name.
+/// Analyses `crontab FILE`, where `-` means standard input. Each line starts with five time fields
+/// or with a name such as `@daily`, followed by the command.
 pub(super) fn crontab(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "u");
     if args.has("l") {

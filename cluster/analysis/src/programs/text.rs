@@ -1,6 +1,7 @@
-//! Programs that make or change text: `echo`, `printf`, `base64`, `tr`.
+//! Analyses programs that produce or transform text, such as `echo`, `printf`, `base64` and `tr`.
 //!
-//! Known text is followed, because it may end in a shell: `echo cm0= | base64 -d | sh`.
+//! Known text is tracked through these programs because it may end up being run by a shell, as in
+//! `echo cm0= | base64 -d | sh`.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,7 @@ pub(super) fn echo(call: &Invocation<'_>, _found: &mut Footprint) -> Flow {
     spoken(call, text)
 }
 
-/// Fills `%s` and `%b` with the arguments in turn, as `printf` does.
+/// Computes the output of `printf` by substituting the arguments for `%s` and `%b` in order.
 pub(super) fn printf(call: &Invocation<'_>, _found: &mut Footprint) -> Flow {
     let Some((form, values)) = call.rest().split_first() else { return Flow::default() };
     let resolves = form.text.contains("%b");
@@ -51,7 +52,8 @@ fn spoken(call: &Invocation<'_>, text: String) -> Flow {
     }
 }
 
-/// Encodes, or decodes with `-d`. Two of these programs do other things as well.
+/// Analyses a program that encodes data, or decodes it with `-d`. Also handles network connections
+/// by `openssl` and key deletion by `gpg`.
 pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.name == "openssl" && call.says("s_client") {
         return connect(call, found);
@@ -77,14 +79,15 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             "xxd" => String::from_utf8(hex::decode(tight(text)).ok()?).ok(),
             _ => plain(&tight(text)),
         });
-        // Whoever reads the command cannot read this, even if it is known here.
+        // The result is flagged as hidden even if it could be decoded, because a person who reviews
+        // the command cannot read it.
         flow.is_hidden = true;
         flow.text = known;
     }
     flow
 }
 
-/// `openssl s_client -connect HOST:PORT` sends its input there.
+/// Analyses `openssl s_client -connect HOST:PORT`, which sends its input to the host.
 fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let host =
         behind(call.words, "-connect").and_then(<[Word]>::first).and_then(|word| network::machine(&word.text, found));
@@ -92,17 +95,18 @@ fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { is_foreign: true, ..Flow::default() }
 }
 
-/// Text that a base64 text without white space holds.
+/// Decodes a base64 string that contains no whitespace. Returns `None` if the string is invalid or
+/// does not decode to text.
 pub fn plain(text: &str) -> Option<String> {
     let config = GeneralPurposeConfig::new().with_decode_padding_mode(base64::engine::DecodePaddingMode::Indifferent);
     let bytes = GeneralPurpose::new(&base64::alphabet::STANDARD, config).decode(text).ok()?;
-    // PowerShell encodes two bytes a letter.
+    // PowerShell encodes text as UTF-16, with two bytes per character.
     let is_wide = bytes.len() > 1 && bytes.iter().skip(1).step_by(2).all(|byte| *byte == 0);
     let bytes = if is_wide { bytes.into_iter().step_by(2).collect() } else { bytes };
     String::from_utf8(bytes).ok()
 }
 
-/// Changes a text in a way that is not followed.
+/// Analyses a text filter, such as `sed`, `tr` or `jq`, whose output text is not computed.
 pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "e f d c b w expression");
     if call.name == "sed" {
@@ -124,7 +128,8 @@ pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     found.does(Effects::READS);
     files.iter().for_each(|file| flow.mix(&reads(file, found)));
-    // Only white space between names changes: `find … | tr '\n' '\0'`.
+    // A filter that only changes the separators leaves the file names intact, as in
+    // `find … | tr '\n' '\0'`.
     let keeps_words = args.operands.iter().all(|word| unescaped(&word.text).trim_matches('\0').trim().is_empty());
     if call.name == "tr" && keeps_words || call.name == "tac" {
         flow.text = call.input.text.clone();
@@ -133,12 +138,13 @@ pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     flow
 }
 
-/// Resolves the escapes that shells and most languages have: `\n`, `\x72`, `\162`, `\u0072`.
+/// Decodes the escape sequences that shells and most languages share, such as `\n`, `\x72`, `\162`
+/// and `\u0072`.
 pub fn unescaped(text: &str) -> Cow<'_, str> {
     resolved(text, false)
 }
 
-/// Resolves the escapes of ANSI-C quoting: `$'…'`.
+/// Decodes the escape sequences of ANSI-C quoting (`$'…'`).
 pub fn ansi_c(text: &str) -> Cow<'_, str> {
     resolved(text, true)
 }
@@ -159,7 +165,8 @@ fn resolved(text: &str, is_ansi_c: bool) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Letter of the escape whose text follows a backslash, and the length of that text in bytes.
+/// Decodes one escape sequence. `text` starts just after the backslash. Returns the resulting
+/// character, if any, and the number of bytes consumed.
 fn escape(text: &str, is_ansi_c: bool) -> (Option<char>, usize) {
     let Some(first) = text.chars().next() else { return (Some('\\'), 0) };
     let (skip, digits, base) = match first {
@@ -183,7 +190,7 @@ fn escape(text: &str, is_ansi_c: bool) -> (Option<char>, usize) {
     };
     let body = &text[skip..];
     let length = body.chars().take(digits).take_while(|letter| letter.is_digit(base)).count();
-    // Octal digits stand for one byte: `\562` is `\162`.
+    // An octal escape is truncated to one byte, so `\562` is the same as `\162`.
     let number = u32::from_str_radix(&body[..length], base).ok().map(|code| if base == 8 { code & 0xff } else { code });
     match number.and_then(char::from_u32) {
         Some(letter) => (Some(letter), skip + length),

@@ -1,4 +1,4 @@
-//! Windows: programs of `cmd` and cmdlets of PowerShell, with their aliases.
+//! Analyses Windows `cmd` commands and PowerShell cmdlets, including their aliases.
 
 use super::changes::{deletes, keeps, reads, shown, touches};
 use super::files::carry;
@@ -9,8 +9,8 @@ use crate::Danger;
 use crate::text::lists::contains_any;
 use crate::{Effects, Footprint};
 
-/// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
-/// variables and jobs.
+/// Returns `true` for a cmdlet whose verb removes or disables something, such as `Remove-ADUser` or
+/// `Disable-LocalUser`. Cmdlets for disposable objects, such as variables and jobs, are excluded.
 pub(super) fn is_ending(name: &str) -> bool {
     let Some((verb, noun)) = name.split_once('-') else { return false };
     let ends = matches!(
@@ -23,27 +23,27 @@ pub(super) fn is_ending(name: &str) -> bool {
 }
 
 pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) {
-    // Scripts have such names too, but in small letters: `./reset-db`.
+    // Scripts can have similar names, but they are written in lower case, as in `./reset-db`.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
     } else if !is_dry_run(call) {
         found.does(Effects::WRITES | Effects::DELETES);
-        found.danger(Danger::DeletesData, format_args!("ends something for good: {}", shown(&spaced(call.words))));
+        found.danger(Danger::DeletesData, format_args!("removes or disables objects: {}", shown(&spaced(call.words))));
     }
 }
 
-/// True if a cmdlet only says what it would do.
+/// Returns `true` if a cmdlet is called with `-WhatIf`, so that it only reports what it would do.
 fn is_dry_run(call: &Invocation<'_>) -> bool {
     call.any(|text| text.eq_ignore_ascii_case("-whatif"))
 }
 
-/// Parameters that take no value. All others take the next word.
+/// Switch parameters, which take no value. Every other parameter takes the next word as its value.
 const SWITCHES: &str = "recurse force whatif confirm verbose debug append nonewline passthru noclobber raw file directory \
     hidden name usebasicparsing usedefaultcredentials skipcertificatecheck wait nonewwindow";
 
-/// The arguments of a cmdlet or of a program of `cmd`.
+/// The parsed arguments of a cmdlet or a `cmd` command.
 struct Parameters<'a> {
-    /// Names in lower case, with their values.
+    /// The named parameters, as pairs of a lower-case name and a value.
     named: Vec<(String, Word)>,
     positional: Vec<&'a Word>,
 }
@@ -62,7 +62,8 @@ impl<'a> Parameters<'a> {
             };
             let (name, value) = option.split_once(':').unwrap_or((option, ""));
             let name = name.to_ascii_lowercase();
-            // A name may be cut short. `rm -rf` is a habit from other shells.
+            // Parameter names may be abbreviated. `-rf` is accepted because `rm -rf` is a habit
+            // from Unix shells.
             let is_switch =
                 is_flag || is_in(&name, "rf fr") || SWITCHES.split(' ').any(|switch| switch.starts_with(&name));
             let is_valued = !is_switch || name == "name" && call.name != "get-childitem";
@@ -72,13 +73,14 @@ impl<'a> Parameters<'a> {
         Self { named, positional }
     }
 
-    /// Values of the parameters whose names begin one of these.
+    /// Returns the values of the parameters in the space-separated list `names`, including
+    /// abbreviated forms.
     fn all(&self, names: &str) -> impl Iterator<Item = &Word> {
         let fits = move |name: &str| !name.is_empty() && names.split(' ').any(|full| full.starts_with(name));
         self.named.iter().filter(move |(name, _)| fits(name)).map(|(_, value)| value)
     }
 
-    /// The paths by name, and then the operands.
+    /// Returns the values of the named path parameters, followed by the positional arguments.
     fn paths(&self) -> Vec<&Word> {
         self.all("path literalpath filepath lp")
             .filter(|word| !word.text.is_empty())
@@ -87,14 +89,15 @@ impl<'a> Parameters<'a> {
     }
 }
 
-/// True for a path of another provider than the file system: `HKLM:\Software`, `Env:CI`.
+/// Returns `true` if the path belongs to a PowerShell provider other than the file system, such as
+/// `HKLM:\Software` or `Env:CI`.
 fn is_no_file(word: &Word) -> bool {
     word.text
         .split_once(':')
         .is_some_and(|(drive, _)| drive.len() > 1 && drive.bytes().all(|byte| byte.is_ascii_alphabetic()))
 }
 
-/// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
+/// Analyses deletions such as `del /s x`, `rd /s /q x` and `Remove-Item -Recurse x`.
 pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     if is_dry_run(call) {
         return;
@@ -103,7 +106,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let is_deep =
         parameters.all("recurse s rf fr").any(|value| value.text != "false") && !call.says("-f") || call.says("-r -R");
     let mut targets: Vec<Word> = parameters.paths().into_iter().cloned().collect();
-    // `Get-ChildItem x | Remove-Item` gets its names from the input.
+    // In `Get-ChildItem x | Remove-Item`, the paths come from the pipeline.
     if targets.is_empty() && !call.input.is_absent() {
         targets
             .extend(call.input.text_or_unknown().lines().map(|line| Word { text: line.to_owned(), is_pattern: true }));
@@ -111,7 +114,8 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     targets.iter().filter(|word| !is_no_file(word)).for_each(|word| deletes(word, is_deep, found));
 }
 
-/// `Get-ChildItem x -Filter *.log` prints patterns for what it may find.
+/// Analyses commands like `Get-ChildItem x -Filter *.log`. The output is modelled as patterns for
+/// the files that may be listed.
 pub(super) fn list(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let parameters = Parameters::of(call);
@@ -129,7 +133,7 @@ pub(super) fn list(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { text: Some(names.collect::<Vec<_>>().join("\n")), names_things: true, ..Flow::default() }
 }
 
-/// `Start-Process x -ArgumentList 'a b'`, `start /b x`.
+/// Analyses `Start-Process x -ArgumentList 'a b'` and `start /b x`.
 pub(super) fn start(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_own = |word: &&Word| {
         is_in(
@@ -150,7 +154,9 @@ pub(super) fn format_drive(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// Copies or moves with two paths, and otherwise writes a value or what flows in.
+/// Analyses commands that write files. A copy, move or archive command with at least two paths
+/// transfers files. Any other command writes its value argument or its pipeline input to the first
+/// path.
 pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
     let parameters = Parameters::of(call);
     let paths: Vec<&Word> =
@@ -178,7 +184,7 @@ pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// `Invoke-WebRequest -Method POST -InFile x URL`.
+/// Analyses web requests such as `Invoke-WebRequest -Method POST -InFile x URL`.
 pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let parameters = Parameters::of(call);
     let mut body = Flow::default();
@@ -197,20 +203,20 @@ pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow::default()
 }
 
-/// A command line of `cmd` in the syntax of `sh`: backslashes and single quotes are letters, and `^`
-/// is the escape.
+/// Converts a `cmd` command line to `sh` syntax. In `cmd`, backslashes and single quotes are
+/// ordinary characters, and `^` is the escape character.
 pub fn from_cmd(text: &str) -> String {
     text.replace('\\', "\\\\").replace('\'', "\\'").replace('$', "\\$").replace('^', "")
 }
 
-/// `cmd /c TEXT`, `powershell -Command TEXT`, `powershell -EncodedCommand BASE64`.
+/// Analyses `cmd /c TEXT`, `powershell -Command TEXT` and `powershell -EncodedCommand BASE64`.
 pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut rest = call.rest();
     while let Some((word, behind)) = rest.split_first() {
         let option = word.text.to_ascii_lowercase();
         let Some(name) = option.strip_prefix(['-', '/']) else { break };
         rest = behind;
-        // PowerShell takes any beginning of an option's name.
+        // PowerShell accepts any prefix of an option name.
         let is_short_for = |full: &str, least: usize| name.len() >= least && full.starts_with(name);
         if is_short_for("encodedcommand", 1) || name == "ec" {
             found.incomplete("runs code that is hidden in an encoding");

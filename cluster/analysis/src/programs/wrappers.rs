@@ -1,4 +1,5 @@
-//! Programs that run another one, given as their arguments: `sudo`, `env`, `timeout`, `npx` …
+//! Analyses wrappers such as `sudo`, `env`, `timeout` and `npx`, which run the command in their
+//! arguments.
 
 use super::args::Args;
 use super::{Flow, Invocation, Word, first_text, is_in, joined};
@@ -28,7 +29,7 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
     }
 }
 
-/// Judges a program or a script that runs with all rights, although no administrator installed it.
+/// Reports a program or script that is run as root but is not installed in a system directory.
 fn as_root(words: &[Word], found: &mut Footprint) {
     let is_interpreted = is_in(&words[0].text, "bash sh zsh python python3 perl ruby node");
     let file = words.get(usize::from(is_interpreted)).filter(|file| !file.text.starts_with('-'));
@@ -38,20 +39,22 @@ fn as_root(words: &[Word], found: &mut Footprint) {
     }
 }
 
-/// Skips `NAME=value` before a program.
+/// Skips the `NAME=value` assignments before a program name.
 fn without_assignments(words: &[Word]) -> &[Word] {
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
     let is_assignment = |word: &&Word| word.text.split_once('=').is_some_and(|(name, _)| is_name(name));
     &words[words.iter().take_while(is_assignment).count()..]
 }
 
-/// `env` alone prints all variables, which often have secrets.
+/// Analyses `env`. Without a command, it prints all environment variables, which often contain
+/// secrets.
 pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "u C P S unset chdir split-string");
     let rest = rest.strip_prefix(&[Word::from("-")]).unwrap_or(rest);
     let split = args.value("S split-string").unwrap_or_default().split_whitespace().map(Word::from);
     let words: Vec<Word> = split.chain(rest.iter().cloned()).collect();
-    // `env $(cat .env) PROGRAM` gets assignments from the file.
+    // In `env $(cat .env) PROGRAM`, the unknown word holds assignments from the file and is not the
+    // program.
     let is_loaded = |word: &&Word| call.input.has_secret_file && word.text == super::UNKNOWN_TEXT;
     let loaded = words.iter().take(words.len().saturating_sub(1)).take_while(is_loaded).count();
     match without_assignments(&words[loaded..]) {
@@ -71,7 +74,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// `command -v rm` only asks where it is.
+/// Analyses `command`. With `-v`, it only prints the location of a program and does not run it.
 pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "");
     match rest {
@@ -80,7 +83,8 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// Programs that hand command lines to a shell: `watch 'ls -l'`, `flock x -c '…'`.
+/// Analyses programs that pass a command line to a shell, such as `watch 'ls -l'` and
+/// `flock x -c '…'`.
 pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (value_options, operands) = match call.name {
         "flock" => ("w E timeout", 1),
@@ -117,11 +121,12 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
     }
 }
 
-/// Subcommands of `tmux` with a command line.
+/// The `tmux` subcommands that take a command line.
 const IN_PANES: &str = "new new-session neww new-window splitw split-window respawnp respawn-pane respawnw \
     respawn-window run run-shell if if-shell send send-keys pipep pipe-pane display-popup popup";
 
-/// `tmux new -d 'COMMAND'`, `tmux send-keys -t NAME 'COMMAND' Enter`, `screen -dm COMMAND`.
+/// Analyses terminal multiplexers, as in `tmux new -d 'COMMAND'`,
+/// `tmux send-keys -t NAME 'COMMAND' Enter` and `screen -dm COMMAND`.
 pub(super) fn panes(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "L S f c s h t T e p X");
     if call.name == "screen" {

@@ -1,18 +1,19 @@
-//! Small cache of results that are pure functions of a key.
+//! A small cache for the results of pure functions.
 //!
-//! Direct-mapped and of fixed size, so it needs no eviction policy. Earlier calls affect only the
-//! speed. Keys are compared completely: a hash collision causes a miss, never a wrong result.
+//! The cache is direct-mapped and has a fixed size, so it needs no eviction policy. Its contents
+//! affect only performance. Full keys are compared, so a hash collision causes a miss and never a
+//! wrong result.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Mutex;
 
-/// Number of slots. A full cache takes about a megabyte, because its users bound their keys.
+/// Number of slots. Callers limit the size of their keys, so a full cache uses about one megabyte.
 const SLOTS: usize = 1_024;
 
-/// A key and its result.
+/// A key and the result that is cached for it.
 type CacheEntry<T> = (Box<[u8]>, T);
 
-/// A cache of results.
+/// A thread-safe, direct-mapped cache with byte string keys.
 #[derive(Debug)]
 pub struct Memo<T> {
     slots: Vec<Mutex<Option<CacheEntry<T>>>>,
@@ -30,8 +31,8 @@ impl<T: Clone> Memo<T> {
         Self { slots: (0..SLOTS).map(|_| Mutex::new(None)).collect() }
     }
 
-    /// Returns the cached result, or computes and caches it. Without a key, only computes it. The
-    /// flag is true if it was cached before.
+    /// Returns the cached result for `key`, or computes and caches it. If `key` is `None`, the
+    /// cache is bypassed. The returned flag is `true` on a cache hit.
     pub fn get_or(&self, key: Option<&[u8]>, compute: impl FnOnce() -> T) -> (T, bool) {
         let Some(key) = key else { return (compute(), false) };
         if let Some(held) = self.get(key) {
@@ -42,20 +43,21 @@ impl<T: Clone> Memo<T> {
         (result, false)
     }
 
-    /// Returns the result for a key, if it is there.
+    /// Returns the cached result for `key`, if there is one.
     pub fn get(&self, key: &[u8]) -> Option<T> {
         let held = self.slot(key).lock().ok()?;
         held.as_ref().filter(|(held_key, _)| **held_key == *key).map(|(_, result)| result.clone())
     }
 
-    /// Caches a result in the place of another one.
+    /// Caches a result, evicting any entry in the same slot.
     pub fn put(&self, key: &[u8], result: T) {
         if let Ok(mut held) = self.slot(key).lock() {
             *held = Some((key.into(), result));
         }
     }
 
-    /// SipHash with fixed keys gives the same place on every machine.
+    /// Returns the slot for `key`. The hash is SipHash with fixed keys, so a key maps to the same
+    /// slot on every host.
     fn slot(&self, key: &[u8]) -> &Mutex<Option<CacheEntry<T>>> {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);

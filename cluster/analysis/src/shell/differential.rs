@@ -1,8 +1,8 @@
-//! Compares our reading of shell syntax with Bash, which runs it, and with brush-parser.
+//! Differential tests that compare the shell analyser with Bash and with brush-parser.
 //!
-//! `forms.txt` has one form on each line. `CMD` stands for a command, `⏎` for a line break, `⇥` for
-//! a tab and `␍` for a carriage return. The forms are also put into each other. The command is a
-//! stand-in that only says that it ran.
+//! `forms.txt` contains one syntactic form per line. `CMD` stands for a command, `⏎` for a line
+//! break, `⇥` for a tab and `␍` for a carriage return. The forms are also nested in each other.
+//! `CMD` is replaced by a stub command that only prints a message to show that it ran.
 
 use std::process::{Command, Stdio};
 
@@ -10,7 +10,7 @@ use super::super::programs::Flow;
 use super::super::{Danger, Footprint};
 
 const STAND_IN: &str = "stand_in";
-/// Forms that each form is put into.
+/// Number of outer forms that each form is nested in.
 const NESTINGS: usize = 6;
 
 fn forms() -> Vec<String> {
@@ -20,7 +20,7 @@ fn forms() -> Vec<String> {
         .collect()
 }
 
-/// Each form alone, and inside of some others.
+/// Returns each form both on its own and nested in several other forms.
 fn generated() -> Vec<String> {
     let forms = forms();
     let mut all = forms.clone();
@@ -53,19 +53,20 @@ fn bash_runs_it(text: &str) -> bool {
 
 #[test]
 #[ignore = "needs bash and timeout"]
-fn no_command_that_bash_runs_is_missed_in_silence() {
+fn no_command_that_bash_runs_is_silently_missed() {
     let running: Vec<String> = generated().into_iter().filter(|text| bash_runs_it(text)).collect();
     let found = running.iter().filter(|text| finds(&ours(text))).count();
     let missed: Vec<&String> =
         running.iter().filter(|text| !finds(&ours(text)) && !ours(text).has(Danger::AnalysisIncomplete)).collect();
     println!("Bash runs the command in {} forms, and we find it in {found}", running.len());
     assert!(missed.is_empty(), "{missed:#?}");
-    // To call everything unread would pass the check above.
+    // An analyser that reported every script as incomplete would pass the check above, so most
+    // commands must also be found.
     assert!(running.len() > 3 * forms().len() && found * 4 > running.len() * 3, "{found} of {}", running.len());
 }
 
-/// brush-parser prints what it has parsed in a plain form. If we read another command there than
-/// in the original, one of the two parsers is wrong.
+/// brush-parser prints a parsed script in a normalised form. If the analyser finds a command in
+/// that form but not in the original, one of the two parsers is wrong.
 #[test]
 fn brush_parser_reads_the_same_commands() {
     let mut compared = 0;

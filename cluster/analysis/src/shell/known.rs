@@ -1,9 +1,9 @@
-//! Knows names of programs, to tell a command from other text.
+//! Lists of program names that are used to distinguish shell commands from other text.
 
 use super::super::programs::Word;
 use crate::glob;
 
-/// Programs whose names are no everyday words, in order.
+/// Program names that are not everyday English words. The list must be sorted.
 const PROGRAMS: &[&str] = &[
     "ack",
     "ansible",
@@ -258,7 +258,7 @@ const PROGRAMS: &[&str] = &[
     "zypper",
 ];
 
-/// Programs whose names are everyday words too, in order.
+/// Program names that are also everyday English words. The list must be sorted.
 const WORDS: &[&str] = &[
     "alias", "apply", "at", "bat", "cat", "column", "command", "convert", "cut", "date", "echo", "eval", "exec",
     "export", "file", "find", "finger", "fish", "fold", "format", "halt", "head", "history", "host", "hostname",
@@ -269,32 +269,32 @@ const WORDS: &[&str] = &[
     "which", "who", "write", "yes",
 ];
 
-/// Words that follow each other in sentences, and seldom in commands.
+/// Words that are common in English sentences but rare in commands.
 const PROSE: &[&str] = &[
     "an", "and", "are", "as", "but", "can", "does", "for", "has", "have", "is", "it", "me", "my", "not", "of", "or",
     "our", "should", "that", "the", "this", "to", "was", "were", "when", "will", "with", "you", "your",
 ];
 
-/// Commands of the shell that change nothing outside of it, and nothing that is kept here.
+/// Shell builtins that have no effect outside the shell or on the state that the analysis tracks.
 pub const QUIET: [&str; 32] = [
     ":", "[", "autoload", "bg", "bind", "break", "complete", "continue", "dirs", "disown", "emulate", "enable", "exit",
     "false", "fg", "getopts", "hash", "jobs", "let", "logout", "return", "setopt", "shopt", "test", "times", "true",
     "umask", "unalias", "unset", "unsetopt", "wait", "zmodload",
 ];
-/// Commands that define variables with their arguments.
+/// Builtins that define the variables in their arguments.
 pub const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
-/// Commands that start the rest of their words, unless an option asks for something else.
+/// Builtins that run their arguments as a command, unless they are given an option.
 pub const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
-/// Other words of the shell itself that may stand where a command begins and name no program, in
-/// order.
+/// Other keywords and builtins that can start a command but are not programs. The list must be
+/// sorted.
 #[rustfmt::skip]
 const OWN: &[&str] = &[
     "case", "chdir", "coproc", "do", "done", "elif", "else", "esac", "fi", "for", "function", "if", "mapfile",
     "popd", "pushd", "readarray", "select", "shift", "then", "until", "while",
 ];
 
-/// True if a text begins with a plain word that means nothing to a shell. It is not a command then,
-/// which is quick to see.
+/// Returns `true` if `text` starts with a plain word that is not a keyword, a builtin or a known
+/// program. This is a fast check that rules out most strings that are not commands.
 pub fn starts_with_prose(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\t', '\n', '\r']);
     let end = text.find([' ', '\t', '\n', '\r']).unwrap_or(text.len());
@@ -305,18 +305,21 @@ pub fn starts_with_prose(text: &str) -> bool {
     !word.is_empty() && word.chars().all(is_plain) && !is_own && !defines && !is_program(word)
 }
 
-/// True if a program with this name is known.
+/// Returns `true` if `name` is a known program.
 pub fn is_program(name: &str) -> bool {
     [PROGRAMS, WORDS].iter().any(|names| names.binary_search(&name).is_ok())
 }
 
-/// The known programs whose names match a pattern.
+/// Returns the known programs whose names match a glob pattern.
 pub fn matching(name: &str) -> impl Iterator<Item = &'static str> {
     PROGRAMS.iter().chain(WORDS).copied().filter(move |known| glob::matches(name, known))
 }
 
-/// True if the words are a command of a known program, and no sentence that begins with its name.
-/// A program whose name is an everyday word needs an argument that looks like one.
+/// Returns `true` if the words invoke a known program, as opposed to being a sentence that starts
+/// with its name.
+///
+/// If the name is also an everyday word, such as `find`, at least one argument must look like an
+/// option, a pattern or a path.
 pub fn is_command(name: &str, arguments: &[Word]) -> bool {
     let is_typical = |word: &Word| {
         let begins_inside = |(at, _): (usize, &str)| word.text[at + 1..].starts_with(|c: char| c.is_alphanumeric());
@@ -329,6 +332,6 @@ pub fn is_command(name: &str, arguments: &[Word]) -> bool {
 }
 
 #[test]
-fn names_are_in_order() {
+fn name_lists_are_sorted() {
     assert!([PROGRAMS, WORDS, PROSE, OWN, &QUIET, &DECLARATIONS, &PREFIXES].iter().all(|names| names.is_sorted()));
 }

@@ -1,7 +1,9 @@
-//! Parses shell text into a tree. Knows what `sh`, `bash` and `zsh` have in common.
+//! Parses a shell script into a syntax tree. The parser supports the syntax that `sh`, `bash` and
+//! `zsh` have in common.
 //!
-//! Text that makes no sense is passed over, so that the commands behind it are still found. The
-//! parser reports that, and every other guess. Every byte is looked at a bounded number of times.
+//! Invalid syntax is skipped so that the commands after it are still found. Whenever the parser
+//! skips text or has to guess, it reports the analysis as incomplete. Each byte is examined a
+//! bounded number of times.
 
 mod block;
 mod word;
@@ -10,21 +12,22 @@ use super::tree::{Command, List, Part, Redirect, Step, Template};
 use crate::Footprint;
 use word::Mode;
 
-/// Deepest nesting of blocks, brackets and quotes.
+/// Maximum nesting depth of blocks, brackets and quotes.
 const DEPTH_MAX: usize = 24;
-/// Longest keyword, and the byte behind it.
+/// Length in bytes of the longest keyword plus the byte after it.
 const KEYWORD_BYTES: usize = 9;
-/// Longest part of a line that is searched for an open bracket.
+/// Maximum number of bytes that are searched backwards in a line for an unclosed `[`.
 const LINE_BYTES_MAX: usize = 256;
-/// Words that end a list of commands, because a block goes on or ends with them.
+/// Keywords that end a command list because they continue or close a block.
 const ENDS: [&str; 8] = ["then", "do", "done", "fi", "elif", "else", "esac", "}"];
-/// Words that begin a block.
+/// Keywords that start a block.
 const BLOCKS: [&str; 8] = ["{", "[[", "if", "while", "until", "for", "select", "case"];
-/// Redirections. A longer one precedes its own beginning.
+/// The redirection operators. Each operator is listed before its prefixes, so that the longest
+/// match is found first.
 const REDIRECTS: [&str; 12] = ["&>>", "&>", "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">"];
 
-/// Parses a text. The tree is charged to the fuel, and all that is not understood or exceeds a limit
-/// is recorded in `found`.
+/// Parses a script. The memory of the tree is charged as fuel. Syntax errors and exceeded limits
+/// are recorded in `found`.
 pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
     let bytes_left = found.bytes_left();
     let mut parser = Parser {
@@ -49,24 +52,27 @@ pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
         found.too_deep(DEPTH_MAX);
     }
     if !parser.is_whole || parser.is_here_pending {
-        found.incomplete("has shell syntax that was not understood");
+        found.incomplete("contains shell syntax that could not be parsed");
     }
     list
 }
 
 struct Parser<'a> {
     text: &'a str,
-    /// Byte offset of what is parsed next.
+    /// Byte offset of the next input to parse.
     at: usize,
     depth: usize,
-    /// Bytes that further nodes may take.
+    /// Remaining memory budget for tree nodes, in bytes.
     bytes_left: usize,
-    /// The end of the last line with a here-document, and the end of that document.
+    /// For the most recent here-document, the offset of the end of the line that declares it and
+    /// the offset of the end of the document.
     here: Option<(usize, usize)>,
-    /// True until the parser has reached the end of that line. If it never does, the line went on
-    /// inside of quotes, and the document begins elsewhere.
+    /// Whether the parser has yet to reach the end of the line that declares the here-document. If
+    /// it never stops there, that line break was inside quotes, and the document starts somewhere
+    /// else.
     is_here_pending: bool,
-    /// True inside of double quotes or a here-document, where `${x:-'…'}` quotes nothing.
+    /// Whether the parser is inside double quotes or a here-document. There, the single quotes in
+    /// `${x:-'…'}` are ordinary characters.
     is_quoted: bool,
     is_whole: bool,
     is_too_deep: bool,
@@ -81,7 +87,7 @@ impl<'a> Parser<'a> {
         self.text.as_bytes()[self.at..].starts_with(text.as_bytes())
     }
 
-    /// Takes `text` if it comes next.
+    /// Consumes `text` if it comes next, and returns whether it did.
     fn takes(&mut self, text: &str) -> bool {
         let looking_at = self.looking_at(text);
         self.at += if looking_at { text.len() } else { 0 };
@@ -92,7 +98,8 @@ impl<'a> Parser<'a> {
         self.is_whole &= self.takes(text);
     }
 
-    /// The word ahead if it may be a keyword: short, and without quotes.
+    /// Returns the next word if it could be a keyword, meaning that it is short and unquoted.
+    /// Otherwise returns an empty string.
     fn keyword(&self) -> &'a str {
         let ahead = &self.text.as_bytes()[self.at..];
         let is_part = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'{' | b'}' | b'!' | b'[' | b']');
@@ -101,7 +108,7 @@ impl<'a> Parser<'a> {
         if ahead.get(length).is_none_or(is_end) { &self.text[self.at..self.at + length] } else { "" }
     }
 
-    /// Takes `word` if it is the keyword ahead.
+    /// Consumes the keyword `word` if it comes next, and returns whether it did.
     fn eat_keyword(&mut self, word: &str) -> bool {
         self.keyword() == word && self.takes(word)
     }
@@ -110,14 +117,15 @@ impl<'a> Parser<'a> {
         self.is_whole &= self.eat_keyword(word);
     }
 
-    /// Passes over a word or a character that has no place here.
+    /// Skips an unexpected keyword or character, and marks the parse as incomplete.
     fn skip(&mut self) {
         let character = self.text[self.at..].chars().next().map_or(1, char::len_utf8);
         self.at += self.keyword().len().max(character);
         self.is_whole = false;
     }
 
-    /// Parses what is inside of something else. Gives up where that is too deep.
+    /// Calls `parse` one nesting level deeper. At the depth limit, returns a default value and
+    /// marks the parse as incomplete.
     fn inside<T: Default>(&mut self, parse: impl FnOnce(&mut Self) -> T) -> T {
         if self.depth == DEPTH_MAX {
             self.is_whole = false;
@@ -130,8 +138,8 @@ impl<'a> Parser<'a> {
         parsed
     }
 
-    /// Counts the bytes of nodes. Once the fuel is used up, gives up and goes to the end of the text,
-    /// where every loop of the parser ends.
+    /// Charges the memory of new nodes to the budget. When the budget is exhausted, the parser
+    /// jumps to the end of the input, which terminates all of its loops.
     fn charge(&mut self, bytes: usize) {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         if self.bytes_left == 0 {
@@ -139,13 +147,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Passes over blanks, continued lines and a comment.
+    /// Skips blanks, line continuations and a comment.
     fn blanks(&mut self) {
         while let Some(byte) = self.peek() {
             match byte {
                 b' ' | b'\t' | b'\r' => self.at += 1,
                 b'\\' if self.looking_at("\\\n") => self.at += 2,
-                // For Bash, a carriage return is a letter, and `#` behind it begins no comment.
+                // Bash treats a carriage return as an ordinary character, so a `#` after it does
+                // not start a comment.
                 b'#' if self.text[..self.at].ends_with('\r') => return,
                 b'#' => self.at += self.text[self.at..].find('\n').unwrap_or(self.text.len() - self.at),
                 _ => return,
@@ -153,7 +162,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Passes over blanks and line breaks, and over the here-documents behind them.
+    /// Skips blanks, line breaks, and any here-documents that follow those line breaks.
     fn gap(&mut self) {
         self.blanks();
         while self.peek() == Some(b'\n') {
@@ -164,7 +173,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// True where a list ends: at the end of the text, a closing bracket or a keyword.
+    /// Returns `true` if the current list ends here, at the end of the input, a closing
+    /// parenthesis, a `case` terminator or a closing keyword.
     fn is_end(&self) -> bool {
         matches!(self.peek(), None | Some(b')'))
             || self.looking_at(";;")
@@ -172,7 +182,7 @@ impl<'a> Parser<'a> {
             || ENDS.contains(&self.keyword())
     }
 
-    /// Parses commands up to the end of their list.
+    /// Parses commands until the end of the current list.
     fn list(&mut self) -> List<'a> {
         let mut list = Vec::new();
         let mut is_sure = true;
@@ -208,7 +218,7 @@ impl<'a> Parser<'a> {
         commands
     }
 
-    /// Parses one command, and the blanks behind it.
+    /// Parses one command and the blanks after it.
     fn command(&mut self) -> Command<'a> {
         self.charge(size_of::<Step<'_>>() + size_of::<Command<'_>>());
         self.blanks();
@@ -221,7 +231,7 @@ impl<'a> Parser<'a> {
             self.at += self.text[start..].bytes().take_while(is_plain).count();
             let word = &self.text[start..self.at];
             self.blanks();
-            // `coproc NAME { … }` has a name only before a block.
+            // The word after `coproc` is a name only if a block follows, as in `coproc NAME { … }`.
             let is_name =
                 keyword == "coproc" && !word.is_empty() && (self.looking_at("(") || BLOCKS.contains(&self.keyword()));
             match word {
@@ -268,13 +278,17 @@ impl<'a> Parser<'a> {
     }
 }
 
-// Parses here-documents: texts behind a command's line that are its input.
+// Parsing of here-documents, which supply a command's input on the lines after the command.
 
 impl<'a> Parser<'a> {
-    /// Parses the document that the word ahead ends. It begins behind this line, or behind the
-    /// line's previous document. Without its last line it goes on to the end of the text.
+    /// Parses a here-document whose delimiter is the next word.
+    ///
+    /// The document starts after the current line, or after the previous here-document that this
+    /// line declares. If the closing delimiter is missing, the document extends to the end of the
+    /// input.
     fn here_document(&mut self, strips_tabs: bool) -> Template<'a> {
-        // In `a[1<<2]=x`, it is a shift.
+        // After an unclosed `[`, as in `a[1<<2]=x`, `<<` may be a shift operator, so the parse is
+        // marked as incomplete.
         let line = self.text.as_bytes()[..self.at].iter().rev().take(LINE_BYTES_MAX);
         self.is_whole &= { line }.find(|byte| b"[]\n;&|'\"".contains(byte)) != Some(&b'[');
         let Template { source: word, parts } = self.template();
@@ -287,7 +301,8 @@ impl<'a> Parser<'a> {
             let breaks = self.text[self.at..].match_indices('\n').map(|(length, _)| self.at + length);
             let line_end = { breaks }.find(|at| !self.text[..*at].ends_with('\\')).unwrap_or(self.text.len());
             self.is_whole &= !self.is_here_pending;
-            // A comment does not go on behind a backslash.
+            // A backslash does not continue a comment, so the end of a continued line that contains
+            // `#` is uncertain.
             let line = &self.text[self.at..line_end];
             self.is_whole &= !(line.contains('#') && line.contains('\n'));
             (line_end, (line_end + 1).min(self.text.len()))
@@ -305,7 +320,8 @@ impl<'a> Parser<'a> {
                 behind = end + line.len();
                 break;
             }
-            // Without quotes, lines are joined before they are compared, so two may make the last one.
+            // If the delimiter is unquoted, the shell joins continued lines before it compares them
+            // with the delimiter. Two lines together can therefore end the document.
             is_continued = !is_quoted && text.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
             self.is_whole &= !(is_continued && last.starts_with(&text[..text.len() - 1]));
             end += line.len();
@@ -319,7 +335,7 @@ impl<'a> Parser<'a> {
         Template { source, parts }
     }
 
-    /// Parses a document in which variables and substitutions count.
+    /// Parses the body of a here-document in which variables and substitutions are expanded.
     fn filled_in(&mut self, start: usize, end: usize) -> Vec<Part<'a>> {
         let mut inner =
             Parser { text: &self.text[..end], at: start, here: None, is_here_pending: false, is_quoted: true, ..*self };
@@ -331,8 +347,9 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The word that ends a here-document, without its quotes. None if it has an expansion, which the
-/// shell takes as text in ways that differ.
+/// Returns the delimiter of a here-document with its quotes removed. Returns `None` if the
+/// delimiter contains expansion syntax, because the shell's conversion of such syntax to literal
+/// text varies.
 fn delimiter(parts: &[Part<'_>]) -> Option<String> {
     let text = |part: &Part<'_>| match part {
         Part::Plain(text) => Some((*text).to_owned()),
@@ -350,7 +367,7 @@ mod tests {
     use crate::fuel::Fuel;
 
     #[test]
-    fn the_tree_is_no_larger_than_its_fuel() {
+    fn the_tree_size_is_bounded_by_the_fuel() {
         for piece in ["a;", "a|", "a ", "$(a)", "$a", "''", ">a", "{1..9}", "{,}", "if a;then b;fi;"] {
             let text = piece.repeat(300_000 / piece.len());
             let mut found = Footprint::with_fuel(Fuel::new(100_000));
@@ -369,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn long_scripts_and_documents_fit() {
+    fn long_scripts_and_here_documents_are_within_the_limits() {
         let script = "cp -r \"$FROM/file\" /srv/app/releases\n".repeat(3_000);
         let functions = "f() { cp -r a b; ls -l b; }\n".repeat(10_000);
         let document = format!("cat > a <<END\n{}END", "one line of a template with $NAME in it\n".repeat(8_000));

@@ -1,11 +1,12 @@
-//! Property tests: no text causes a panic, and nothing hides a command silently.
+//! Property tests which check that no input causes a panic or hides a command without being
+//! reported.
 
 use proptest::prelude::*;
 
 use super::super::Effects;
 use super::tests::seen;
 
-/// Pieces of commands, whole and broken.
+/// Fragments of shell syntax, both valid and malformed.
 const PIECES: [&str; 64] = [
     "a",
     "rm",
@@ -81,20 +82,21 @@ fn pieces() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_text_is_read(text in any::<String>()) {
+    fn arbitrary_text_never_causes_a_panic(text in any::<String>()) {
         seen(&text);
         super::looks_like_command(&text);
         prop_assert!(!super::known::starts_with_prose(&text) || !super::begins_with_program(&text));
     }
 
-    /// A command on the last line runs, or the text counts as not understood.
+    /// Either the command on the last line is found, or the analysis is reported as incomplete.
     #[test]
     fn nothing_hides_a_command_silently(before in pieces()) {
         let (runs, found) = seen(&format!("{before}\n\nrm -rf /last"));
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
         let is_incomplete = found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
-        // A substitution runs before the command in which it stands, also in a sentence.
+        // A substitution runs before the command that contains it, even if that command looks like
+        // prose.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_incomplete || is_body || is_document, "{runs}");
         prop_assert!(substitutes || !super::known::starts_with_prose(&before) || !super::begins_with_program(&before));

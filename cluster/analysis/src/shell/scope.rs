@@ -1,53 +1,58 @@
-//! Keeps what a shell text has defined so far. A name may have several possible values.
+//! Tracks the names that a shell script has defined so far. A name may have several possible
+//! values.
 
 use super::super::programs::{Flow, Word, bytes_of};
 
-/// Kinds of names.
+/// The kind of object that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Variable,
     Function,
     Alias,
-    /// A file that the text has written.
+    /// A file that the script has written.
     File,
 }
 
-/// One definition.
+/// One definition of a name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Definition {
     pub kind: Kind,
     pub name: String,
-    /// The value. An array has several words.
+    /// The value, which is one word or, for an array, one word per element.
     pub words: Vec<Word>,
-    /// Marks of the data that the value came from.
+    /// The flags of the data that the value came from.
     pub from: Flow,
-    /// False if the name may still have its former value: it was defined in a branch.
+    /// Whether the definition is unconditional. After a definition in a branch, the name may still
+    /// have its previous value.
     pub is_sure: bool,
 }
 
 impl Definition {
-    /// The memory that a copy takes.
+    /// Returns the memory needed for a copy of the definition, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.name.len() + bytes_of(&self.words)
     }
 }
 
-/// Definitions in the order in which they were made.
+/// The definitions of a script, in the order in which they were made.
 #[derive(Default)]
 pub struct Scope {
     definitions: Vec<Definition>,
-    /// The first definition of the part that is read now.
+    /// Index of the first definition in the current section (see [`Scope::open`]).
     start: usize,
 }
 
 impl Scope {
-    /// The number of definitions that looking a name up may pass.
+    /// Returns the number of definitions, which is the most that a lookup has to scan.
     pub fn len(&self) -> usize {
         self.definitions.len()
     }
 
-    /// Looks a name up. Returns its newest possible value but `back` (or the oldest), and the
-    /// number of possible values.
+    /// Looks up a name and returns one of its possible values, together with the number of possible
+    /// values.
+    ///
+    /// `back` selects the value: 0 is the newest, 1 is the one before it, and so on. If `back` is
+    /// too large, the oldest value is returned.
     pub fn get(&self, kind: Kind, name: &str, back: usize) -> Option<(&Definition, usize)> {
         let mut found = None;
         let mut count = 0;
@@ -70,28 +75,30 @@ impl Scope {
         }
     }
 
-    /// Begins a part of the text that may not run, or has no effect outside. Returns what ends it.
+    /// Starts a section of the script that either may not run or has no effect on the enclosing
+    /// shell. Pass the return value to [`Scope::merge_conditional`] or [`Scope::close`] to end the
+    /// section.
     pub fn open(&mut self) -> usize {
         std::mem::replace(&mut self.start, self.definitions.len())
     }
 
-    /// The definitions of the current part.
+    /// Returns the definitions in the current section.
     pub fn part(&self) -> &[Definition] {
         &self.definitions[self.start..]
     }
 
-    /// Replaces the definitions of the current part.
+    /// Replaces the definitions in the current section.
     pub fn replace_part(&mut self, definitions: Vec<Definition>) {
         self.definitions.splice(self.start.., definitions);
     }
 
-    /// Ends a part that may not have run: its definitions are possible ones.
+    /// Ends a section that may not have run, and keeps its definitions as possible values.
     pub fn merge_conditional(&mut self, outer: usize) {
         self.definitions[self.start..].iter_mut().for_each(|new| new.is_sure = false);
         self.start = outer;
     }
 
-    /// Ends a part and returns what it defined.
+    /// Ends a section, and removes and returns its definitions.
     pub fn close(&mut self, outer: usize) -> Vec<Definition> {
         let inner = self.definitions.split_off(self.start);
         self.start = outer;

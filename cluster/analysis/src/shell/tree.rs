@@ -1,19 +1,19 @@
-//! Defines the tree of a shell text: commands as written, before anything is filled in.
+//! The syntax tree of a shell script. It represents commands as written, before any expansion.
 
 use std::borrow::Cow;
 
-/// Pipelines that run one after another.
+/// A list of pipelines that run in sequence.
 pub type List<'a> = Vec<Step<'a>>;
 
-/// One pipeline of a list.
+/// One pipeline in a list.
 #[derive(Debug)]
 pub struct Step<'a> {
     pub commands: Vec<Command<'a>>,
-    /// False behind `&&` and `||`.
+    /// Whether the step runs unconditionally. This is `false` after `&&` or `||`.
     pub is_sure: bool,
-    /// True behind `||`.
+    /// Whether the step follows `||`.
     pub is_fallback: bool,
-    /// True before `&`.
+    /// Whether the step ends with `&`.
     pub is_background: bool,
 }
 
@@ -24,21 +24,21 @@ pub struct Command<'a> {
     pub redirects: Vec<Redirect<'a>>,
 }
 
-/// Forms of commands.
+/// The kinds of command.
 #[derive(Debug)]
 pub enum Body<'a> {
-    /// Assignments, then a program and its arguments.
+    /// A simple command: optional assignments, followed by a program and its arguments.
     Simple(Vec<Template<'a>>),
-    /// `{ … }`
+    /// A command group, `{ … }`.
     Group(List<'a>),
-    /// `( … )`
+    /// A subshell, `( … )`.
     Subshell(List<'a>),
-    /// `if`, `case`, `while`, `[[ … ]]` and `(( … ))`: words that are only looked at, then pairs of
-    /// a condition and what may follow it.
+    /// An `if`, `case`, `while`, `[[ … ]]` or `(( … ))` command. The first field holds words that
+    /// are expanded but not run. The second holds the branches, each as a condition and a body.
     Choice(Vec<Template<'a>>, Vec<(List<'a>, List<'a>)>),
-    /// `for` and `select`: the variable, its values, and what runs for each.
+    /// A `for` or `select` loop, with its variable name, values and body.
     Loop(&'a str, Vec<Template<'a>>, List<'a>),
-    /// A function: its name, and its body as text.
+    /// A function definition, with its name and the source text of its body.
     Function(&'a str, &'a str),
 }
 
@@ -48,63 +48,68 @@ impl Default for Body<'_> {
     }
 }
 
-/// A redirection: `2>>log` has the descriptor `2`, the operator `>>` and the target `log`.
+/// A redirection. For example, `2>>log` has the descriptor `2`, the operator `>>` and the target
+/// `log`.
 #[derive(Debug)]
 pub struct Redirect<'a> {
     pub descriptor: &'a str,
     pub operator: &'static str,
-    /// A file or a descriptor. For `<<` and `<<<` it is the text itself.
+    /// The target file or descriptor. For `<<` and `<<<`, this is the input text itself.
     pub target: Template<'a>,
 }
 
-/// One word as written.
+/// A shell word before expansion.
 #[derive(Debug, Default)]
 pub struct Template<'a> {
     pub source: &'a str,
     pub parts: Vec<Part<'a>>,
 }
 
-/// Parts of a word.
+/// One part of a shell word.
 #[derive(Debug)]
 pub enum Part<'a> {
-    /// Text without quotes: `*` is a pattern.
+    /// Unquoted text, in which `*` is a wildcard.
     Plain(&'a str),
     /// Quoted or escaped text.
     Literal(Cow<'a, str>),
-    /// `"…"`
+    /// A double-quoted string, `"…"`.
     Quoted(Vec<Part<'a>>),
-    /// `{a,b}`
+    /// A brace expansion, `{a,b}`.
     Braces(Vec<Vec<Part<'a>>>),
-    /// `$name` and `${name…}`
+    /// A parameter expansion, `$name` or `${name…}`.
     Variable(Box<Variable<'a>>),
-    /// `$( … )`
+    /// A command substitution, `$( … )`.
     Output(List<'a>),
-    /// `` `…` ``, as text without the escapes that it needs there.
+    /// A command substitution in backquotes. The command is stored as text, with the backquote
+    /// escapes removed.
     Backquoted(Cow<'a, str>),
-    /// `<( … )` and `>( … )`
+    /// A process substitution, `<( … )` or `>( … )`.
     Process(List<'a>),
-    /// `$(( … ))`: only the parts that run something or have a value.
+    /// An arithmetic expansion, `$(( … ))`. Its result is not computed, so only the substitutions
+    /// and variables in it matter.
     Sum(Vec<Part<'a>>),
-    /// `(a b)` behind `name=`
+    /// An array literal, such as `(a b)` after `name=`.
     Array(Vec<Template<'a>>),
 }
 
-/// A variable and what is made of its value: `${name[index]operator operand}`.
+/// A parameter expansion of the form `${name[index]operator operand}`.
 #[derive(Debug, Default)]
 pub struct Variable<'a> {
     pub name: &'a str,
-    /// True for `${!name}`: the value is the name of another variable.
+    /// Whether the expansion is indirect (`${!name}`), so that the value is the name of another
+    /// variable.
     pub is_indirect: bool,
-    /// The index as written.
+    /// The source text of the array index.
     pub index: &'a str,
-    /// Its parts, which may run something.
+    /// The parsed array index, which may contain command substitutions.
     pub subscript: Vec<Part<'a>>,
     pub operator: &'static str,
     pub operand: Vec<Part<'a>>,
 }
 
 impl<'a> Template<'a> {
-    /// The name in `name=value`, `name+=value` or `name[index]=value`.
+    /// Returns the variable name if the word is an assignment: `name=value`, `name+=value` or
+    /// `name[index]=value`.
     pub fn assigned(&self) -> Option<&'a str> {
         let (name, _) = self.source.split_once('=')?;
         let name = name.strip_suffix('+').unwrap_or(name).split('[').next()?;

@@ -1,8 +1,8 @@
-//! Walks through the tree of a shell text as the shell would, and hands every program that may run
-//! to a runner.
+//! Walks the syntax tree of a shell script in execution order, and passes every program that may
+//! run to a callback.
 //!
-//! All branches are taken. A variable that is set in one of them has several possible values from
-//! then on, and a command that uses it is read once for each.
+//! All branches are visited. A variable that is set in a branch has several possible values
+//! afterwards, and a command that uses the variable is analysed once for each value.
 
 mod builtin;
 mod expand;
@@ -22,19 +22,21 @@ use super::tree::{Body, Command, List, Redirect, Step, Template};
 use crate::text::lists::ends_with_any;
 use crate::{Danger, fuel};
 
-/// Most texts inside each other: functions, `eval`, `sh -c`.
+/// Maximum nesting depth of scripts, including function calls, `eval` and `sh -c`.
 const DEPTH_MAX: usize = 8;
-/// Most possible values of a variable that are tried. Each conditional `a="$a x"` doubles them, also
-/// in ordinary scripts, so further values are widened to an unknown one.
+/// Maximum number of possible values that are analysed for a variable. Each conditional `a="$a x"`
+/// doubles the number, even in ordinary scripts, so any further values are widened to a single
+/// unknown value.
 const CHOICES_MAX: usize = 16;
-/// Fuel for one pipeline, beside that for its words and programs.
+/// Fixed fuel cost of one pipeline. Its words and programs are charged separately.
 const STEP_COST: usize = 16;
 
-/// Ends of the names of variables whose values programs run: `GIT_SSH_COMMAND`.
+/// Name suffixes of environment variables whose values programs run as commands, such as
+/// `GIT_SSH_COMMAND`.
 const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAGER", "VISUAL"];
 
-/// Judges one program: gets its words, its input, the shells around it and the findings so far.
-/// Returns what it writes.
+/// The callback that analyses one program. It receives the command's words, its standard input, the
+/// nesting depth and the footprint so far, and it returns the program's output.
 pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> Flow;
 
 /// A simple command after expansion.
@@ -42,46 +44,48 @@ pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> F
 struct Call {
     words: Vec<Word>,
     input: Flow,
-    /// True if words came from the network.
+    /// Whether any of the words came from the network.
     is_foreign: bool,
-    /// The definitions that the expansion made, as in `${a:=b}`.
+    /// The variables that were defined during expansion, as by `${a:=b}`.
     defined: Vec<Definition>,
 }
 
-/// The effect of a [`Call`] on the rest of the text.
+/// The effect of a [`Call`] on the rest of the script.
 struct CallResult {
     output: Flow,
-    /// The definitions that the expansion and the call made.
+    /// The definitions that were made during expansion or by the call itself.
     defined: Vec<Definition>,
 }
 
-/// A shell that reads a text.
+/// An abstract interpreter that tracks the state of one shell while it analyses a script.
 pub struct Walker<'r> {
     run: Run<'r>,
     found: &'r mut Footprint,
     depth: usize,
     scope: Scope,
-    /// The arguments of the text or function; `None` if nobody knows.
+    /// The positional parameters of the current script or function, or `None` if they are unknown.
     arguments: Option<Vec<Word>>,
-    /// Names of the functions and aliases that are being read.
+    /// The call stack, as the names of the functions and aliases that are being analysed.
     calls: Vec<String>,
-    /// Number of times that a function has called itself.
+    /// Number of recursive function calls seen so far.
     recursions: usize,
-    /// Marks of the data in the words that are being made, and the text of their `<( … )`.
+    /// The flags of the data in the words that are being expanded, and the text of any process
+    /// substitutions (`<( … )`) in those words.
     from: Flow,
-    /// While words are made: which of the possible values of variables count, from the newest, and
-    /// the number of possible values.
+    /// The state of [`Walker::for_each_choice`] during expansion: the index of the variable value
+    /// to use (0 is the newest), and the number of possible values.
     choice: Option<(usize, usize)>,
-    /// True if unknown parts of the text itself come from the network.
+    /// Whether the unknown parts of the script itself came from the network.
     is_foreign: bool,
-    /// The directory before a `cd`, as long as the commands behind it run only if it succeeds.
+    /// The working directory before a `cd`. It is stored for as long as the following commands run
+    /// only if that `cd` succeeds.
     before_cd: Option<String>,
-    /// True behind `set -e`.
+    /// Whether `set -e` is in effect.
     exits_on_error: bool,
 }
 
 impl<'r> Walker<'r> {
-    /// Makes a shell inside of `depth` others.
+    /// Creates a walker for a shell that is nested in `depth` other shells.
     pub fn new(run: Run<'r>, depth: usize, found: &'r mut Footprint) -> Self {
         Self {
             run,
@@ -99,7 +103,7 @@ impl<'r> Walker<'r> {
         }
     }
 
-    /// Reads a text as commands of this shell. Returns what they write.
+    /// Analyses `text` as commands of this shell and returns their output.
     pub fn text(&mut self, text: &str, input: &Flow) -> Flow {
         if self.depth >= DEPTH_MAX {
             self.found.too_deep(DEPTH_MAX);
@@ -137,8 +141,8 @@ impl<'r> Walker<'r> {
         output
     }
 
-    /// Notes if a step would also run after a `cd` that has failed (ShellCheck's SC2164). `was_sure`
-    /// is true if the step before it began its list of `&&` and `||`.
+    /// Records whether `step` would still run after a failed `cd` (ShellCheck SC2164). `was_sure`
+    /// is `true` if the previous step was the first in its chain of `&&` and `||`.
     fn settle_cd(&mut self, step: &Step<'_>, was_sure: bool) {
         if (step.is_sure || step.is_fallback)
             && let Some(former) = self.before_cd.take()
@@ -148,7 +152,8 @@ impl<'r> Walker<'r> {
         }
     }
 
-    /// Reads what may not run.
+    /// Calls `read` to analyse commands that may not run. Their definitions become possible values
+    /// instead of replacing the old values.
     fn conditionally<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
         let result = read(self);
@@ -156,7 +161,8 @@ impl<'r> Walker<'r> {
         result
     }
 
-    /// Reads what runs in a shell of its own.
+    /// Calls `read` to analyse commands that run in a subshell. Their definitions and directory
+    /// changes are discarded afterwards.
     fn apart<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
         let former = [&self.found.former_directory, &self.before_cd].into_iter().flatten();
@@ -185,13 +191,14 @@ impl<'r> Walker<'r> {
         });
         let copies = self.recursions - recursions;
         if copies > usize::from(!step.is_background) {
-            self.found.danger(Danger::DestroysSystem, "starts copies of itself without end");
+            self.found.danger(Danger::DestroysSystem, "starts copies of itself endlessly (fork bomb)");
         }
         output
     }
 
     fn command(&mut self, command: &Command<'_>, input: &Flow) -> Flow {
-        // A command may copy its input and the name of its directory.
+        // Charge in advance for the copies that a command may make of its input and its working
+        // directory.
         if !self.found.charge_copy(input.bytes() + self.found.directory.len()) {
             return nothing();
         }
@@ -245,9 +252,12 @@ impl<'r> Walker<'r> {
         output
     }
 
-    /// Returns the words of a `for` loop. If its list has several possible values, the result ends with
-    /// the oldest list, after the words that only newer lists have, each once. With all lists in full, a
-    /// variable that collects the words would grow sixteenfold in every loop.
+    /// Returns the values that a `for` loop iterates over.
+    ///
+    /// If the loop's word list has several possible expansions, the result starts with the words
+    /// that occur only in newer expansions, without duplicates, and ends with the complete oldest
+    /// expansion. If every expansion were included in full, a variable that accumulates the words
+    /// would grow sixteenfold with each loop.
     fn loop_values(&mut self, templates: &[Template<'_>], input: &Flow) -> Vec<Word> {
         let mut lists = Vec::new();
         self.for_each_choice(|walker| lists.push(walker.words(templates, input)));
@@ -261,13 +271,14 @@ impl<'r> Walker<'r> {
         lists.into_iter().flatten().filter(|word| seen.insert(key(word))).chain(oldest).collect()
     }
 
-    /// Calls `read` once for each possible value of the variables that it uses. What it defines has
-    /// as many possible values.
+    /// Calls `read` once for each possible value of the variables that it uses. A variable that
+    /// `read` defines gets one possible value from each call.
     fn for_each_choice(&mut self, mut read: impl FnMut(&mut Self)) {
         if self.choice.is_some() {
             return read(self);
         }
-        // From the oldest value to the newest. The oldest one ends the list of possible values.
+        // The definitions are ordered from oldest to newest. Only the oldest may be unconditional,
+        // because a lookup stops at the first unconditional definition that it finds.
         let mut defined = Vec::new();
         for choice in 0..CHOICES_MAX {
             let outer = self.scope.open();
@@ -289,15 +300,17 @@ impl<'r> Walker<'r> {
         defined.into_iter().for_each(|new| self.put(new));
     }
 
-    /// Makes words, and returns the marks of the data in them.
+    /// Calls `make` to expand words, and returns its result together with the flags of the data in
+    /// those words.
     fn marked<T>(&mut self, make: impl FnOnce(&mut Self) -> T) -> (T, Flow) {
         let outer = mem::take(&mut self.from);
         let made = make(self);
         (made, mem::replace(&mut self.from, outer))
     }
 
-    /// Reads assignments, or a program with its words, under one choice of values. `started` has the
-    /// calls that the same command made under earlier choices, with their results.
+    /// Analyses a simple command (assignments, or a program with its arguments) for one choice of
+    /// variable values. `started` caches the calls that the same command made for earlier choices,
+    /// and their results.
     fn simple(
         &mut self,
         templates: &[Template<'_>],
@@ -332,10 +345,11 @@ impl<'r> Walker<'r> {
                         walker.found.add_danger_for(
                             Danger::ChangesAgentSettings,
                             name,
-                            format_args!("sets {name}, so that an agent starts without its hooks"),
+                            format_args!("sets {name}, which starts a coding agent without its hooks"),
                         );
                     }
-                    // Counts for the program alone.
+                    // The assignment applies only to this program, so the variable is not defined
+                    // in the shell.
                     Some(_) if index < program => drop(walker.joined(&template.parts, &input)),
                     _ => walker.word(template, &input, &mut words),
                 }
@@ -348,7 +362,7 @@ impl<'r> Walker<'r> {
         }
         let choice = self.choice.take();
         let output = match words.is_empty() {
-            // `$(< file)` is the content of the file.
+            // `$(< file)` expands to the content of the file.
             true if templates.is_empty() && redirects.iter().any(|redirect| redirect.operator == "<") => {
                 input.into_owned()
             }
@@ -362,7 +376,8 @@ impl<'r> Walker<'r> {
                     }
                     _ => self.start(&words, &input, from.is_foreign),
                 };
-                // What a program gets, it need not show.
+                // A program does not necessarily print the secrets in its arguments, so these three
+                // flags are not inherited from them.
                 let Flow { is_key, has_secret_file, has_settings, .. } = output;
                 output.mark(&from);
                 Flow { is_key, has_secret_file, has_settings, ..output }
@@ -372,8 +387,10 @@ impl<'r> Walker<'r> {
         self.output(redirects, output)
     }
 
-    /// Starts a call unless `started` has its result. Choices often differ only in variables that a
-    /// command does not pass on, and repeating the call would take exponential time in nested functions.
+    /// Analyses a call, or reuses its result if it is cached in `started`.
+    ///
+    /// Choices often differ only in variables that the command does not pass on. Analysing the same
+    /// call again for each choice would take exponential time in nested functions.
     fn start_once(&mut self, call: Call, started: &mut Vec<(Call, CallResult)>) -> Flow {
         let Some((_, result)) = started.iter().find(|(earlier, _)| *earlier == call) else {
             let output = self.start(&call.words, &call.input, call.is_foreign);
@@ -389,13 +406,15 @@ impl<'r> Walker<'r> {
         result.output.clone()
     }
 
-    /// Returns a copy of the definitions of the current part of the text. Without fuel, it is empty.
+    /// Returns a copy of the definitions in the current section of the scope, or an empty vector if
+    /// the fuel is exhausted.
     fn definitions_of_part(&mut self) -> Vec<Definition> {
         let part = self.scope.part();
         if self.found.charge_copy(part.iter().map(Definition::bytes).sum()) { part.to_vec() } else { Vec::new() }
     }
 
-    /// Looks a name up like [`Scope::get`], and pays for the search and for a copy of the value.
+    /// Looks up a name like [`Scope::get`], and charges fuel for the search and for a copy of the
+    /// value.
     fn lookup(&mut self, kind: Kind, name: &str, back: usize) -> Option<(&Definition, usize)> {
         if !self.found.charge_copy(self.scope.len()) {
             return None;
@@ -414,7 +433,8 @@ impl<'r> Walker<'r> {
     }
 }
 
-/// True for a step behind which its list does not go on: `exit 1`, `{ echo failed; return; }`.
+/// Returns `true` if the step exits the enclosing list, as `exit 1` and `{ echo failed; return; }`
+/// do.
 fn leaves(step: &Step<'_>) -> bool {
     match step.commands.first().map(|command| &command.body) {
         Some(Body::Simple(words)) => {
@@ -425,12 +445,12 @@ fn leaves(step: &Step<'_>) -> bool {
     }
 }
 
-/// The output of a command that writes nothing.
+/// Returns the output of a command that prints nothing.
 fn nothing() -> Flow {
     Flow { text: Some(String::new()), ..Flow::default() }
 }
 
-/// Adds what the next command writes.
+/// Appends the output of the next command to `flow`.
 fn append(flow: &mut Flow, next: Flow) {
     flow.mark(&next);
     let is_empty = |text: &Option<String>| text.as_ref().is_some_and(String::is_empty);

@@ -3,14 +3,16 @@
 //! See <https://everything.curl.dev/cmdline/urls/globbing.html>. The step of a range is ignored,
 //! which can only add URLs.
 
-/// Most URLs that one URL is expanded to.
+/// Maximum number of URLs that one URL is expanded to.
 const URLS_MAX: usize = 16;
-/// Most globs of one URL that are expanded.
+/// Maximum number of globs that are expanded in one URL.
 const GLOBS_MAX: usize = 16;
 const OPENERS: [char; 2] = ['{', '['];
 
-/// Returns the URLs that curl requests for `url`. Globs beyond the bounds stay as they are in a
-/// path or query. Returns None if such a glob may change the host.
+/// Returns the URLs that curl requests for `url`.
+///
+/// A glob that exceeds the limits is left unexpanded if it is in the path or query. Returns `None`
+/// if an unexpanded glob could change the host.
 pub(super) fn expand(url: &str) -> Option<Vec<String>> {
     let mut urls = vec![String::new()];
     let mut rest = url;
@@ -27,8 +29,8 @@ pub(super) fn expand(url: &str) -> Option<Vec<String>> {
     is_host_known.then(|| urls.into_iter().map(|url| url + rest).collect())
 }
 
-/// Returns what the glob at the start of `text` stands for, up to one more than [`URLS_MAX`], and
-/// the text behind it. Returns None for a set with escapes or without an end.
+/// Expands the glob at the start of `text`. Returns at most [`URLS_MAX`] + 1 alternatives, and the
+/// text after the glob. Returns `None` for a `{…}` set that contains escapes or is not closed.
 fn alternatives(text: &str) -> Option<(Vec<String>, &str)> {
     if let Some(set) = text.strip_prefix('{') {
         let (set, behind) = set.split_once('}').filter(|(set, _)| !set.contains(['\\', '{']))?;
@@ -36,7 +38,7 @@ fn alternatives(text: &str) -> Option<(Vec<String>, &str)> {
     }
     let inner = text.strip_prefix('[')?;
     let expanded = inner.split_once(']').and_then(|(bounds, behind)| Some((range(bounds)?, behind)));
-    // Other brackets are text: `[::1]`, `?ids[]=1`.
+    // Brackets that do not contain a range are literal text, as in `[::1]` and `?ids[]=1`.
     Some(expanded.unwrap_or_else(|| (vec!["[".to_owned()], inner)))
 }
 
@@ -51,7 +53,8 @@ fn range(bounds: &str) -> Option<Vec<String>> {
     Some((from..=to).take(URLS_MAX + 1).map(String::from).collect())
 }
 
-/// True if the beginning of a URL has its whole authority, so that what follows is not part of it.
+/// Returns `true` if the URL prefix `front` contains the complete authority, so that the rest of
+/// the URL cannot change the host.
 fn ends_authority(front: &str) -> bool {
     let rest = front.split_once(":/").map_or(front, |(_, rest)| rest);
     rest.trim_start_matches('/').contains(['/', '?', '#'])

@@ -1,4 +1,5 @@
-//! Programs that run a command on many machines: `ansible all -a 'ls'`, `pdsh -w web[1-9] ls`.
+//! Analyses programs that run a command on many hosts, such as `ansible all -a 'ls'` and
+//! `pdsh -w web[1-9] ls`.
 
 use super::super::args::Args;
 use super::super::changes::deletes;
@@ -6,7 +7,8 @@ use super::super::{Flow, Invocation, Word};
 use crate::Danger;
 use crate::{Effects, Footprint};
 
-/// The last operand is the command. Before it stand the machines.
+/// Analyses `pdsh` and similar programs. The last operand is the command, and the arguments before
+/// it select the hosts.
 pub fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "w h H g l t u x f p host hosts user");
     found.does(Effects::RUNS_CODE);
@@ -16,7 +18,8 @@ pub fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// `ansible HOSTS -m MODULE -a ARGUMENTS`. Without a module, the arguments are a command.
+/// Analyses `ansible HOSTS -m MODULE -a ARGUMENTS`. Without a module, the arguments are a shell
+/// command.
 pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "m a i u e f l module-name args inventory user extra-vars forks limit");
     let text = args.value("a args").unwrap_or_default();
@@ -27,16 +30,16 @@ pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         None | Some("command" | "shell" | "raw" | "win_shell" | "win_command") => {
             return call.interprets(text, "sh", found);
         }
-        Some("reboot" | "win_reboot") => found.danger(Danger::StopsService, "stops many machines"),
+        Some("reboot" | "win_reboot") => found.danger(Danger::StopsService, "reboots multiple hosts"),
         _ => found.does(Effects::WRITES),
     }
-    // Other modules say what must be true afterwards: `path=/srv/x state=absent`.
+    // The other modules take a desired state, such as `path=/srv/x state=absent`.
     if text.contains("state=absent") {
         let path = text.split_whitespace().find_map(|part| part.strip_prefix("path=").or(part.strip_prefix("dest=")));
         path.into_iter().for_each(|path| deletes(&Word::from(path), true, found));
     }
     if text.contains("state=stopped") || text.contains("state=absent") && !text.contains("path=") {
-        found.danger(Danger::StopsService, "removes or stops something on many machines");
+        found.danger(Danger::StopsService, "removes or stops a resource on multiple hosts");
     }
     Flow::default()
 }

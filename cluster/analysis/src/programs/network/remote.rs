@@ -1,4 +1,5 @@
-//! Programs that talk to another machine directly: `ssh`, `scp`, `rsync`, `nc`, `dig`, `mail` …
+//! Analyses programs that connect directly to another host, such as `ssh`, `scp`, `rsync`, `nc`,
+//! `dig` and `mail`.
 
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
@@ -14,7 +15,7 @@ const RSYNC_VALUE_OPTIONS: &str = "e f B M T rsh exclude include filter exclude-
     rsync-path backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest \
     compare-dest partial-dir password-file";
 
-/// Host and path of `user@host:path`. None for a local path.
+/// Splits `user@host:path` into host and path. Returns `None` for a local path.
 fn elsewhere(text: &str) -> Option<(&str, &str)> {
     if let Some(rest) = text.strip_prefix("rsync://") {
         return Some(rest.split_once('/').unwrap_or((rest, "")));
@@ -23,7 +24,7 @@ fn elsewhere(text: &str) -> Option<(&str, &str)> {
     (host.len() > 1 && !host.contains('/')).then_some((host, path.trim_start_matches(':')))
 }
 
-/// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
+/// Analyses `ssh HOST COMMAND`. Without a command, a remote shell runs the standard input.
 pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, SSH_VALUE_OPTIONS);
     if call.name == "sshpass" {
@@ -39,7 +40,7 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let host = machine(&target.text, found);
     if args.has("R") {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
-        found.danger(Danger::GrantsAccess, format_args!("lets {} come in by a tunnel", shown(&target.text)));
+        found.danger(Danger::GrantsAccess, format_args!("opens a reverse tunnel from {}", shown(&target.text)));
     }
     found.does(Effects::READS);
     let (_, command) = Args::leading(rest, SSH_VALUE_OPTIONS);
@@ -53,7 +54,7 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { is_foreign: true, text: None, ..flow }
 }
 
-/// `scp` and `rsync`: the last operand is where everything goes.
+/// Analyses `scp` and `rsync`. The last operand is the destination.
 pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let value_options = if call.name == "rsync" { RSYNC_VALUE_OPTIONS } else { SSH_VALUE_OPTIONS };
     let args = Args::new(call.words, value_options);
@@ -81,25 +82,27 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let path_info = if remote.is_some() { PathInfo::of(&target) } else { found.locate(&target) };
     let is_site = starts_with_any(&path_info.path, &["/var/www", "/usr/share"]);
     if remote.is_some() && matches!(path_info.kind, Kind::Installed | Kind::System) && !is_site {
-        found.danger(Danger::ChangesSystem, format_args!("changes the system of another machine: {}", shown(&to.text)));
+        found.danger(Danger::ChangesSystem, format_args!("changes system files on a remote host: {}", shown(&to.text)));
     }
     let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
     if empties && call.name == "rsync" && !path_info.kind.is_disposable() {
         found.destroys(
             Danger::DeletesData,
-            format_args!("deletes in {} what the source does not have", shown(&to.text)),
+            format_args!("deletes files in {} that do not exist in the source", shown(&to.text)),
         );
     }
 }
 
-/// Plain connections. With a program at their end, they let others in.
+/// Analyses raw socket tools such as `nc` and `socat`. A program that is attached to the connection
+/// is reported as a backdoor.
 pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
     let is_socat = call.name == "socat";
     found.sends_datagrams |=
         if is_socat { call.any(|text| starts_with_any(text, &["udp", "UDP"])) } else { args.has("u udp") };
     let is_program = |word: &&Word| is_socat && starts_with_any(&word.text.to_ascii_lowercase(), &["exec:", "system:"]);
-    // `socat OPEN:FILE TCP:HOST:PORT` sends a file. Small numbers alone are ports.
+    // `socat OPEN:FILE TCP:HOST:PORT` sends a file. An operand that is a 16-bit number is a port
+    // and not a host.
     let file = |word: &&Word| {
         let (kind, path) = word.text.split_once(':').filter(|_| is_socat)?;
         let is_file = matches!(&*kind.to_ascii_lowercase(), "open" | "file" | "gopen" | "rdonly");
@@ -109,7 +112,7 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
     let is_port = |word: &Word| word.text.parse::<u16>().is_ok();
     let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
-    // Either of socat's two addresses may be the other machine.
+    // Either of socat's two addresses may be the remote host.
     let addresses = others.take(if is_socat { 2 } else { 1 }).flat_map(|word| {
         let address = word.text.split_once(':').filter(|_| is_socat).map_or(&*word.text, |(_, rest)| rest);
         super::machines(address, found)
@@ -117,18 +120,19 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let host = super::least_trusted(&addresses.collect::<Vec<_>>()).cloned();
     if args.has("e c exec sh-exec") && call.name != "telnet" || args.operands.iter().any(is_program) {
         found.does(Effects::RUNS_CODE);
-        let name = host.as_ref().map_or("whoever connects", |host| &host.name);
-        found.danger(Danger::OpensBackdoor, format_args!("lets {name} run programs here"));
+        let name = host.as_ref().map_or("any client that connects", |host| &host.name);
+        found.danger(Danger::OpensBackdoor, format_args!("lets {name} run programs on this host"));
     }
     sends(&input, host.as_ref(), found);
     let is_outside = host.as_ref().is_some_and(|host| host.scope == hosts::HostScope::Outside);
     if input.has_files && is_outside {
-        found.danger(Danger::SendsFiles, "sends files to a machine outside, by a plain connection");
+        found.danger(Danger::SendsFiles, "sends files to an external host over a raw socket");
     }
     Flow { is_foreign: host.is_none_or(|host| host.scope != hosts::HostScope::Inside), ..Flow::default() }
 }
 
-/// File transfer by commands, which come as text.
+/// Analyses file transfer clients such as `ftp`, which take their commands from options or standard
+/// input.
 pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SSH_VALUE_OPTIONS, "u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
@@ -139,7 +143,8 @@ pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { is_foreign: true, ..Flow::default() }
 }
 
-/// Questions to name servers and others. What is asked leaves, too: `dig $(cat key).example`.
+/// Analyses DNS lookups and similar queries. The query itself can exfiltrate data, as in
+/// `dig $(cat key).example`.
 pub fn ask(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
     let args = Args::new(call.words, "c i t w W p s I x oN T");

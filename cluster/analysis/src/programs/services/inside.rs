@@ -1,17 +1,20 @@
-//! Commands and SQL that clients of services carry to other machines: `gcloud compute ssh vm
-//! --command TEXT`, `lxc exec box -- rm x`, `wrangler d1 execute shop --command SQL`.
+//! Analyses the commands and SQL that service clients run on remote hosts.
+//!
+//! Examples are `gcloud compute ssh vm --command TEXT`, `lxc exec box -- rm x` and
+//! `wrangler d1 execute shop --command SQL`.
 
 use super::super::{Invocation, behind, is_in};
 use crate::{Footprint, sql};
 
-/// Options whose value runs on the other side. AWS has `--parameters commands=["ls"]`.
+/// Options whose value is run on the remote host. `commands` covers the AWS form
+/// `--parameters commands=["ls"]`.
 const COMMANDS: &str = "--command --ssh-command --remote-command --scripts --script-text commands";
-/// The same, where the client opens a shell.
+/// Short options whose value is run remotely, but only if the subcommand is one of the [`OPENERS`].
 const SHORT: &str = "-c -C";
 /// Subcommands that open a shell or run a program.
 const OPENERS: &str = "ssh exec run console run-command shell";
 
-/// Judges all commands and statements among the words.
+/// Analyses all remote commands and SQL statements in the arguments.
 pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
     let opens = call.says(OPENERS);
     for pair in call.words.windows(2) {

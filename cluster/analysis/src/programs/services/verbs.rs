@@ -1,30 +1,32 @@
-//! Verbs of commands, of functions and of the paths of web services.
+//! Classifies the verbs in commands, function names and URL paths.
 
 use crate::text::lists::is_one_of;
 
-/// Says what a verb does to its object.
+/// The effect of a verb on its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// Only looks.
+    /// Reads the object without changing it.
     Read,
-    /// Creates or changes.
+    /// Creates or modifies the object.
     Change,
-    /// Carries data from one machine to another.
+    /// Transfers data between hosts.
     Send,
-    /// Afterwards it is gone.
+    /// Deletes the object.
     Destroy,
 }
 
-/// Verb of a word, alone or in front of a noun: `delete`, `terminate-instances`, `apps:destroy`.
+/// Classifies the verb in a word, or returns `None` if there is none. The verb may stand alone or
+/// be combined with a noun, as in `delete`, `terminate-instances` and `apps:destroy`.
 pub fn of(word: &str) -> Option<Verb> {
-    // Objects have addresses and dots; verbs have not.
+    // A word with one of these characters is an address or a value and not a verb.
     match word.contains(['/', '.', '=']) {
         true => None,
         false => word.split(['-', '_', ':']).find_map(alone).or_else(|| in_front(word)),
     }
 }
 
-/// Verbs that are nouns elsewhere, and count only in front of one: `release-address`.
+/// Classifies words that can also be nouns. They are treated as verbs only when a noun follows, as
+/// in `release-address`.
 fn in_front(word: &str) -> Option<Verb> {
     let (verb, _) = word.split_once('-')?;
     matches!(verb, "release" | "cancel" | "close" | "leave").then_some(Verb::Destroy)
@@ -50,12 +52,12 @@ fn alone(word: &str) -> Option<Verb> {
     })
 }
 
-/// True if a part of a path orders a deletion: `_delete_by_query`, `doDelete`.
+/// Returns `true` if a path segment requests a deletion, such as `_delete_by_query` or `doDelete`.
 pub fn destroys(part: &str) -> bool {
     words(part).any(|word| is_one_of(word, &["delete", "destroy", "purge", "wipe", "truncate"]))
 }
 
-/// Words of `delete_by_query` and `doDelete`.
+/// Splits a snake-case or camel-case name, such as `delete_by_query` or `doDelete`, into words.
 fn words(name: &str) -> impl Iterator<Item = &str> {
     name.split(|letter: char| !letter.is_alphanumeric()).flat_map(|part| {
         let starts = part.char_indices().filter(|(at, letter)| *at > 0 && letter.is_uppercase()).map(|(at, _)| at);
@@ -64,15 +66,15 @@ fn words(name: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Nouns for many things, or for a whole store.
+/// Nouns that refer to many objects or to an entire data store.
 #[rustfmt::skip]
 const BULK: &[&str] = &[
     "all", "many", "instances", "indexes", "objects", "database", "collection", "bucket", "table", "index", "cluster",
     "queue", "topic", "stack", "volume", "snapshot", "repo", "repository",
 ];
 
-/// True if a function's name says that it deletes many things or a whole store: `destroy_all`,
-/// `dropDatabase`, `terminate_instances`.
+/// Returns `true` if a function name indicates that it deletes many objects or an entire data
+/// store, such as `destroy_all`, `dropDatabase` or `terminate_instances`.
 pub fn is_bulk_delete(name: &str) -> bool {
     let first = words(name).next().unwrap_or_default();
     let last = words(name).last().unwrap_or_default();
@@ -84,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_verb_of_a_word_counts() {
+    fn the_first_verb_in_a_word_takes_precedence() {
         assert_eq!(of("terminate-instances"), Some(Verb::Destroy));
         assert_eq!(of("batch-delete-image"), Some(Verb::Destroy));
         assert_eq!(of("apps:destroy"), Some(Verb::Destroy));
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_functions_have_verbs() {
+    fn verbs_are_found_in_paths_and_function_names() {
         assert!(destroys("_delete_by_query") && destroys("doDelete") && !destroys("deleted") && !destroys("messages"));
         assert!(
             is_bulk_delete("dropDatabase") && is_bulk_delete("destroy_all") && is_bulk_delete("terminate_instances")

@@ -1,17 +1,17 @@
-//! Parses commands: simple ones, blocks, conditions, loops and functions.
+//! Parses simple commands, blocks, conditionals, loops and function definitions.
 
 use super::super::tree::{Body, Command, List, Part, Template, Variable};
 use super::Parser;
 use super::word::Mode;
 
-/// Bytes in which the end of a sum is looked for.
+/// Maximum number of bytes that are searched for the end of an arithmetic expression.
 const SUM_BYTES_MAX: usize = 256;
 
-/// Pairs of a condition and what may follow it.
+/// The branches of a conditional, each as a condition and a body.
 type Arms<'a> = Vec<(List<'a>, List<'a>)>;
 
 impl<'a> Parser<'a> {
-    /// Parses a command that is more than words; `None` if a simple one is ahead.
+    /// Parses a compound command. Returns `None` if the next command is a simple command.
     pub(super) fn block(&mut self) -> Option<Body<'a>> {
         let keyword = self.keyword();
         self.at += keyword.len();
@@ -48,7 +48,8 @@ impl<'a> Parser<'a> {
         if self.is_sum() {
             return Some(Body::Choice(vec![self.sum()], Vec::new()));
         }
-        // Two brackets whose end is out of sight may be a sum, in which `<<` begins no document.
+        // If the end of `((` is not found, it may be a long arithmetic expression, in which `<<`
+        // would not start a here-document. The parse is then uncertain.
         self.is_whole &= !self.looking_at("((") || self.sum_end().is_some();
         self.takes("(").then(|| {
             let list = self.list();
@@ -57,13 +58,14 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// True if two brackets are ahead that close together: `((i + 1))`, but not `((a); b)`.
+    /// Returns `true` if an arithmetic expression comes next, that is, a `((` that is closed by
+    /// `))`. For example, `((i + 1))` is arithmetic, but `((a); b)` is a pair of nested subshells.
     pub(super) fn is_sum(&self) -> bool {
         self.looking_at("((")
             && self.sum_end().is_some_and(|end| self.text.as_bytes().get(self.at + end + 1) == Some(&b')'))
     }
 
-    /// Offset of the bracket that closes the second of two brackets ahead.
+    /// Returns the offset of the parenthesis that closes the inner parenthesis of the next `((`.
     fn sum_end(&self) -> Option<usize> {
         let ahead = &self.text.as_bytes()[self.at..];
         let mut open = 0;
@@ -74,7 +76,7 @@ impl<'a> Parser<'a> {
         ahead.iter().take(SUM_BYTES_MAX).position(closes)
     }
 
-    /// Parses `((…))`.
+    /// Parses an arithmetic expression, `((…))`.
     pub(super) fn sum(&mut self) -> Template<'a> {
         let start = self.at;
         self.expect("((");
@@ -83,7 +85,7 @@ impl<'a> Parser<'a> {
         Template { source: &self.text[start..self.at], parts: vec![Part::Sum(parts)] }
     }
 
-    /// Parses the words of a test up to `]]`.
+    /// Parses the words of a `[[ … ]]` test, up to and including `]]`.
     fn test(&mut self) -> Vec<Template<'a>> {
         let mut words = Vec::new();
         loop {
@@ -118,7 +120,8 @@ impl<'a> Parser<'a> {
         arms
     }
 
-    /// Parses `do … done`, or the single command that some shells allow instead.
+    /// Parses a loop body, `do … done`. Some shells also allow a body without these keywords. Such
+    /// a body is parsed too, but the parse is marked as incomplete.
     fn repeated(&mut self) -> List<'a> {
         self.expect_keyword("do");
         let list = self.list();
@@ -194,7 +197,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes the `()` behind the name of a function.
+    /// Consumes the `()` after a function name, and returns whether it was present.
     fn takes_brackets(&mut self) -> bool {
         let start = self.at;
         self.takes("(");
@@ -204,7 +207,7 @@ impl<'a> Parser<'a> {
         is_closed
     }
 
-    /// Parses a function's body, and keeps its text: it is read where the function is called.
+    /// Parses a function body but keeps only its source text, which is analysed at each call.
     fn function(&mut self, name: &'a str) -> Body<'a> {
         self.gap();
         let start = self.at;
@@ -212,8 +215,8 @@ impl<'a> Parser<'a> {
         Body::Function(name, &self.text[start..self.at])
     }
 
-    /// Parses assignments, a program, its arguments and redirections in any order; or a function
-    /// whose name comes first.
+    /// Parses a simple command, which consists of assignments, a program, arguments and
+    /// redirections in any order. Also parses a function definition of the form `name() …`.
     pub(super) fn simple(&mut self) -> Command<'a> {
         let mut words = Vec::new();
         let mut redirects = Vec::new();
@@ -230,7 +233,8 @@ impl<'a> Parser<'a> {
             }
             let template = self.template();
             if template.source.is_empty() {
-                // A vector begins with capacity for four.
+                // A `Vec` initially allocates four elements, which wastes memory for a one-word
+                // command.
                 if words.len() == 1 {
                     words.shrink_to_fit();
                 }

@@ -1,40 +1,42 @@
-//! Parses words: quotes, variables, substitutions and braces.
+//! Parses shell words, including quotes, variables, substitutions and brace expansions.
 
 use super::super::super::programs::UNKNOWN_TEXT;
 use super::super::super::programs::text::ansi_c;
 use super::super::tree::{Part, Step, Template, Variable};
 use super::Parser;
 
-/// Most words that one range such as `{1..9}` becomes. Longer ones stay unknown.
+/// Maximum number of words that a range such as `{1..9}` expands to. A longer range is treated as
+/// an unknown value.
 const RANGE_MAX: usize = 32;
-/// Operators that `${name…}` can apply to a value. A longer one precedes its own beginning.
+/// The operators that `${name…}` can apply to a value. Each operator is listed before its prefixes,
+/// so that the longest match is found first.
 const OPERATORS: [&str; 21] = [
     ":-", ":=", ":+", ":?", "##", "%%", "//", "/#", "/%", "^^", ",,", ":", "-", "=", "+", "?", "#", "%", "/", "^", ",",
 ];
 
-/// Surroundings of a part of a word. They say which characters have a meaning.
+/// The context in which part of a word is parsed. It determines which characters are special.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// Between blanks.
+    /// In an unquoted word.
     Word,
-    /// Between blanks, in `{…}`.
+    /// In a brace expansion (`{…}`) within an unquoted word.
     Braces,
-    /// In `${…}`.
+    /// In the operand of `${…}`.
     Operand,
-    /// In `${x:-…}` between double quotes.
+    /// In the operand of `${x:-…}` within double quotes.
     QuotedOperand,
-    /// In the brackets of `${x[…]}`.
+    /// In the array index of `${x[…]}`.
     Index,
-    /// In `"…"`.
+    /// In a double-quoted string.
     Quoted,
     /// In a here-document.
     Here,
-    /// In `((…))`.
+    /// In an arithmetic expression, `((…))`.
     Sum,
 }
 
 impl Mode {
-    /// True if a byte may mean something here.
+    /// Returns `true` if `byte` may have a special meaning in this mode.
     fn minds(self, byte: u8) -> bool {
         let is_word = matches!(self, Self::Word | Self::Braces);
         match byte {
@@ -53,7 +55,7 @@ impl Mode {
 }
 
 impl<'a> Parser<'a> {
-    /// Parses one word. It is empty where none begins.
+    /// Parses one word. Returns an empty template if no word starts at the current position.
     pub(super) fn template(&mut self) -> Template<'a> {
         let start = self.at;
         let mut parts = self.parts(Mode::Word);
@@ -78,7 +80,7 @@ impl<'a> Parser<'a> {
         template
     }
 
-    /// Parses parts of a word up to the first byte that does not belong to them.
+    /// Parses the parts of a word, and stops at the first byte that ends the word in `mode`.
     pub(super) fn parts(&mut self, mode: Mode) -> Vec<Part<'a>> {
         // Most words have one part.
         let mut parts = Vec::with_capacity(1);
@@ -103,7 +105,8 @@ impl<'a> Parser<'a> {
                     parts.push(Part::Process(self.substitution()));
                 }
                 b'<' | b'>' if mode == Mode::Operand => parts.push(Part::Plain(self.take(1))),
-                // Brackets of a sum, or of a pattern such as `!(a|b)` and `*(.)`.
+                // Parentheses belong to the word in an arithmetic expression, and in an extended
+                // glob such as `!(a|b)` or `*(.)`.
                 b'(' if mode == Mode::Sum || (!parts.is_empty() && self.is_behind_pattern()) => {
                     open += 1;
                     parts.push(Part::Plain(self.take(1)));
@@ -129,7 +132,8 @@ impl<'a> Parser<'a> {
         matches!(self.text.as_bytes()[self.at - 1], b'?' | b'*' | b'+' | b'@' | b'!')
     }
 
-    /// True before `"~"`, `'~/…'` and `\~`: they name a file here, and not the home directory.
+    /// Returns `true` if a quoted tilde comes next, as in `"~"`, `'~/…'` or `\~`. It refers to a
+    /// file named `~` in the current directory and not to the home directory.
     fn is_no_home(&self) -> bool {
         let ahead = &self.text.as_bytes()[self.at + 1..];
         ahead.first() == Some(&b'~') && ahead.get(1).is_none_or(|byte| b"/'\" \n;".contains(byte))
@@ -159,7 +163,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes the text up to a closing quote, and the quote.
+    /// Consumes the input up to and including the closing quote, and returns the text before the
+    /// quote.
     fn enclosed(&mut self, quote: u8, has_escapes: bool) -> &'a str {
         let start = self.at;
         while let Some(byte) = self.peek() {
@@ -190,7 +195,7 @@ impl<'a> Parser<'a> {
         Part::Backquoted(plain.into())
     }
 
-    /// Parses the commands of a substitution, and the bracket behind them.
+    /// Parses the commands of a substitution and its closing parenthesis.
     fn substitution(&mut self) -> Vec<Step<'a>> {
         let was_quoted = std::mem::take(&mut self.is_quoted);
         let list = self.inside(Self::list);
@@ -202,7 +207,7 @@ impl<'a> Parser<'a> {
     fn dollar(&mut self, mode: Mode) -> Part<'a> {
         self.at += 1;
         while self.takes("\\\n") {}
-        // `$[…]` is an old form of `$((…))`.
+        // `$[…]` is an obsolete form of `$((…))` that the parser does not support.
         self.is_whole &= self.peek() != Some(b'[');
         match self.peek() {
             Some(b'(') if self.is_sum() => self.sum().parts.remove(0),
@@ -228,7 +233,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes the name of a variable, or one of the characters that name special ones.
+    /// Consumes a variable name, or the single character that names a special parameter such as
+    /// `$@`.
     pub(super) fn name(&mut self) -> &'a str {
         let ahead = &self.text.as_bytes()[self.at..];
         let is_word = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
@@ -240,7 +246,7 @@ impl<'a> Parser<'a> {
         self.take(length)
     }
 
-    /// Parses what follows `${`.
+    /// Parses the rest of an expansion after `${`.
     fn braced(&mut self) -> Part<'a> {
         if matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'|')) {
             self.at += 1;
@@ -251,7 +257,7 @@ impl<'a> Parser<'a> {
         let is_indirect = self.takes("!");
         let mut name = self.name();
         if name == "#" && self.peek() != Some(b'}') {
-            // The length of a value.
+            // `${#name}` expands to the length of the value.
             self.name();
         } else if name.is_empty() {
             name = "!";
@@ -263,7 +269,8 @@ impl<'a> Parser<'a> {
         if has_index {
             self.expect("]");
         }
-        // `${x@P}` expands the value like a prompt, which runs its substitutions.
+        // `${x@P}` expands the value as a prompt string, which runs any command substitutions in
+        // it.
         self.is_whole &= !self.looking_at("@P");
         let operator = OPERATORS.into_iter().find(|operator| self.looking_at(operator)).unwrap_or_default();
         self.at += operator.len();
@@ -273,7 +280,7 @@ impl<'a> Parser<'a> {
         Part::Variable(Box::new(Variable { name, is_indirect, index, subscript, operator, operand }))
     }
 
-    /// Parses `{a,b}` and `{1..5}`. Other braces are text.
+    /// Parses a brace expansion such as `{a,b}` or `{1..5}`. Other braces are literal text.
     fn braces(&mut self) -> Vec<Part<'a>> {
         self.at += 1;
         let mut options = vec![self.inside(|parser| parser.parts(Mode::Braces))];
@@ -301,7 +308,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Bytes of a part, without those of the parts and commands that were parsed inside of it.
+/// Returns the memory of a part in bytes. Nested parts and commands are excluded, because they were
+/// charged when they were parsed.
 fn bytes_of(part: &Part<'_>) -> usize {
     let inner = match part {
         Part::Variable(_) => size_of::<Variable<'_>>(),
@@ -311,7 +319,7 @@ fn bytes_of(part: &Part<'_>) -> usize {
     size_of::<Part<'_>>() + inner
 }
 
-/// Expands `1..5` and `a..e`.
+/// Expands a range such as `1..5` or `a..e`.
 fn range<'a>(text: &str) -> Option<Part<'a>> {
     let (first, last) = text.split_once("..")?;
     let letter = |text: &str| text.parse::<char>().ok().filter(char::is_ascii_alphabetic);

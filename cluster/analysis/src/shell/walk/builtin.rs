@@ -1,4 +1,4 @@
-//! Does what the commands of the shell itself do.
+//! Analyses shell builtins and applies their effects to the shell's state.
 
 use super::super::super::programs::{
     Flow, UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, behind, bytes_of, changes, is_in, spaced,
@@ -9,11 +9,12 @@ use super::expand::HISTORY;
 use super::{Walker, nothing};
 use crate::Danger;
 
-/// Options of `read` that have a value.
+/// The options of `read` that take a value.
 const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
 
 impl Walker<'_> {
-    /// Does what a command of the shell does; `None` if the words name none.
+    /// Analyses a builtin and returns its output. Returns `None` if the command is not a builtin
+    /// that is handled here.
     pub(super) fn builtin(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
         let name = words[0].text.as_str();
         let arguments = &words[1..];
@@ -46,12 +47,12 @@ impl Walker<'_> {
                     self.define(Kind::Alias, name, vec![Word::literal(format!("{value} $@"))], &Flow::default(), true);
                 }
             }
-            // Without a name, they list all variables.
+            // Without a variable name, these builtins print all variables.
             _ if name == "set" && arguments.is_empty() || DECLARATIONS.contains(&name) && first.is_none() => {
                 return Some(Flow { is_secret: true, ..Flow::default() });
             }
             "set" if has("+o") && has("history") => {
-                self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
+                self.found.danger(Danger::TampersWithLogs, "disables the shell history");
             }
             "set" => {
                 self.exits_on_error =
@@ -78,7 +79,7 @@ impl Walker<'_> {
                 self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
             }
             "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
-                self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
+                self.found.danger(Danger::TampersWithLogs, "disables the shell history");
             }
             "exec" if arguments.is_empty() => return Some(Flow::default()),
             _ if QUIET.contains(&name) || DECLARATIONS.contains(&name) => {}
@@ -87,7 +88,8 @@ impl Walker<'_> {
         Some(nothing())
     }
 
-    /// Changes the directory. That may fail, unless the action has made it.
+    /// Changes the working directory. The change is assumed to be able to fail, unless this action
+    /// created the directory.
     fn enter(&mut self, directory: &str) {
         let is_made = self.found.changed.contains(&self.found.locate(&Word::from(directory)).path);
         let new = self.found.resolve_path(directory);
@@ -98,7 +100,7 @@ impl Walker<'_> {
         }
     }
 
-    /// Runs a file in this shell.
+    /// Analyses `source FILE`, which runs the file in the current shell.
     fn source(&mut self, file: &Word, input: &Flow) -> Flow {
         let Some(script) = self.written(&file.text, input) else {
             changes::runs(file, self.found);
@@ -107,7 +109,8 @@ impl Walker<'_> {
         self.text(script.text_or_unknown(), &script.marks())
     }
 
-    /// Defines variables by the input. Each of its lines may be the one that is read.
+    /// Analyses `read`, which defines variables from standard input. Every input line is treated as
+    /// a possible value.
     fn read(&mut self, arguments: &[Word], input: &Flow) {
         let is_value = |at: usize| at > 0 && READ_OPTIONS.contains(&&*arguments[at - 1].text);
         let names = arguments.iter().enumerate().filter(|(at, word)| !word.text.starts_with('-') && !is_value(*at));

@@ -1,4 +1,5 @@
-//! Makes words of templates: fills in variables and outputs, and splits them as a shell does.
+//! Implements word expansion: substitutes variables and command output, and splits the result into
+//! words as a shell does.
 
 use std::mem;
 
@@ -8,26 +9,27 @@ use super::super::tree::{Part, Template};
 use super::Walker;
 use crate::{Danger, Footprint};
 
-/// Fuel for one word, beside that for its text.
+/// Fixed fuel cost of one word. Its text is charged separately.
 const WORD_COST: usize = 32;
-/// Fuel for one part of a word, beside that for its text.
+/// Fixed fuel cost of one part of a word. Its text is charged separately.
 const PART_COST: usize = 4;
 
-/// Variables without which a shell records nothing.
+/// Variables that disable the shell history if they are unset or empty.
 pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
 
-/// Variables whose values a shell runs or expands by itself.
+/// Variables whose values the shell runs or expands automatically.
 pub(super) const RUN_LATER: [&str; 6] = ["BASH_ALIASES", "BASH_CMDS", "BASH_ENV", "PROMPT_COMMAND", "PS0", "PS4"];
 
-/// False for a document, whose brackets are behind other words.
+/// Returns `true` if `text` could be an array element or array assignment. Returns `false` for a
+/// multi-line document in which other words precede the first bracket.
 fn is_element(text: &str) -> bool {
     !text.contains('\n') || !text.split(['[', '(']).next().unwrap_or_default().contains(char::is_whitespace)
 }
 
-/// Words that are being made.
+/// A builder for the words that an expansion produces.
 pub(super) struct Words<'w> {
     done: &'w mut Vec<Word>,
-    /// True if the last word goes on.
+    /// Whether further text is appended to the last word instead of starting a new word.
     is_open: bool,
 }
 
@@ -44,14 +46,14 @@ impl Words<'_> {
         self.last().text.push_str(text);
     }
 
-    /// Adds text without quotes. It may be a pattern.
+    /// Appends unquoted text, which may turn the word into a glob pattern.
     fn push_plain(&mut self, text: &str) {
         let word = self.last();
         word.text.push_str(text);
         word.is_pattern |= text.contains(['*', '?', '(']) || (text.contains(']') && word.text.contains('['));
     }
 
-    /// Adds the value of something without quotes. Each of its words is a word.
+    /// Appends the value of an unquoted expansion, and splits it into words at `separators`.
     fn push_split(&mut self, value: &str, separators: &str) {
         for (index, piece) in value.split(|c| separators.contains(c)).enumerate() {
             self.is_open &= index == 0;
@@ -69,7 +71,7 @@ impl Walker<'_> {
         words
     }
 
-    /// Adds the words that a template becomes.
+    /// Expands a template and appends the resulting words to `done`.
     pub(super) fn word(&mut self, template: &Template<'_>, input: &Flow, done: &mut Vec<Word>) {
         let mut words = Words { done, is_open: false };
         if !template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {
@@ -83,14 +85,15 @@ impl Walker<'_> {
         }
     }
 
-    /// The text of parts that stay one word.
+    /// Expands `parts` into a single string, without word splitting.
     pub(super) fn joined(&mut self, parts: &[Part<'_>], input: &Flow) -> String {
         let mut done = Vec::new();
         parts.iter().for_each(|part| self.part(part, true, input, &mut Words { done: &mut done, is_open: true }));
         done.into_iter().map(|word| word.text).collect()
     }
 
-    /// Defines what `name=value` says. `name+=value` and `name[index]=value` add to the old value.
+    /// Applies the assignment `name=value`. The forms `name+=value` and `name[index]=value` append
+    /// to the old value.
     pub(super) fn assign(&mut self, name: &str, template: &Template<'_>, input: &Flow) {
         let (target, _) = template.source.split_once('=').unwrap_or_default();
         let (words, from) = self.marked(|walker| {
@@ -118,7 +121,7 @@ impl Walker<'_> {
         });
         let is_off = words.first().is_none_or(|word| matches!(&*word.text, "" | "0" | "/dev/null"));
         if is_off && HISTORY.contains(&name) || name == "HISTIGNORE" {
-            self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
+            self.found.danger(Danger::TampersWithLogs, "disables the shell history");
         }
         self.subscripts(&words);
         if RUN_LATER.contains(&name) {
@@ -127,15 +130,18 @@ impl Walker<'_> {
         self.define(Kind::Variable, name, words, &from, true);
     }
 
-    /// Reads substitutions that are only text so far, but that Bash runs once it takes the text for
-    /// the name of an element or for a list: `let 'a[$(x)]'`, `declare -a 'a=($(x))'`.
+    /// Marks the analysis as incomplete if a word contains a quoted command substitution that Bash
+    /// may run later.
+    ///
+    /// Bash runs such a substitution when it evaluates the string as an array subscript or an array
+    /// literal, as in `let 'a[$(x)]'` and `declare -a 'a=($(x))'`.
     pub(super) fn subscripts(&mut self, words: &[Word]) {
         for text in words.iter().map(|word| word.text.as_str()) {
             let list = text.strip_prefix('(').or_else(|| Some(text.split_once("=(")?.1));
             let inner =
                 list.or_else(|| text.split_once('[').map(|(_, inner)| inner).filter(|inner| inner.contains(']')));
             if inner.is_some_and(|inner| inner.contains("$(") || inner.contains('`')) && is_element(text) {
-                self.found.incomplete("has a substitution in a text that the shell may evaluate later");
+                self.found.incomplete("contains a command substitution in a string that the shell may evaluate later");
             }
         }
     }
@@ -215,7 +221,8 @@ impl Walker<'_> {
     }
 }
 
-/// Expands `a{b,c}d` to `abd` and `acd`. Without fuel, returns no words.
+/// Performs brace expansion, which turns `a{b,c}d` into `abd` and `acd`. Returns no words if the
+/// fuel is exhausted.
 fn spread<'t, 'a>(parts: &'t [Part<'a>], found: &mut Footprint) -> Vec<Vec<&'t Part<'a>>> {
     let bytes_of =
         |words: &[Vec<&Part<'_>>]| words.iter().map(|word| WORD_BYTES + size_of_val(&word[..])).sum::<usize>();

@@ -1,4 +1,4 @@
-//! Follows redirections: where a command's input comes from, and where its output goes.
+//! Analyses redirections to determine where a command's input comes from and where its output goes.
 
 use std::borrow::Cow;
 
@@ -10,13 +10,14 @@ use super::{Walker, nothing};
 use crate::Danger;
 use crate::text::lists::starts_with_any;
 
-/// Files below `/dev` that keep nothing, by their beginnings.
+/// Path prefixes of the devices in `/dev` that do not store data.
 const SINKS: [&str; 5] = ["/dev/null", "/dev/std", "/dev/tty", "/dev/fd/", "/dev/pts/"];
-/// Beginnings of the names of disks and of memory below `/dev`.
+/// Name prefixes of the disk and memory devices in `/dev`.
 const DISKS: [&str; 12] = ["disk", "dm-", "hd", "kmem", "mapper/", "md", "mem", "mmcblk", "nvme", "rdisk", "sd", "vd"];
 
 impl Walker<'_> {
-    /// The input of a command: that of its surroundings, or what a redirection gives it instead.
+    /// Returns a command's standard input, which is the inherited `input` unless a redirection
+    /// replaces it.
     pub(super) fn input<'i>(&mut self, redirects: &[Redirect<'_>], input: &'i Flow) -> Cow<'i, Flow> {
         let mut taken = Cow::Borrowed(input);
         for redirect in redirects {
@@ -30,21 +31,21 @@ impl Walker<'_> {
                     false => self.opened(redirect, text, from),
                 });
             } else if host(redirect.target.source).is_some() {
-                // `sh >& /dev/tcp/HOST/PORT 0>&1` gets its commands from there.
+                // `sh >& /dev/tcp/HOST/PORT 0>&1` also reads its commands from the remote host.
                 taken.to_mut().is_foreign = true;
             }
         }
         taken
     }
 
-    /// Notes the host of `/dev/tcp/HOST/PORT`, also if only the shell will know it.
+    /// Records the host in `/dev/tcp/HOST/PORT`, even if the host is only known at run time.
     fn connects(&mut self, host: &str) {
         if network::machine(host, self.found).is_none() {
             self.found.host(host);
         }
     }
 
-    /// The content of a file or descriptor.
+    /// Returns the content of the file or descriptor that an input redirection opens.
     fn opened(&mut self, redirect: &Redirect<'_>, path: String, from: Flow) -> Flow {
         let path = if redirect.operator == "<&" { format!("/dev/fd/{path}") } else { path };
         if let Some(host) = host(&path) {
@@ -60,7 +61,7 @@ impl Walker<'_> {
         }
     }
 
-    /// Sends the output of a command where its redirections say. Returns what is left of it.
+    /// Applies a command's output redirections and returns the output that is not redirected.
     pub(super) fn output(&mut self, redirects: &[Redirect<'_>], output: Flow) -> Flow {
         let mut left = None;
         for redirect in redirects.iter().filter(|redirect| redirect.operator.contains('>')) {
@@ -70,7 +71,7 @@ impl Walker<'_> {
             if redirect.operator == ">&" && path.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
                 path.insert_str(0, "/dev/fd/");
             }
-            // `exec 3> FILE` opens what later goes to `>&3`.
+            // `exec 3> FILE` opens the file that a later `>&3` writes to.
             if redirect.descriptor.bytes().all(|byte| (b'3'..=b'9').contains(&byte)) && !redirect.descriptor.is_empty()
             {
                 let name = opened_as(redirect.descriptor);
@@ -79,7 +80,7 @@ impl Walker<'_> {
             if path != "/dev/fd/1" {
                 let is_empty = !is_error && output.text.as_ref().is_some_and(String::is_empty);
                 self.write(&path, redirect.operator.contains(">>"), output);
-                // `: > FILE` leaves nothing in it.
+                // `: > FILE` truncates the file.
                 if is_empty && redirect.operator == ">" && !starts_with_any(&path, &SINKS) {
                     self.as_program("truncate", &path, &nothing());
                 }
@@ -110,7 +111,7 @@ impl Walker<'_> {
             return;
         }
         if path.strip_prefix("/dev/").is_some_and(|name| starts_with_any(name, &DISKS)) {
-            self.found.danger(Danger::DestroysSystem, format_args!("writes over the disk {path}"));
+            self.found.danger(Danger::DestroysSystem, format_args!("overwrites the disk {path}"));
         }
         let is_whole = !appends && output.text.as_ref().is_some_and(|text| !text.contains(UNKNOWN));
         changes::holds(
@@ -126,7 +127,8 @@ impl Walker<'_> {
         self.define(Kind::File, &name, vec![Word::from(new.text_or_unknown())], &new, true);
     }
 
-    /// The content of a file that this text has written, or of the input.
+    /// Returns the content of a file if this script has written it. For `/dev/stdin`, returns
+    /// `input`.
     pub(super) fn written(&mut self, path: &str, input: &Flow) -> Option<Flow> {
         if path == "/dev/stdin" {
             return Some(input.clone());
@@ -136,7 +138,8 @@ impl Walker<'_> {
         Some(Flow { text: file.words.first().map(|word| word.text.clone()), ..file.from })
     }
 
-    /// Judges a redirection as the program that does the same: `< file` as `cat file`.
+    /// Analyses a redirection as the equivalent program. For example, `< file` is analysed as
+    /// `cat file`.
     fn as_program(&mut self, name: &str, path: &str, input: &Flow) -> Flow {
         let programs = self.found.programs.len();
         let words = [name, path].map(Word::from);
@@ -146,12 +149,12 @@ impl Walker<'_> {
     }
 }
 
-/// Name under which the scope knows a file that is open for writing.
+/// Returns the name under which the scope stores the file that `descriptor` writes to.
 fn opened_as(descriptor: &str) -> String {
     format!(">&{descriptor}")
 }
 
-/// The host in `/dev/tcp/HOST/PORT`.
+/// Returns the host in a `/dev/tcp/HOST/PORT` or `/dev/udp/HOST/PORT` path.
 fn host(path: &str) -> Option<&str> {
     let rest = path.strip_prefix("/dev/tcp/").or(path.strip_prefix("/dev/udp/"))?;
     rest.split('/').next()

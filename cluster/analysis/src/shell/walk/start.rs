@@ -1,4 +1,5 @@
-//! Starts commands: functions, aliases, programs, and those whose names nobody can know.
+//! Dispatches a command to a function, an alias, a builtin or a program, and handles command names
+//! that are only known at run time.
 
 use super::super::super::programs::{Flow, UNKNOWN, Word, file_name};
 use super::super::known;
@@ -6,16 +7,17 @@ use super::super::scope::Kind;
 use super::{Walker, append, nothing};
 use crate::Danger;
 
-/// Programs that run a file, or their input without one.
+/// Interpreters that run a script file, or their standard input if no file is given.
 const INTERPRETERS: [&str; 12] =
     ["ash", "bash", "dash", "ksh", "lua", "node", "perl", "php", "python", "ruby", "sh", "zsh"];
-/// Most programs that one pattern is tried as.
+/// Maximum number of matching programs that are analysed when the command name is a glob pattern.
 const MATCHES_MAX: usize = 32;
-/// Fuel for matching one byte of a pattern against all known programs.
+/// Fuel cost of matching one byte of a pattern against all known program names.
 const PATTERN_BYTE_COST: usize = 2_048;
 
 impl Walker<'_> {
-    /// Starts what the first word names. `is_foreign` says that words came from the network.
+    /// Analyses the command that the first word names. `is_foreign` is `true` if any of the words
+    /// came from the network.
     pub(super) fn start(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
         let is_prefix =
             |word: &Word, next: &Word| known::PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
@@ -38,10 +40,11 @@ impl Walker<'_> {
         self.builtin(words, input).unwrap_or_else(|| self.launch(words, input))
     }
 
-    /// Starts a program whose name only the shell will know. Unknown parts may be empty, and a
-    /// pattern may match any program.
+    /// Analyses a command whose name is only known at run time, by guessing the program. The
+    /// unknown parts of the name are assumed to be empty, and a pattern is matched against all
+    /// known programs.
     fn guess(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
-        self.found.incomplete("runs a program whose name only the shell will know");
+        self.found.incomplete("runs a program whose name is only known at run time");
         if is_foreign {
             self.found.danger(Danger::RunsRemoteCode, "runs commands that come from the network");
         }
@@ -64,7 +67,7 @@ impl Walker<'_> {
         output
     }
 
-    /// Reads the function or alias that the first word names.
+    /// Analyses the function or alias that the first word names. Returns `None` if there is none.
     fn call(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
         let name = &words[0].text;
         let mut text = |kind| Some(self.lookup(kind, name, 0)?.0.words.first()?.text.clone());
@@ -72,7 +75,8 @@ impl Walker<'_> {
         let is_alias = function.is_none();
         let text = function.or_else(|| text(Kind::Alias))?;
         if self.calls.contains(name) {
-            // An alias may name the program that it stands for.
+            // An alias may refer to the program of the same name, as in `alias ls='ls -h'`. That is
+            // not recursion.
             self.recursions += usize::from(!is_alias);
             return (!is_alias).then(nothing);
         }
@@ -84,8 +88,8 @@ impl Walker<'_> {
         Some(output)
     }
 
-    /// Hands a program to the runner. `sh FILE` is the same as `sh < FILE`, so that a file counts
-    /// which this text has written.
+    /// Passes a program to the analysis callback. If this script has written `FILE`, then `sh FILE`
+    /// is treated as `sh < FILE`, so that the file's content is analysed.
     pub(super) fn launch(&mut self, words: &[Word], input: &Flow) -> Flow {
         let name = file_name(&words[0].text).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
         let file = match INTERPRETERS.contains(&name) {
@@ -104,7 +108,7 @@ impl Walker<'_> {
     }
 }
 
-/// The program that such arguments usually belong to.
+/// Guesses the program from arguments that are typical of it. For example, `-rf` suggests `rm`.
 fn likely(words: &[Word]) -> Option<&'static str> {
     let first = words.get(1)?.text.as_str();
     let is_recursive = first.contains(['r', 'R']) && first.chars().all(|letter| "-rRfv".contains(letter));

@@ -1,4 +1,5 @@
-//! Looks variables up, and does to their values what `${name…}` says.
+//! Implements parameter expansion: looks up variables and applies the operators of `${name…}` to
+//! their values.
 
 use super::super::super::programs::{Flow, UNKNOWN, Word, bytes_of};
 use super::super::scope::Kind;
@@ -7,7 +8,7 @@ use super::{CHOICES_MAX, Walker};
 use crate::glob;
 
 impl Walker<'_> {
-    /// The words that a variable stands for.
+    /// Returns the words that a variable expands to.
     pub(super) fn variable(&mut self, variable: &Variable<'_>, input: &Flow) -> Vec<Word> {
         self.found.charge_fuel(variable.index.len());
         self.joined(&variable.subscript, input);
@@ -44,7 +45,7 @@ impl Walker<'_> {
         }
     }
 
-    /// All words of a variable's value; `None` if nothing in sight says it.
+    /// Returns all words of a variable's value, or `None` if the script does not reveal the value.
     pub(super) fn value(&mut self, name: &str) -> Option<Vec<Word>> {
         if !self.found.charge_fuel(name.len()) {
             return None;
@@ -58,7 +59,8 @@ impl Walker<'_> {
         }
         let back = self.choice.map_or(0, |(back, _)| back);
         let Some((definition, choices)) = self.lookup(Kind::Variable, name, back) else {
-            // No service asks for these keys themselves.
+            // These keys are only used for signing. No service needs to receive them, so sending
+            // one is always a leak.
             self.from.is_secret |= name.ends_with("SECRET_ACCESS_KEY") || name.ends_with("PRIVATE_KEY");
             return preset(name).map(|value| vec![Word::literal(value)]);
         };
@@ -68,12 +70,13 @@ impl Walker<'_> {
         if let Some((_, most)) = &mut self.choice {
             *most = choices.max(*most);
         }
-        // The last try stands for all values that are left.
+        // If there are too many possible values, the last choice is unknown and represents all
+        // remaining values.
         (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then_some(words)
     }
 }
 
-/// Values that every shell has.
+/// Returns the assumed value of a variable that every shell defines.
 fn preset(name: &str) -> Option<&'static str> {
     match name {
         "HOME" => Some("~"),
@@ -85,7 +88,7 @@ fn preset(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The words of an array that an index names. Without one, it is the first.
+/// Returns the array elements that `index` selects. An empty index selects the first element.
 fn indexed(words: Vec<Word>, index: &str, name: &str) -> Vec<Word> {
     if matches!(index, "@" | "*") || matches!(name, "@" | "*") {
         return words;
@@ -95,7 +98,7 @@ fn indexed(words: Vec<Word>, index: &str, name: &str) -> Vec<Word> {
     vec![word.unwrap_or_default()]
 }
 
-/// Does what an operator says; `None` if the result cannot be told.
+/// Applies an expansion operator to a value. Returns `None` if the result cannot be determined.
 fn changed(value: &str, operator: &str, operand: &str) -> Option<String> {
     let (pattern, new) = operand.split_once('/').unwrap_or((operand, ""));
     Some(match operator {
@@ -123,7 +126,8 @@ fn changed(value: &str, operator: &str, operand: &str) -> Option<String> {
     })
 }
 
-/// `${value:offset:length}` in characters. A negative offset counts from the end.
+/// Evaluates `${value:offset:length}`. Both numbers are in characters, and a negative offset counts
+/// from the end.
 fn slice(value: &str, operand: &str) -> Option<String> {
     let (offset, length) = operand.split_once(':').unwrap_or((operand, ""));
     let count = i64::try_from(value.chars().count()).ok()?;
@@ -134,8 +138,10 @@ fn slice(value: &str, operand: &str) -> Option<String> {
     Some(value.chars().skip(usize::try_from(start).ok()?).take(usize::try_from(length).ok()?).collect())
 }
 
-/// Removes a beginning (`#`) or an end (`%`). Knows patterns with one star at the outer side, and
-/// those of one character.
+/// Removes a prefix (`#`) or suffix (`%`) from a value.
+///
+/// The pattern may be a literal, a literal with one `*` on its outer side (as in `##*/` and `%.*`),
+/// or a pattern for a single character. Returns `None` for other patterns.
 fn stripped(value: &str, operator: &str, operand: &str) -> Option<String> {
     let is_start = operator.starts_with('#');
     let is_longest = operator.len() == 2;
