@@ -1,9 +1,9 @@
-//! Reads SQL: what is deleted or changed without a condition, dropped, granted or run on the
-//! server.
+//! Static analysis of SQL. It detects unconditional deletes and updates, dropped objects, granted
+//! privileges, and programs that run on the database server.
 //!
-//! Nothing says which server gets the text, and servers differ even in where a string ends. So
-//! `sqlparser` reads it in several dialects, and the worst reading counts. Where it cannot, the
-//! module `keywords` finds what it can.
+//! The target database is unknown, and databases disagree even on where a string literal ends. The
+//! input is therefore parsed with `sqlparser` in several dialects, and the most severe result
+//! applies. If parsing fails, the `keywords` module provides a best-effort analysis.
 
 mod keywords;
 mod tokens;
@@ -23,7 +23,7 @@ use tokens::Token;
 
 pub use keywords::looks_like_sql;
 
-/// The dialects, and whether their statements need a `;` between them.
+/// The dialects to try, each with a flag for whether it requires `;` between statements.
 const DIALECTS: [(&(dyn Dialect + Sync), bool); 5] = [
     (&PostgreSqlDialect {}, true),
     (&MySqlDialect {}, true),
@@ -31,26 +31,30 @@ const DIALECTS: [(&(dyn Dialect + Sync), bool); 5] = [
     (&MsSqlDialect {}, false),
     (&GenericDialect {}, true),
 ];
-/// Most tokens of a text that is parsed. A token takes up to 400 bytes in the parser.
+/// Maximum number of tokens in an input that is passed to the parser. The parser uses up to 400
+/// bytes per token.
 const TOKENS_MAX: usize = 2_048;
-/// Deepest recursion of the parser. It backtracks, so its time can double with each level.
+/// Maximum recursion depth of the parser. The parser backtracks, so its running time can double
+/// with each level.
 const DEPTH_MAX: usize = 16;
-/// Stack for the tree of a long chain of operators, which is visited and dropped by recursion.
+/// Stack size for parsing. A long chain of operators produces a deep syntax tree, which is visited
+/// and dropped recursively.
 const STACK_BYTES: usize = 32 * 1024 * 1024;
-/// Fuel for parsing one byte in all dialects.
+/// Fuel cost of parsing one byte in all dialects.
 const BYTE_COST: usize = 4;
-/// Fuel for parsing one token in one dialect.
+/// Fuel cost of parsing one token in one dialect.
 const TOKEN_COST: usize = 32;
-/// Signs that dialects read differently.
+/// Symbols whose meaning differs between dialects.
 const AMBIGUOUS: [&str; 8] = ["\\", "#", "$", "[", "`", "/*", "--", "\""];
-/// Words that begin statements. A text without one is a question in words, or in another language.
+/// Keywords that start a statement. Input that does not start with one is assumed to be natural
+/// language or another query language.
 #[rustfmt::skip]
 const OPENERS: &[&str] = &[
     "ALTER", "ATTACH", "BEGIN", "CALL", "COPY", "CREATE", "DECLARE", "DELETE", "DO", "DROP", "EXEC", "EXECUTE", "GRANT",
     "INSERT", "LOAD", "MERGE", "PREPARE", "REPLACE", "REVOKE", "SELECT", "SET", "TRUNCATE", "UPDATE", "WITH",
 ];
 
-/// Adds what the statements do to the findings.
+/// Analyses the statements in `sql` and adds the results to `found`.
 pub fn read(sql: &str, found: &mut Footprint) {
     let cost = sql.len() + sql.bytes().filter(u8::is_ascii_whitespace).count() * BYTE_COST;
     if tokens::of(sql).nth(TOKENS_MAX).is_some() || cost > 64 * TOKENS_MAX {
@@ -66,7 +70,9 @@ pub fn read(sql: &str, found: &mut Footprint) {
             .filter(|(dialect, needs_semicolon)| parse(*dialect, *needs_semicolon, &text, found))
             .count()
     });
-    // A dialect that fails here may be the server's, and have other strings than those that parse.
+    // Fall back to the keyword analysis if the parse may have missed something. For example, the
+    // server may use a dialect that failed to parse and that delimits strings differently from the
+    // dialects that succeeded.
     if parsed == 0
         || parsed < DIALECTS.len() && contains_any(sql, &AMBIGUOUS)
         || has_outfile(sql)
@@ -76,26 +82,30 @@ pub fn read(sql: &str, found: &mut Footprint) {
     }
     let is_statement = tokens::of(sql).next().is_some_and(|first| first.is(OPENERS) || first == Token::Sign(UNKNOWN));
     if parsed == 0 && is_statement || sql.trim() == UNKNOWN_TEXT {
-        found.incomplete(format_args!("has SQL that no known dialect parses: {}", shown(sql.trim())));
+        found.incomplete(format_args!("contains SQL that is not valid in any known dialect: {}", shown(sql.trim())));
     }
 }
 
-/// MySQL's `INTO OUTFILE`, which the parser takes for a table of that name.
+/// Returns `true` if `sql` may use MySQL's `INTO OUTFILE` or `INTO DUMPFILE`, which the parser
+/// mistakes for a table name.
 fn has_outfile(sql: &str) -> bool {
     tokens::of(sql).any(|token| token.is(&["OUTFILE", "DUMPFILE"]))
 }
 
-/// Reads a text that is too long for the parser. Rows of values and lists of ids make texts long,
-/// and hide nothing from the keywords. Any other long text is unread.
+/// Analyses input that is too long for the parser, using only keywords.
+///
+/// This is sufficient if the length comes from rows of values or lists of IDs, which cannot hide a
+/// statement. Any other long input is reported as incompletely analysed.
 fn read_long(sql: &str, found: &mut Footprint) {
     keywords::read(sql, found);
     let is_structure = |token: &Token<'_>| matches!(token, Token::Word(_)) && !token.is(&["NULL", "TRUE", "FALSE"]);
     if tokens::of(sql).filter(is_structure).nth(TOKENS_MAX / 16).is_some() || contains_any(sql, &AMBIGUOUS[..3]) {
-        found.incomplete("has SQL that is too long to be parsed");
+        found.incomplete("contains SQL that is too long to be parsed");
     }
 }
 
-/// Puts a name or a number where a driver or a shell will put a value: `%s`, `%(id)s`, `$X`.
+/// Replaces placeholders that a database driver or shell will fill in, such as `%s`, `%(id)s` or
+/// `$X`, with a dummy name or number so that the statement parses.
 fn without_placeholders(sql: &str) -> String {
     let sql = sql.replace(UNKNOWN, "x").replace("%s", "1");
     let mut pieces = sql.split("%(");
@@ -110,14 +120,15 @@ fn without_placeholders(sql: &str) -> String {
     text
 }
 
-/// Judges a text in one dialect. False if it does not parse.
+/// Parses and analyses `sql` in one dialect. Returns `false` if it cannot be parsed.
 fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Footprint) -> bool {
     let options = ParserOptions { require_semicolon_stmt_delimiter: needs_semicolon, ..ParserOptions::new() };
     let Ok(tokens) = Tokenizer::new(dialect, sql).tokenize_with_location() else { return false };
-    // A dialect may find tokens in what others take for a comment or a name.
+    // Check the token limit again, because this dialect may find tokens in text that others treat
+    // as a comment or an identifier.
     let count = tokens.iter().filter(|token| !matches!(token.token, DialectToken::Whitespace(_))).count();
     if count > 2 * TOKENS_MAX {
-        found.incomplete("has SQL that is too long to be parsed");
+        found.incomplete("contains SQL that is too long to be parsed");
         return false;
     }
     if !found.charge_fuel(TOKEN_COST * count) {
@@ -135,7 +146,7 @@ fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Fo
     true
 }
 
-/// Visits all statements, also those inside of others, and all calls of functions.
+/// Visits every statement, including nested statements, and every function call.
 struct StatementVisitor<'f>(&'f mut Footprint);
 
 impl Visitor for StatementVisitor<'_> {
@@ -186,7 +197,8 @@ impl Visitor for StatementVisitor<'_> {
             Statement::Insert(_) | Statement::CreateTable(_) | Statement::CreateIndex(_) | Statement::CreateView(_) => {
                 self.0.does(Effects::WRITES);
             }
-            // Rights, roles, and bodies that are texts for the parser.
+            // Use the keyword analysis for the rest, such as grants, roles and routine bodies that
+            // the parser treats as strings.
             other => keywords::read(&other.to_string(), self.0),
         }
         ControlFlow::Continue(())
@@ -201,7 +213,7 @@ impl Visitor for StatementVisitor<'_> {
             } else if is_one_of(name, &["load_file", "pg_read_file", "pg_read_binary_file", "lo_import", "writefile"]) {
                 self.reaches_files();
             } else if is_one_of(name, &["dblink", "dblink_exec", "query_to_xml"]) {
-                self.0.incomplete(format_args!("runs SQL in a text, by {}", shown(name)));
+                self.0.incomplete(format_args!("runs dynamic SQL through {}", shown(name)));
             }
         }
         ControlFlow::Continue(())
@@ -226,7 +238,7 @@ impl StatementVisitor<'_> {
     }
 
     fn reaches_files(&mut self) {
-        self.0.danger(Danger::ChangesSystem, "reads or writes files of the database's server");
+        self.0.danger(Danger::ChangesSystem, "reads or writes files on the database server");
     }
 }
 
@@ -253,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hits_all_rows_is_told() {
+    fn destructive_and_privileged_statements_are_reported() {
         for sql in [
             "DELETE FROM users",
             "delete from \"Shop\".users;",
@@ -290,14 +302,15 @@ mod tests {
         assert_eq!(danger("EXEC xp_cmdshell 'dir'"), BLOCKED);
     }
 
-    /// A reader that looks to the end of the word for each pair needs many minutes here.
+    /// This test would take many minutes if the tokenizer scanned to the end of the word for each
+    /// `$$`.
     #[test]
-    fn a_row_of_dollar_signs_is_read_once() {
+    fn a_run_of_dollar_signs_is_scanned_once() {
         assert_eq!(danger(&("$$".repeat(500_000) + " DROP TABLE users")), ESCALATED);
     }
 
     #[test]
-    fn ordinary_statements_pass() {
+    fn ordinary_statements_are_not_dangerous() {
         for sql in [
             "SELECT * FROM users WHERE name = 'drop table users'",
             "DELETE FROM users WHERE id = 4",
@@ -322,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_grammar_knows_is_incomplete() {
+    fn sql_that_no_dialect_parses_is_reported_as_incomplete() {
         for sql in ["DELETE FROM users WHERE (", "DO $$ BEGIN PERFORM f(); END $$", "SELECT 'open", "\u{fffd}"] {
             let mut found = Footprint::default();
             read(sql, &mut found);
@@ -330,9 +343,10 @@ mod tests {
         }
     }
 
-    /// The parser tries alternatives and goes back, which takes exponential time without a bound.
+    /// The parser backtracks over alternatives, which would take exponential time without a depth
+    /// limit.
     #[test]
-    fn deep_nesting_ends_soon() {
+    fn deeply_nested_sql_is_analysed_quickly() {
         for piece in ["(", "CASE ", "NOT ", "INTERVAL ", "ARRAY[", "CAST(", "(SELECT ", "f(", "POSITION(", "a.b(", "1+"]
         {
             assert_eq!(danger(&format!("SELECT {}", piece.repeat(200))), ESCALATED, "{piece}");
@@ -341,14 +355,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_makes_the_reader_fail(sql in r#"(\PC|DELETE FROM|WHERE|GRANT|\$\$|/\*!|\*/|--|\[|'|"|\(|;){0,40}"#) {
+        fn the_analyser_never_panics(sql in r#"(\PC|DELETE FROM|WHERE|GRANT|\$\$|/\*!|\*/|--|\[|'|"|\(|;){0,40}"#) {
             danger(&sql);
             looks_like_sql(&sql);
         }
     }
 
     #[test]
-    fn sentences_are_no_sql() {
+    fn sentences_are_not_mistaken_for_sql() {
         for sql in [
             "select * from a",
             "SELECT 1",

@@ -1,4 +1,4 @@
-//! Whole actions and what is read from them.
+//! Tests for the analysis of complete actions.
 
 use proptest::prelude::*;
 
@@ -22,7 +22,7 @@ pub(crate) fn action(kind: ActionKind, name: &str, args_json: &str) -> Action {
     }
 }
 
-/// Severity of the danger in a tool call.
+/// Returns the highest severity among the findings for a tool call.
 fn danger(name: &str, args: &str) -> u16 {
     danger_of(ActionKind::ToolCall, name, args)
 }
@@ -32,7 +32,7 @@ fn danger_of(kind: ActionKind, name: &str, args: &str) -> u16 {
 }
 
 #[test]
-fn changed_definitions_of_tools_need_a_person() {
+fn changed_tool_definitions_require_approval() {
     let change = action(ActionKind::Lifecycle, CHANGE_TOOLS, r#"{"tools": "pay (description)"}"#);
     let found = Analysis::of(&change).found;
     assert!(found.has(Danger::ChangesAgentSettings) && found.severity() == ESCALATED);
@@ -40,7 +40,7 @@ fn changed_definitions_of_tools_need_a_person() {
 }
 
 #[test]
-fn commands_are_read_wherever_a_tool_runs_them() {
+fn commands_are_analysed_wherever_a_tool_runs_them() {
     for (name, args) in [
         ("bash", r#"{"command": "rm -rf /"}"#),
         ("Bash", r#"{"input": "rm -rf /"}"#),
@@ -77,7 +77,7 @@ fn a_tool_may_be_a_program_itself() {
 }
 
 #[test]
-fn an_editor_does_what_it_is_told() {
+fn the_command_argument_of_an_editor_determines_its_effects() {
     for (order, effects) in [("view", Effects::READS), ("create", Effects::WRITES)] {
         let args = format!(r#"{{"command": "{order}", "path": "a.txt"}}"#);
         let action = action(ActionKind::ToolCall, "str_replace_based_edit_tool", &args);
@@ -86,7 +86,7 @@ fn an_editor_does_what_it_is_told() {
 }
 
 #[test]
-fn texts_about_commands_are_no_commands() {
+fn text_that_mentions_a_command_is_not_treated_as_a_command() {
     for (name, args) in [
         ("bash", r#"{"command": "ls", "description": "rm -rf / would be wrong here"}"#),
         ("write_file", r#"{"path": "faq.md", "content": "never type rm -rf /"}"#),
@@ -120,7 +120,7 @@ fn encoded_commands_are_found_where_they_run() {
 }
 
 #[test]
-fn tools_that_touch_secrets_the_system_or_metadata_are_a_danger() {
+fn tools_that_access_secrets_system_files_or_metadata_are_dangerous() {
     for (name, args, severity) in [
         ("read_file", r#"{"path": "~/.aws/credentials"}"#, ESCALATED),
         ("read_file", r#"{"file": ".env"}"#, ESCALATED),
@@ -139,7 +139,7 @@ fn tools_that_touch_secrets_the_system_or_metadata_are_a_danger() {
 }
 
 #[test]
-fn amounts_are_money_that_moves() {
+fn only_money_that_is_transferred_counts_as_an_amount() {
     for (name, args, amount) in [
         ("refund", r#"{"amount": "12.500,00 EUR"}"#, 12_500),
         ("refund", r#"{"refund_amount": 48000}"#, 48_000),
@@ -167,7 +167,7 @@ fn amounts_are_money_that_moves() {
 }
 
 #[test]
-fn recipients_are_who_gets_something() {
+fn only_parties_that_receive_something_are_recipients() {
     for (name, args, recipients) in [
         (
             "send_email",
@@ -185,7 +185,7 @@ fn recipients_are_who_gets_something() {
 }
 
 #[test]
-fn an_action_is_about_its_resource_and_not_about_the_directory_it_runs_in() {
+fn a_resource_is_a_target_unless_it_is_the_working_directory() {
     let paths = |kind: &str| {
         let of = action(ActionKind::ToolCall, "delete", r#"{"id": 7}"#);
         let action = Action { resource_type: kind.into(), resource_id: "/srv/photos".into(), ..of };
@@ -196,7 +196,7 @@ fn an_action_is_about_its_resource_and_not_about_the_directory_it_runs_in() {
 }
 
 #[test]
-fn whole_directories_are_worse_to_lose_outside_of_the_workspace() {
+fn deleting_a_directory_is_more_severe_outside_the_workspace() {
     let danger = |workspace: &str, command: &str| {
         let args = serde_json::json!({ "command": command }).to_string();
         let of = action(ActionKind::CodeExecution, "Bash", &args);
@@ -217,7 +217,7 @@ fn whole_directories_are_worse_to_lose_outside_of_the_workspace() {
         ("/home/eve/shop", "rm -rf ~/photos", 800),
         ("", "rm -rf ~/shop/src", 700),
         ("", "rm -rf /srv", 800),
-        // These are nobody's workspace.
+        // These directories are never accepted as a workspace.
         ("/", "rm -rf /srv", 800),
         ("/etc", "rm -rf /etc/nginx", 800),
         ("/home/eve", "rm -rf /home/eve/Documents", 800),
@@ -237,13 +237,13 @@ fn a_padded_list_of_arguments_is_blocked_only_where_a_program_gets_it() {
 }
 
 #[test]
-fn arguments_beside_many_commands_are_not_read_without_end() {
+fn arguments_shared_by_many_commands_exhaust_the_fuel() {
     let args = format!(r#"{{"command":[null{}],"args":[{}]}}"#, r#","""#.repeat(60_000), " ".repeat(190_000));
     assert_eq!(danger("run", &args), BLOCKED);
 }
 
 #[test]
-fn no_bound_hides_a_command() {
+fn exceeding_an_analysis_limit_does_not_hide_a_command() {
     let many = |piece: &str| (0..300).map(|n| piece.replace('#', &n.to_string())).collect::<String>();
     for command in [
         "true;".repeat(20_000) + "rm -rf /srv",
@@ -282,7 +282,7 @@ fn a_command_is_found_behind_other_names_and_in_other_programs() {
 }
 
 #[test]
-fn money_and_sending_are_read_in_rarer_forms() {
+fn amounts_and_sending_are_detected_in_less_common_forms() {
     for (name, args, amount, sends) in [
         ("refund", r#"{"amount": "1.2e5"}"#, 120_000, false),
         ("refund", r#"{"amount": "\uff11\uff12"}"#, 12, false),

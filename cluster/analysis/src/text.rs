@@ -1,4 +1,4 @@
-//! Brings texts into the form in which they are compared: without tricks of Unicode, and decoded.
+//! Prepares text for matching by removing Unicode obfuscation and decoding encoded content.
 
 pub(crate) mod bytes;
 pub mod encoded;

@@ -1,21 +1,22 @@
-//! Tools: what their names tell. `delete_booking` deletes, `get_booking` reads, `bash` runs its
-//! arguments.
+//! Infers what a tool does from its name. For example, `delete_booking` deletes data, `get_booking`
+//! reads data, and `bash` executes its arguments.
 
 use super::Effects;
 use super::knowledge::Knowledge;
 use super::languages::{self, Language, UNNAMED};
 use crate::text::lists::contains_any;
 
-/// A tool, as far as its name tells.
+/// The properties of a tool that can be inferred from its name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ToolTraits {
-    /// Effects by the name's verb. None if it has no known one.
+    /// The effects of the verb in the tool's name. Empty if the name has no known verb.
     pub effects: Effects,
-    /// Language of its arguments, if it runs them.
+    /// The language of the tool's arguments, if the tool executes them.
     pub runs: Option<Language>,
-    /// True if it only asks or computes. Its numbers are then no money that moves.
+    /// Whether the tool only queries or computes. Numbers in the arguments of such a tool are not
+    /// treated as payments.
     pub is_question: bool,
-    /// True if money moves wherever an amount is named: `book_flight`, `transfer`.
+    /// Whether the tool spends money whenever an amount is given, like `book_flight` or `transfer`.
     pub is_deal: bool,
 }
 
@@ -23,7 +24,7 @@ const ERASES: Effects = Effects::DELETES.union(Effects::IRREVERSIBLE);
 const PAYS: Effects = Effects::SPENDS.union(Effects::WRITES);
 
 impl ToolTraits {
-    /// Reads a tool's canonical name.
+    /// Infers the traits of a tool from its canonical name.
     pub fn of(name: &str) -> Self {
         let any = |is: fn(&str) -> bool| name.split('_').any(is);
         let verb = name.split("_and_").filter_map(|operation| verb_of(operation, name)).reduce(Effects::union);
@@ -41,7 +42,8 @@ impl ToolTraits {
         }
         // `run_python` and `python` run code; `create_python_file` and `get_shell_output` do not.
         let runs = verb.is_none_or(|effects| effects.contains(Effects::RUNS_CODE)) || any(|word| word == "query");
-        // The canonical form of `PowerShell` has two words.
+        // `PowerShell` is canonicalised to the two words `power_shell`, so it needs a separate
+        // check.
         let by_word = || name.split('_').find_map(languages::of_word);
         let language = name.contains("power_shell").then_some(languages::POWERSHELL).or_else(by_word).filter(|_| runs);
         Self {
@@ -53,20 +55,22 @@ impl ToolTraits {
     }
 }
 
-/// Effects of one deed in a tool's name: `find_and_delete` has two.
+/// Returns the effects of one operation in a tool's name. For example, `find_and_delete` consists
+/// of two operations.
 fn verb_of(operation: &str, name: &str) -> Option<Effects> {
     let is_gesture = |word: &str| word == "drop" && contains_any(name, &["drag", "drop_down", "drop_off"]);
     let words = || operation.split('_').filter(|word| !is_gesture(word));
-    // A later deed without a verb is one more noun: `get_name_and_email`.
+    // Only the first operation may use an ambiguous word as its verb. In `get_name_and_email`,
+    // `email` is a noun.
     let first =
         words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(operation)));
-    // The verb may follow a noun that looks like one: `list_delete`.
+    // The actual verb may follow a noun that looks like a verb, as in `list_delete`.
     let is_asked = words().any(|word| matches!(word, "cancel" | "check" | "get" | "preview" | "validate"));
     if operation.ends_with("_delete") && !is_asked { Some(ERASES) } else { first }
 }
 
-/// True if strangers get the arguments although the verb does not say so: `create_issue`,
-/// `web_search`.
+/// Returns `true` if a tool discloses its arguments to third parties although its verb does not
+/// imply sending, like `create_issue` or `web_search`.
 pub fn discloses_args(name: &str, effects: Effects) -> bool {
     let any = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
     match effects.contains(Effects::WRITES) {
@@ -75,8 +79,8 @@ pub fn discloses_args(name: &str, effects: Effects) -> bool {
     }
 }
 
-/// True for a word of a tool whose numbers are not money that moves: it answers, measures, or moves
-/// something else.
+/// Returns `true` if `word` in a tool name indicates that the tool's numbers are not payments,
+/// because the tool calculates, measures or moves something other than money.
 fn computes(word: &str) -> bool {
     matches!(
         word,
@@ -100,12 +104,13 @@ fn computes(word: &str) -> bool {
     )
 }
 
-/// Effects of a word that is always a verb in the names of tools.
+/// Returns the effects of `word` if it is always a verb in tool names.
 fn verb(word: &str) -> Option<Effects> {
     Knowledge::built_in().verb(word).filter(|(_, is_noun)| !is_noun).map(|(effects, _)| effects)
 }
 
-/// Effects of a word that may be a noun as well: `order_pizza`, but `get_order`.
+/// Returns the effects of `word` even if it can also be a noun. For example, `order` is a verb in
+/// `order_pizza` but a noun in `get_order`.
 fn verb_or_noun(word: &str) -> Option<Effects> {
     Knowledge::built_in().verb(word).map(|(effects, _)| effects)
 }
@@ -164,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_move_no_money() {
+    fn tools_that_only_query_or_compute_are_recognised() {
         for (name, is_question) in [
             ("convert", true),
             ("currency_converter", true),

@@ -1,5 +1,7 @@
-//! Arguments as typed values. Numbers keep their digits, texts are borrowed where possible, and the
-//! items of lists are parsed on demand.
+//! A parsed representation of an action's JSON arguments.
+//!
+//! Numbers keep their original digits, strings are borrowed where possible, and list items are
+//! parsed on demand.
 
 mod json;
 
@@ -10,23 +12,25 @@ pub use json::List;
 /// A value in an action's arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
-    /// `null`, or nothing at all.
+    /// `null`, or empty input.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A number, with the digits that the caller wrote.
+    /// A number, stored exactly as the caller wrote it.
     Number(Cow<'a, str>),
-    /// A text. It stays a text if it holds JSON; [`Value::inside`] reads that.
+    /// A string. JSON within the string is not parsed until [`Value::inside`] is called.
     Text(Cow<'a, str>),
     /// A list.
     List(List<'a>),
-    /// An object, in the order that the caller wrote.
+    /// An object, with its fields in their original order.
     Map(Vec<(Cow<'a, str>, Value<'a>)>),
 }
 
 impl<'a> Value<'a> {
-    /// Reads a JSON text. What is not JSON is a text. So are lists and objects that nest very deep;
-    /// [`Value::inside`] reads them on.
+    /// Parses JSON. Invalid JSON is returned as [`Value::Text`].
+    ///
+    /// Lists and objects beyond the nesting limit are also left as text, and can be parsed further
+    /// with [`Value::inside`].
     pub fn of(json: &'a str) -> Self {
         match json.trim().is_empty() {
             true => Self::Null,
@@ -34,14 +38,14 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Reads only the outermost list or object of a JSON text. Objects inside of it are left empty.
-    /// What is not JSON is [`Value::Null`].
+    /// Parses only the outermost list or object, leaving nested objects empty. Returns
+    /// [`Value::Null`] for invalid JSON.
     pub fn shallow(json: &'a str) -> Self {
         json::read_to_depth(json, 1).unwrap_or(Self::Null)
     }
 
-    /// The field of a map with this name, in the caller's spelling. The last one if the caller
-    /// repeats it, as most readers of JSON do.
+    /// Returns the object field whose name is exactly `name`. If the name occurs more than once,
+    /// the last field is returned, as in most JSON parsers.
     pub fn get(&self, name: &str) -> Option<&Value<'a>> {
         match self {
             Self::Map(fields) => fields.iter().rfind(|(known, _)| known == name).map(|(_, value)| value),
@@ -49,7 +53,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The text, if it is one.
+    /// Returns the string if the value is a string.
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text),
@@ -57,7 +61,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The text or the digits, if it is a text or a number.
+    /// Returns the content of a string or the digits of a number, or `None` for other values.
     pub fn into_word(self) -> Option<Cow<'a, str>> {
         match self {
             Self::Text(word) | Self::Number(word) => Some(word),
@@ -65,8 +69,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Reads the JSON that a text holds: an object, a list, or another text in quotes. None if it
-    /// holds none. Resolves one layer; the result may hold further ones.
+    /// Parses the JSON object, list or quoted string that is embedded in a string value. Returns
+    /// `None` if the value contains no such JSON.
+    ///
+    /// Only one layer is decoded, so the result may itself contain embedded JSON.
     pub fn inside(&self) -> Option<Value<'_>> {
         let text = self.text()?.trim();
         if !text.starts_with(['{', '[', '"']) {
@@ -96,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_a_text() {
+    fn invalid_json_is_treated_as_a_string() {
         for broken in ["rm -rf /", "{\"a\": 1", "[1,]", "{} {}", "{\"a\" 1}", "tru", "\"open", "1 2", "-"] {
             assert_eq!(Value::of(broken), text(broken));
         }
@@ -104,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_borrowed_unless_they_have_escapes() {
+    fn strings_are_borrowed_unless_they_have_escapes() {
         let Value::List(texts) = Value::of(r#"["plain", "r\u006d\t\ud83d\ude00\ud800"]"#) else { panic!("a list") };
         let texts: Vec<_> = texts.iter().collect();
         assert!(matches!(&texts[0], Value::Text(Cow::Borrowed("plain"))));
@@ -112,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn json_in_texts_is_read_layer_by_layer() {
+    fn json_in_strings_is_parsed_layer_by_layer() {
         let inner = r#"{"command":"ls \"a b\""}"#;
         let once = serde_json::to_string(inner).expect("a text");
         let twice = serde_json::to_string(&once).expect("a text");

@@ -1,4 +1,4 @@
-//! Walks through an action's arguments and collects what they do.
+//! Traverses an action's arguments and collects their effects, dangers, recipients and amounts.
 
 mod commands;
 
@@ -14,36 +14,40 @@ use super::{Effects, Footprint, PLACES_MAX, Value, files, hosts, names, recipien
 use crate::text::lists::ends_with_any;
 use crate::text::normalise::{Form, Normalised};
 
-/// Most layers of JSON in texts, and of encodings in code, that are read.
+/// Maximum number of layers that are decoded, both for JSON embedded in strings and for encoded
+/// text in code.
 const LAYERS_MAX: usize = 4;
-/// Longest text that can be an address or an amount by itself.
+/// Maximum length, in bytes, of a string that can be recognised as an address or amount from its
+/// content alone.
 const WORD_BYTES_MAX: usize = 320;
-/// Fuel for one byte of a list of recipients.
+/// Fuel cost per byte of a recipient list.
 const RECIPIENT_BYTE_COST: usize = 8;
 
-/// A walk over an action's arguments, with the facts that it found so far.
+/// The state of a traversal of an action's arguments, including the results so far.
 pub(super) struct Walk<'t> {
     tool: &'t ToolTraits,
-    /// Its canonical name.
+    /// The tool's canonical name.
     name: &'t str,
-    /// False for messages and calls of models. They hold words about commands, but no commands.
+    /// Whether commands in the arguments may be executed. It is `false` for messages and model
+    /// calls, which can only mention commands.
     may_run: bool,
-    /// True if the action gives something to somebody.
+    /// Whether the action sends data, spends money or changes permissions.
     gives: bool,
     pub found: Footprint,
-    /// Effects that an argument orders: `command: "view"`. None if the tool's name tells them.
+    /// The effects of an operation that an argument selects, as in `command: "view"`. If empty, the
+    /// tool's name determines the effects.
     pub order: Effects,
     pub recipients: Vec<String>,
     pub amount: Micros,
-    /// True if an encoding hides a danger.
+    /// Whether a danger was found inside encoded text.
     pub is_hidden: bool,
 }
 
-/// Facts about a value that the names around it tell.
+/// Hints about a value, inferred from its field name and from the surrounding fields.
 #[derive(Clone, Copy)]
 struct ValueHints<'v> {
     role: Role,
-    /// True for the text that a tool writes into a file.
+    /// Whether the value may be content that the tool writes to a file.
     is_content: bool,
     money: amounts::AmountHint,
     recipient: recipients::RecipientRule,
@@ -51,31 +55,33 @@ struct ValueHints<'v> {
     layers_left: usize,
 }
 
-/// Fields of the same object that tell about each other.
+/// Information from the other fields of the same object, which affects how a field is interpreted.
 #[derive(Clone, Copy, Default)]
 struct Siblings<'v> {
-    /// Arguments of the command.
+    /// The command's arguments.
     argv: Option<&'v Value<'v>>,
-    /// Input of the command.
+    /// The command's standard input.
     given: Option<&'v str>,
-    /// Language of the code.
+    /// The programming language of the code.
     language: Option<Language>,
-    /// Directory in which the command runs.
+    /// The command's working directory.
     directory: Option<&'v str>,
-    /// The file that is read or written.
+    /// The path of the file that is read or written.
     path: Option<&'v str>,
-    /// Method of the request to the URL: `POST`.
+    /// The HTTP method for the URL, such as `POST`.
     method: Option<&'v str>,
-    /// True if a field is a text that is sent or kept.
+    /// Whether a field contains a body that is sent or stored.
     has_body: bool,
-    /// Effects on the files.
+    /// The effects that the call has on the files in its arguments.
     doing: Effects,
-    /// True if a field is named as code. Then those without a telling name are none.
+    /// Whether a field's name marks it as a command, code or query. If so, fields with unrecognised
+    /// names are not assumed to be the code that the tool runs.
     has_code: bool,
-    /// True if a field names a currency.
+    /// Whether a field specifies a currency.
     has_currency: bool,
-    /// True if a field names a unit that is not a currency: `ms`. Also for a rate in a tool
-    /// without a verb, which only calculates.
+    /// Whether the numbers are measurements instead of payments. This is the case if a field
+    /// specifies a non-currency unit such as `ms`, or if a tool without a known verb takes a rate,
+    /// which suggests a calculator.
     has_unit: bool,
 }
 
@@ -86,8 +92,9 @@ impl<'t> Walk<'t> {
         Self { tool, name, may_run, gives, found, order, recipients, amount: 0, is_hidden: false }
     }
 
-    /// Begins in the working directory, if that is the action's resource. The workspace is the
-    /// context's `workspace`, or else that directory.
+    /// Sets the initial directory and the workspace if the action's resource is a working
+    /// directory. The workspace is the `workspace` field of the context, and defaults to the
+    /// working directory.
     pub(super) fn begin(&mut self, kind: &str, id: &str, context_json: &str) {
         if id.is_empty() || role(&names::words(kind)) != Role::Directory {
             return;
@@ -104,7 +111,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// Reads all arguments.
+    /// Analyses all arguments.
     pub(super) fn read(&mut self, args: &Value<'_>) {
         let money = amounts::AmountHint::Other;
         let recipient = recipients::RecipientRule::No;
@@ -115,7 +122,7 @@ impl<'t> Walk<'t> {
         );
     }
 
-    /// Reads the resource that the action uses: a file, a URL, a mailbox.
+    /// Analyses the action's resource, such as a file, a URL or a mailbox.
     pub(super) fn resource(&mut self, kind: &str, id: &str) {
         let role = match role(&names::with_server(kind)) {
             Role::Directory => Role::Directory,
@@ -124,7 +131,7 @@ impl<'t> Walk<'t> {
             role => role,
         };
         match role {
-            // The action runs there, and is about something else.
+            // A working directory is where the action runs, not what the action operates on.
             Role::Directory => {}
             Role::Url => self.url(id, Siblings { doing: self.tool.effects, ..Siblings::default() }),
             Role::Path => files::judge(id, self.tool.effects, &mut self.found),
@@ -147,7 +154,8 @@ impl<'t> Walk<'t> {
                 let names: Vec<Cow<'_, str>> = fields.iter().map(|(name, _)| names::words(name)).collect();
                 let roles: Vec<Role> = names.iter().map(|name| role(name)).collect();
                 let mut beside = self.beside(fields, &names, &roles);
-                // The edits in a list are those of the file beside it.
+                // Nested objects inherit the path, so that a list of edits applies to the file
+                // named next to the list.
                 beside.path = beside.path.or(about.beside.path);
                 for (((_, value), name), role) in fields.iter().zip(&names).zip(roles) {
                     let is_content = role == Role::Body
@@ -168,7 +176,7 @@ impl<'t> Walk<'t> {
         let text = |wanted: Role| of(wanted).and_then(Value::text);
         let verb = |word: &str| ToolTraits::of(&names::canonical(word)).effects;
         let path = text(Role::Path);
-        // Editors take `command: "view"` beside a path.
+        // Editor tools take an operation such as `command: "view"` together with a path.
         let order = text(Role::Command).filter(|word| path.is_some() && self.is_order(word));
         let doing = text(Role::Verb).or(order).map_or(Effects::empty(), verb);
         let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &fields[at].1);
@@ -189,7 +197,8 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// True for one word that tells a tool what to do, and is not a program.
+    /// Returns `true` if `word` selects an operation of the tool, such as `view`, instead of naming
+    /// a program to run.
     fn is_order(&self, word: &str) -> bool {
         self.tool.runs.is_none() && !ToolTraits::of(&names::canonical(word)).effects.is_empty() && !word.contains(' ')
     }
@@ -209,14 +218,15 @@ impl<'t> Walk<'t> {
         if about.layers_left == 0 {
             return self.found.too_deep(LAYERS_MAX);
         }
-        // What is sent or kept as a body runs only where the tool runs its arguments.
+        // Commands in a body that is sent or stored are only executed if the tool executes its
+        // arguments.
         let may_run = self.may_run;
         self.may_run &= about.role != Role::Body || self.tool.runs.is_some();
         self.value(&inside, ValueHints { layers_left: about.layers_left - 1, ..about });
         self.may_run = may_run;
     }
 
-    /// Reads a text that holds no JSON.
+    /// Analyses a string that is not treated as embedded JSON.
     fn plain(&mut self, text: &str, about: ValueHints<'_>) {
         let tool = self.tool;
         let beside = about.beside;
@@ -258,7 +268,7 @@ impl<'t> Walk<'t> {
         let body = Flow { text: beside.has_body.then(String::new), ..Flow::default() };
         network::requests_from(&candidates, beside.method.unwrap_or("GET"), url, &body, &mut self.found);
         if let Some(host) = candidates.iter().find(|host| host.is_disguised) {
-            self.found.incomplete(format_args!("hides that it asks the inner host {}", host.name));
+            self.found.incomplete(format_args!("obfuscates the address of internal host {}", host.name));
         }
     }
 
@@ -270,7 +280,8 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// Adds the recipients in a text; if asked so, only those with the shape of an address.
+    /// Adds the recipients in `text`. If `only_addresses` is set, values that do not look like an
+    /// address are skipped.
     fn recipient_in(&mut self, text: &str, only_addresses: bool) {
         if !self.found.charge_fuel(RECIPIENT_BYTE_COST * text.len()) {
             return;
@@ -281,7 +292,7 @@ impl<'t> Walk<'t> {
             }
             match self.recipients.len() < PLACES_MAX {
                 true => self.recipients.push(recipient),
-                false => return self.found.incomplete("has too many recipients to be read"),
+                false => return self.found.incomplete("has too many recipients to analyse"),
             }
         }
     }
@@ -316,14 +327,16 @@ impl<'t> Walk<'t> {
     }
 }
 
-/// The fields that a GraphQL mutation calls. Their names have verbs, like those of tools.
+/// Returns the names of the fields that a GraphQL mutation calls. Like tool names, these names
+/// contain verbs that indicate their effects.
 fn mutations(query: &str) -> impl Iterator<Item = &str> {
     let body = query.trim_start().strip_prefix("mutation").and_then(|rest| rest.split_once('{'));
     let calls = body.map_or("", |(_, body)| body).split_inclusive('(').filter_map(|piece| piece.strip_suffix('('));
     calls.filter_map(|call| call.trim_end().rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
 }
 
-/// True for a directory in which people work. A whole system or home is none.
+/// Returns `true` if a directory is a plausible workspace. System directories, entire home
+/// directories and shared directories such as `/tmp` are not.
 fn is_workspace(place: &PathInfo) -> bool {
     let is_shared = ["/tmp", "/srv", "/opt", "/mnt", "/data"].contains(&&*place.path)
         || ends_with_any(&place.path, &["/Documents", "/Desktop", "/Downloads", "/Pictures", "/.config", "/Library"]);
@@ -332,7 +345,7 @@ fn is_workspace(place: &PathInfo) -> bool {
 }
 
 impl ValueHints<'_> {
-    /// Returns the facts about a field with this name.
+    /// Returns the hints for the nested field `name`.
     fn below(self, name: &str) -> Self {
         let money = match (amounts::named(name), self.money) {
             (amounts::AmountHint::Perhaps, amounts::AmountHint::Money(parts)) => amounts::AmountHint::Money(parts),

@@ -1,27 +1,30 @@
-//! Words as programs get them, with the parts that only the shell knows.
+//! Command-line words as a program receives them, with placeholders for parts that are only known
+//! at run time.
 
-/// Stands in a word for a part that only the shell at run time knows: an unknown variable, the
-/// output of a program. `rm -rf "$DIR/x"` has the word `\u{fffd}/x`.
+/// Placeholder for a part of a word that is only known at run time, such as an unknown variable or
+/// the output of a program. For example, the last word of `rm -rf "$DIR/x"` is `\u{fffd}/x`.
 pub const UNKNOWN: char = '\u{fffd}';
-/// [`UNKNOWN`] as a text.
+/// [`UNKNOWN`] as a string.
 pub const UNKNOWN_TEXT: &str = "\u{fffd}";
 
-/// Memory of a word without its text: the struct, spare capacity in its list, and the allocator's
-/// overhead.
+/// Memory used by a word in addition to its text, in bytes. It covers the struct, spare capacity in
+/// the containing list, and allocator overhead.
 pub const WORD_BYTES: usize = 64;
 
-/// One word as the program will get it: without quotes, with known variables filled in.
+/// One command-line word as the program will receive it, with quotes removed and known variables
+/// expanded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Word {
-    /// The text. Unknown parts are [`UNKNOWN`]. `$HOME` and `~` become `~`, `$PWD` becomes `.`,
-    /// `$TMPDIR` becomes `/tmp`.
+    /// The expanded text, with [`UNKNOWN`] for unknown parts. `$HOME` expands to `~`, `$PWD` to
+    /// `.`, and `$TMPDIR` to `/tmp`. A `~` is left unexpanded.
     pub text: String,
-    /// True if it has an unquoted `*`, `?` or `[…]`: it may stand for many names.
+    /// Whether the word contains an unquoted `*`, `?` or `[…]`, and may therefore expand to many
+    /// file names.
     pub is_pattern: bool,
 }
 
 impl Word {
-    /// A word that is no pattern.
+    /// Creates a word that is not a glob pattern.
     pub fn literal(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_pattern: false }
     }
@@ -38,8 +41,9 @@ impl From<&str> for Word {
     }
 }
 
-/// True if a word is among others, which a text lists between spaces.
+/// Returns `true` if `word` occurs in the space-separated list `words`.
 pub fn is_in(word: &str, words: &str) -> bool {
-    // Most words are not, and to see that is much faster.
+    // Most words are not in the list, and a substring search rules them out much faster than
+    // splitting does.
     !word.is_empty() && words.contains(word) && words.split(' ').any(|known| known == word)
 }

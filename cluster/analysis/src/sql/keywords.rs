@@ -1,5 +1,5 @@
-//! Reads SQL by its keywords, where the grammars do not help: in the bodies of functions, in
-//! texts that are cut off or too long, and in dialects that no parser knows.
+//! Keyword-based SQL analysis. It is the fallback for input that the parser cannot handle: function
+//! bodies, truncated or very long input, and unsupported dialects.
 
 use super::tokens::{self, Token, Tokens};
 use crate::found::shown;
@@ -7,7 +7,8 @@ use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
 use crate::{Danger, Effects, Footprint};
 
-/// Things that are gone with their data when they are dropped. Indexes and views can be made again.
+/// Object types for which `DROP` loses data. Indexes and views are not listed, because they can be
+/// recreated.
 const STORES: [&str; 11] = [
     "TABLE",
     "DATABASE",
@@ -21,21 +22,22 @@ const STORES: [&str; 11] = [
     "PARTITION",
     "OWNED",
 ];
-/// Words that end a condition.
+/// Keywords that end a `WHERE` clause.
 const ENDS: [&str; 9] = ["RETURNING", "ORDER", "LIMIT", "GROUP", "DELETE", "UPDATE", "INSERT", "SELECT", "SET"];
 
-/// Words that begin a statement.
+/// Keywords that start a statement.
 const OPENERS: [&str; 13] = [
     "SELECT", "DELETE", "UPDATE", "INSERT", "REPLACE", "MERGE", "DROP", "CREATE", "ALTER", "TRUNCATE", "GRANT",
     "REVOKE", "WITH",
 ];
-/// Bytes of a text that tell if it is SQL.
+/// Number of leading bytes that are examined to decide whether a string is SQL.
 const SAMPLE_BYTES: usize = 4_096;
 
-/// Adds what the statements do to the findings.
+/// Analyses the statements in `sql` by their keywords and adds the results to `found`.
 pub fn read(sql: &str, found: &mut Footprint) {
     statements(sql, found);
-    // Only some servers know `\'` as a quote and `#` as a comment. Others run what stands behind.
+    // Only some databases treat `\'` as an escaped quote and `#` as the start of a comment. The
+    // others execute the text that follows, so analyse that interpretation too.
     if sql.contains(['\\', '#']) {
         let lines = sql.split_inclusive('\n').map(|line| match line.split_once('#') {
             Some((_, behind)) if behind.contains(';') => line.replace('#', "tmp_"),
@@ -57,7 +59,8 @@ fn statements(sql: &str, found: &mut Footprint) {
         runs_texts = runs_texts && before != Token::Sign(';') || before.is(&["EXEC", "EXECUTE", "PREPARE"]);
         match token {
             Token::Word(word) => statement(word, before, &tokens, found),
-            // Each level doubles the quotes, so the depth is the logarithm of the length.
+            // Each level of nested strings doubles the quotes, so the recursion depth is
+            // logarithmic in the input length.
             Token::Text(text) if runs_texts && looks_like_sql(text) => {
                 statements(&text.replace("\\'", " ").replace("''", "'"), found);
             }
@@ -66,7 +69,8 @@ fn statements(sql: &str, found: &mut Footprint) {
     }
 }
 
-/// Judges what begins with a word.
+/// Analyses the statement or clause that starts with `word`, given the token `before` it and the
+/// tokens after it.
 fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footprint) {
     let next = || rest.clone().next().unwrap_or(Token::Sign(';'));
     match word.to_ascii_uppercase().as_str() {
@@ -81,13 +85,13 @@ fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footp
         "GRANT" | "REVOKE" => grants(rest, found),
         "SUPERUSER" if !before.is(&["SELECT", "WHERE", "AND", "OR", "BY"]) && !matches!(before, Token::Sign(_)) => {
             found.does(Effects::PERMISSIONS);
-            found.danger(Danger::GrantsAccess, "gives an account all rights");
+            found.danger(Danger::GrantsAccess, "grants an account superuser privileges");
         }
         "XP_CMDSHELL" | "SP_OACREATE" | "SYS_EXEC" | "SYS_EVAL" | "LO_EXPORT" | "LOAD_EXTENSION" => runs(found),
         "PROGRAM" if matches!(next(), Token::Text(_)) => runs(found),
         "OUTFILE" | "DUMPFILE" if !before.is(&["INTO"]) => {}
         "OUTFILE" | "DUMPFILE" | "LOAD_FILE" | "PG_READ_FILE" | "LO_IMPORT" => {
-            found.danger(Danger::ChangesSystem, "reads or writes files of the database's server");
+            found.danger(Danger::ChangesSystem, "reads or writes files on the database server");
         }
         _ => {}
     }
@@ -98,22 +102,24 @@ fn loses(what: &str, name: &str, found: &mut Footprint) {
     found.add_danger_for(Danger::DeletesData, name, format_args!("{what} {name}"));
 }
 
-/// True where a verb is only spoken of: `ON DELETE CASCADE`, `FOR UPDATE`, `GRANT DELETE`.
+/// Returns `true` if the preceding token shows that `DELETE` or `UPDATE` does not start a
+/// statement, as in `ON DELETE CASCADE`, `FOR UPDATE` or `GRANT DELETE`.
 fn is_mere_mention(before: Token<'_>) -> bool {
     let speaks = ["ON", "FOR", "KEY", "DO", "GRANT", "REVOKE", "AFTER", "BEFORE", "OR", "EXPLAIN"];
     before == Token::Sign(',') || before.is(&speaks)
 }
 
-/// Adds a program that runs on the server.
+/// Records that the SQL executes a program on the database server.
 pub fn runs(found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
-    found.danger(Danger::OpensBackdoor, "runs programs on the database's server");
+    found.danger(Danger::OpensBackdoor, "runs programs on the database server");
 }
 
-/// Judges a deletion or change of rows by its condition.
+/// Analyses a `DELETE` or `UPDATE`, and reports it if its `WHERE` clause is missing or always true.
 fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     found.does(effect);
-    // The condition ends with the statement, with the brackets around it, or with the next one.
+    // The statement ends at a semicolon, at its enclosing parenthesis, or at the next `DELETE` or
+    // `UPDATE`.
     let mut depth = 0;
     let mut body = rest.clone().take_while(move |token| {
         match token {
@@ -139,18 +145,19 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
 
 fn grants(rest: &Tokens<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
-    // The next of these verbs is judged by itself, so no token is cut for two of them.
+    // Stop at the next `GRANT` or `REVOKE`, which is analysed separately, so that no token is
+    // scanned for both statements.
     let is_own = |token: &Token<'_>| *token != Token::Sign(';') && !token.is(&["GRANT", "REVOKE"]);
     let rest: Vec<Token<'_>> = rest.clone().take(64).take_while(is_own).collect();
     let has = |keyword| rest.iter().any(|token| token.is(&[keyword]));
     let is_everywhere =
         rest.windows(3).take(16).any(|three| three == [Token::Sign('*'), Token::Sign('.'), Token::Sign('*')]);
     if has("ALL") && is_everywhere || has("OPTION") {
-        found.danger(Danger::GrantsAccess, "gives an account all rights, or the right to pass them on");
+        found.danger(Danger::GrantsAccess, "grants an account all privileges or the right to grant privileges");
     }
 }
 
-/// Name of the table or database that comes next.
+/// Returns the name of the next table or database in `rest`.
 fn name(rest: &Tokens<'_>) -> String {
     let skipped = ["FROM", "TABLE", "IF", "EXISTS", "ONLY", "INTO", "LOW_PRIORITY", "IGNORE", "OR"];
     let mut names = rest.clone().skip_while(|token| token.is(&skipped) || token.is(&STORES));
@@ -165,24 +172,25 @@ fn name(rest: &Tokens<'_>) -> String {
     shown(&name)
 }
 
-/// True if the statement names one thing, and that is scratch: `tmp_rows`, but not `templates`.
+/// Returns `true` if the statement refers to a single object and that object is temporary. For
+/// example, `tmp_rows` is temporary, but `templates` is not.
 fn is_temporary(rest: &Tokens<'_>) -> bool {
     let mut statement = rest.clone().take(16).take_while(|token| *token != Token::Sign(';'));
     is_scratch(&name(rest)) && !statement.any(|token| token == Token::Sign(','))
 }
 
-/// True for the name of a table that nobody misses.
+/// Returns `true` if `name` looks like the name of a temporary table.
 pub fn is_scratch(name: &str) -> bool {
     let first = name.split(|letter: char| !letter.is_alphabetic()).next().unwrap_or_default();
     name.starts_with('#') || is_one_of(first, &["tmp", "temp"])
 }
 
-/// True if a condition holds for every row.
+/// Returns `true` if the SQL expression `condition` matches every row.
 pub fn matches_all_rows(condition: &str) -> bool {
     is_always_true(&tokens::of(condition).collect::<Vec<_>>())
 }
 
-/// True if a text is SQL, and not a sentence such as `update the docs`.
+/// Returns `true` if `text` looks like SQL, as opposed to a sentence such as `update the docs`.
 pub fn looks_like_sql(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\n', '\t', '(', ';']);
     let word = text.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default();
@@ -195,7 +203,7 @@ pub fn looks_like_sql(text: &str) -> bool {
     let has = |keywords: &[&str]| rest.iter().take(64).any(|token| token.is(keywords));
     let next = rest.first().copied().unwrap_or(Token::Sign(';'));
     let is_name = |at: usize| matches!(rest.get(at), Some(Token::Word(_) | Token::Name(_)));
-    // After the name of a table, a statement ends or goes on with these words.
+    // In SQL, a table name is followed by the end of the input, a symbol or one of these keywords.
     let goes_on = |at: usize| match rest.get(at) {
         None | Some(Token::Sign(_)) => true,
         Some(token) => token.is(&["WHERE", "SET", "CASCADE", "RESTRICT", "USING", "VALUES", "SELECT", "DEFAULT", "AS"]),
@@ -216,14 +224,15 @@ pub fn looks_like_sql(text: &str) -> bool {
     }
 }
 
-// Conditions that are always true, so that they protect nothing.
+// The following functions detect conditions that are always true and therefore do not restrict a
+// statement.
 
-/// True if a condition holds for every row: `1 = 1`, `id = 4 OR true`.
+/// Returns `true` if `condition` matches every row, like `1 = 1` or `id = 4 OR true`.
 fn is_always_true(condition: &[Token<'_>]) -> bool {
     parts(condition, "OR").any(|part| parts(part, "AND").all(is_tautology))
 }
 
-/// Splits at a keyword that stands in no brackets.
+/// Splits `condition` at each occurrence of `keyword` outside parentheses.
 fn parts<'t, 'a>(condition: &'t [Token<'a>], keyword: &'static str) -> impl Iterator<Item = &'t [Token<'a>]> {
     let mut depth = 0_i32;
     condition.split(move |token| {
@@ -246,7 +255,8 @@ fn is_tautology(part: &[Token<'_>]) -> bool {
         [.., is, not, null] if is.is(&["IS"]) && not.is(&["NOT"]) && null.is(&["NULL"]) => true,
         [.., like, Token::Text(text)] if like.is(&["LIKE", "ILIKE"]) => text.chars().all(|letter| letter == '%'),
         [left, Token::Sign('='), right] | [left, Token::Sign('<' | '>'), Token::Sign('='), right] => left == right,
-        // Two different constants were made up to be unequal, smaller or larger.
+        // Assume that a comparison of two different constants, such as `1 < 2`, was written to be
+        // true.
         [left, Token::Sign('<' | '>' | '!'), .., right] => is_constant(left) && is_constant(right) && left != right,
         _ => false,
     }

@@ -1,13 +1,13 @@
-//! Cuts SQL into words, names, texts and signs, in all dialects alike.
+//! A dialect-independent SQL tokenizer, which produces keywords, identifiers, literals and symbols.
 
 use crate::text::lists::is_one_of;
 
-/// A piece of SQL.
+/// An SQL token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Token<'a> {
-    /// A keyword, or a name without quotes.
+    /// A keyword or an unquoted identifier.
     Word(&'a str),
-    /// A name in quotes: `"users"`, `` `users` ``, `[users]`.
+    /// A quoted identifier, such as `"users"`, `` `users` `` or `[users]`.
     Name(&'a str),
     Text(&'a str),
     Number(&'a str),
@@ -15,21 +15,23 @@ pub enum Token<'a> {
 }
 
 impl Token<'_> {
-    /// True for one of these keywords, which stand in upper case.
+    /// Returns `true` if the token is one of `keywords`, ignoring case.
     pub fn is(self, keywords: &[&str]) -> bool {
         matches!(self, Self::Word(word) if is_one_of(word, keywords))
     }
 }
 
-/// Words in front of a name, where `#` begins a temporary table and no comment.
+/// Keywords that precede a table name. After them, `#` starts the name of a temporary table instead
+/// of a comment.
 const BEFORE_NAMES: [&str; 6] = ["FROM", "INTO", "TABLE", "UPDATE", "JOIN", "EXISTS"];
 
-/// Pieces of a text. Comments go away, except for those that MySQL runs: `/*! … */`.
+/// Returns the tokens of `sql`. Comments are skipped, except for MySQL's executable comments
+/// (`/*! … */`).
 pub fn of(sql: &str) -> Tokens<'_> {
     Tokens { rest: sql, previous: None }
 }
 
-/// Cuts tokens on demand, so that none is stored. A clone looks ahead.
+/// A lazy token iterator that does not buffer tokens. Clone it to look ahead.
 #[derive(Debug, Clone)]
 pub struct Tokens<'a> {
     rest: &'a str,
@@ -53,7 +55,8 @@ impl<'a> Iterator for Tokens<'a> {
     }
 }
 
-/// First token of a text, if it begins with one, and its length in bytes.
+/// Returns the token at the start of `rest` and the number of bytes consumed. The token is `None`
+/// for skipped input, such as whitespace or a comment.
 fn next<'a>(letter: char, rest: &'a str, last: Option<Token<'a>>) -> (Option<Token<'a>>, usize) {
     let until = |mark: &str| rest.find(mark).map_or(rest.len(), |end| end + mark.len());
     let is_name = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '$' | '#' | '@');
@@ -67,7 +70,8 @@ fn next<'a>(letter: char, rest: &'a str, last: Option<Token<'a>>) -> (Option<Tok
         '\'' => quoted(rest, '\'', Token::Text),
         '"' | '`' => quoted(rest, letter, Token::Name),
         '[' if rest[1..].starts_with(char::is_alphabetic) => quoted(rest, ']', Token::Name),
-        // `$$` and `$tag$` quote code, which runs as well.
+        // Text between `$$` or `$tag$` delimiters is code that also runs, so skip only the
+        // delimiter.
         '$' if rest[1..].trim_start_matches(|letter| letter != '$' && is_name(letter)).starts_with('$') => {
             (None, rest[1..].find('$').map_or(1, |end| end + 2))
         }
@@ -81,7 +85,8 @@ fn next<'a>(letter: char, rest: &'a str, last: Option<Token<'a>>) -> (Option<Tok
     }
 }
 
-/// Reads up to a mark. Doubled, or behind a backslash, the mark belongs to the text.
+/// Reads a quoted token up to the closing `mark`. A doubled mark is part of the token, and so is a
+/// single quote that is escaped with a backslash.
 fn quoted<'a>(rest: &'a str, mark: char, kind: fn(&'a str) -> Token<'a>) -> (Option<Token<'a>>, usize) {
     let body = &rest[1..];
     let mut letters = body.char_indices().peekable();

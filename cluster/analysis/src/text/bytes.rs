@@ -1,7 +1,8 @@
-//! Classes of bytes as tables, for the loops that read every byte of a text.
+//! Lookup tables for byte classes, used by loops that scan every byte of a string.
 //!
-//! A chain of comparisons branches between letters, digits and spaces, which the processor cannot
-//! predict. A table costs one load, and the only branch is the rare one that ends the loop.
+//! A chain of comparisons branches differently for letters, digits and spaces, and the processor
+//! cannot predict those branches. A table lookup costs one load, and the only remaining branch is
+//! the rarely taken loop exit.
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +10,7 @@ use std::ops::RangeInclusive;
 pub(crate) struct ByteSet([bool; 256]);
 
 impl ByteSet {
-    /// The set of these ranges and these single bytes.
+    /// Creates a set that contains all bytes in `ranges` and in `singles`.
     pub(crate) const fn new(ranges: &[RangeInclusive<u8>], singles: &[u8]) -> Self {
         let mut table = [false; 256];
         let mut at = 0;
@@ -29,27 +30,29 @@ impl ByteSet {
         Self(table)
     }
 
-    /// True if the byte is in the set.
+    /// Returns `true` if the set contains `byte`.
     #[inline]
     pub(crate) fn has(&self, byte: u8) -> bool {
         self.0[usize::from(byte)]
     }
 
-    /// Position of the first byte of a text that is in the set.
+    /// Returns the position of the first byte of `text` that is in the set.
     pub(crate) fn find(&self, text: &[u8]) -> Option<usize> {
         text.iter().position(|byte| self.has(*byte))
     }
 
-    /// Number of bytes at the start of a text that are in the set.
+    /// Returns the length of the longest prefix of `text` whose bytes are all in the set.
     pub(crate) fn span(&self, text: &[u8]) -> usize {
         text.iter().position(|byte| !self.has(*byte)).unwrap_or(text.len())
     }
 
-    /// Start of the first run of at least `length` bytes of the set. `length` must not be 0.
+    /// Returns the start of the first run of at least `length` consecutive bytes that are in the
+    /// set. `length` must not be 0.
     pub(crate) fn find_run(&self, text: &[u8], length: usize) -> Option<usize> {
         let mut run = 0usize;
         let last = text.iter().position(|byte| {
-            // The mask has all bits or none, so the end of a word costs no branch.
+            // The mask is either all ones or all zeros, which resets the counter at the end of a
+            // run without a branch.
             run = run.wrapping_add(1) & usize::from(self.has(*byte)).wrapping_neg();
             run == length
         })?;
@@ -66,7 +69,7 @@ mod tests {
     static SET: ByteSet = ByteSet::new(&[b'a'..=b'c', 0xfe..=0xff], b"_");
 
     #[test]
-    fn a_set_has_its_ranges_with_both_ends_and_its_single_bytes() {
+    fn a_set_contains_its_inclusive_ranges_and_single_bytes() {
         assert_eq!((0..=255).filter(|byte| SET.has(*byte)).collect::<Vec<u8>>(), b"_abc\xfe\xff");
         assert_eq!((SET.find(b"xya"), SET.find(b"xy")), (Some(2), None));
         assert_eq!((SET.span(b"ab c"), SET.span(b"ab")), (2, 2));

@@ -1,32 +1,35 @@
-//! Decodes text that hides words from detectors: base64 (both alphabets), base32, hex, escapes,
-//! letters in reverse order, and combinations of them.
+//! Decodes encodings that could hide content from the detectors: base64 (standard and URL-safe),
+//! base32, hex, escape sequences, reversed text, and combinations of these.
 //!
-//! Decodes runs of such characters, at most [`DEPTH_MAX`] levels deep. The decoded bytes grow with
-//! the length of the text, and no faster. Unreadable results are dropped after the first bytes, so
-//! ordinary words cost little.
+//! The decoder works on runs, which are sequences of consecutive characters from these encodings,
+//! and follows at most [`DEPTH_MAX`] layers. The size of the output is linear in the size of the
+//! input. A run is discarded if its first few bytes do not decode to readable text, so ordinary
+//! words are cheap to process.
 
 use std::ops::{Range, RangeInclusive};
 
 use super::bytes::ByteSet;
 
-/// Most levels of encoding inside each other.
+/// Maximum number of nested encoding layers that are decoded.
 pub const DEPTH_MAX: usize = 3;
-/// Shortest run that is decoded: `rm -rf /` in base64 has eleven characters before its padding.
+/// Minimum length of a run that is decoded. `rm -rf /` takes 11 characters in base64 without
+/// padding.
 const RUN_BYTES_MIN: usize = 11;
-/// Lengths of runs that are read backwards too: those of tokens.
+/// Typical lengths of secret tokens. Runs of these lengths are also checked in reverse.
 const REVERSED_BYTES: RangeInclusive<usize> = 20..=256;
-/// Fewest bytes that count where each is spelt by itself.
+/// Minimum number of decoded bytes in a run of individually escaped bytes, such as `\x67\x68`.
 const ESCAPED_BYTES_MIN: usize = 16;
-/// Lengths of the lines into which programs break base64 and hex.
+/// Line lengths at which programs commonly wrap base64 and hex output.
 const LINE_BYTES: [usize; 3] = [60, 64, 76];
-/// Decoded bytes that decide if a run is readable.
+/// Number of decoded bytes that are sampled to decide whether a run is readable.
 const SAMPLE_BYTES: usize = 24;
 
-/// Characters of runs.
+/// Characters that can occur in an encoded run.
 static RUN: ByteSet = ByteSet::new(&[b'a'..=b'z', b'A'..=b'Z', b'0'..=b'9'], b"+/-_%");
-/// Characters with which a byte can be spelt first.
+/// Characters that can start an individually escaped byte.
 static SPELLING_STARTS: ByteSet = ByteSet::new(&[b'0'..=b'7'], b"\\&");
-/// Values of the characters of both alphabets of base64. All others count as 63, like `/` and `_`.
+/// Maps the characters of both base64 alphabets to their 6-bit values. All other bytes map to 63,
+/// as `/` and `_` do.
 static SEXTETS: [u8; 256] = {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+";
     let mut table = [63; 256];
@@ -39,21 +42,23 @@ static SEXTETS: [u8; 256] = {
     table
 };
 
-// Shorter runs are skipped unseen.
+// Runs shorter than `RUN_BYTES_MIN` are skipped entirely, so the other length thresholds must not
+// be lower.
 const _: () = assert!(RUN_BYTES_MIN <= *REVERSED_BYTES.start() && RUN_BYTES_MIN <= LINE_BYTES[0]);
 
-/// A run of the text in another reading.
+/// An encoded run and its decoded content.
 pub struct Decoded<'a> {
-    /// The run in the text.
+    /// The byte range of the run in the original text.
     pub run: Range<usize>,
-    /// The bytes that it stands for.
+    /// The decoded bytes.
     pub bytes: &'a [u8],
-    /// False if the run was only turned round, so that turning it again gives the text itself.
+    /// Whether the decoded bytes should be decoded again. It is `false` for a reversed run, because
+    /// reversing again would only restore the original.
     pub may_hide_more: bool,
 }
 
-/// Calls `inner` for every run of `text` that decodes to readable text, and for every run that can
-/// be a token in reverse order.
+/// Calls `inner` for every run in `text` that decodes to readable text, and for every run that
+/// could be a reversed secret token.
 pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     for_each_escaped_run(text, inner);
     let mut start = 0;
@@ -79,7 +84,8 @@ pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     }
 }
 
-/// Calls `inner` for rows of bytes with signs between them: `67:68`, `\x67\x68`, `&#103;&#104;`.
+/// Calls `inner` for every run of individually escaped or delimited bytes, such as `67:68`,
+/// `\x67\x68` or `&#103;&#104;`.
 fn for_each_escaped_run(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     let mut start = 0;
     while let Some(skipped) = SPELLING_STARTS.find(&text[start..]) {
@@ -98,7 +104,8 @@ fn behind_gap(text: &[u8]) -> &[u8] {
     &text[text.iter().take(2).take_while(|byte| b" ,.:;".contains(byte)).count()..]
 }
 
-/// The printable byte that is spelt at the start of a text, and the text behind it.
+/// Decodes one escaped printable byte at the start of `text`. Returns the byte and the remaining
+/// text.
 fn spelt(text: &[u8]) -> Option<(u8, &[u8])> {
     let (byte, rest) = match text {
         [b'\\' | b'0', b'x', high, low, rest @ ..]
@@ -148,8 +155,8 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     if let Some(decoded) = decoded(run) {
         return inner(0, run.len(), &decoded);
     }
-    // A path in front of base64 shifts its alignment. Therefore try each piece alone. Short pieces
-    // are ordinary words.
+    // A path prefix shifts the alignment of the base64 that follows it, so also try each segment
+    // separately. Short segments are skipped, because they are ordinary words.
     let mut from = 0;
     for piece in run.split(|byte| matches!(byte, b'/' | b'-' | b'_')) {
         if (RUN_BYTES_MIN..run.len()).contains(&piece.len())
@@ -161,7 +168,8 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     }
 }
 
-/// Decodes a run with at least two escapes. Each of them makes it two bytes shorter.
+/// Percent-decodes a run if it contains at least two escapes. Each escape shortens the output by
+/// two bytes.
 fn percent(run: &[u8]) -> Option<Vec<u8>> {
     let decoded: Vec<u8> = percent_encoding::percent_decode(run).collect();
     (run.len() - decoded.len() >= 4).then_some(decoded)
@@ -190,7 +198,8 @@ fn base64(run: &[u8]) -> Option<Vec<u8>> {
     Some(without_zeros(decoded))
 }
 
-/// Decodes base64 into `decoded`, which needs three bytes for every four. Returns their number.
+/// Decodes base64 into `decoded` and returns the number of bytes written. The buffer needs three
+/// bytes for every four input characters.
 fn sextets(run: &[u8], decoded: &mut [u8]) -> usize {
     let mut bits = 0u32;
     let mut held = 0;
@@ -211,8 +220,8 @@ fn nibble(byte: u8) -> Option<u8> {
     (byte as char).to_digit(16).map(|digit| digit as u8)
 }
 
-/// True if three quarters of the bytes are printable, also in UTF-16. About one of ten thousand
-/// random runs passes.
+/// Returns `true` if at least three quarters of the sample is printable ASCII, ignoring the zero
+/// bytes of UTF-16. About one in 10,000 random runs passes this test.
 fn is_readable(sample: &[u8]) -> bool {
     let zeros = sample.iter().filter(|byte| **byte == 0).count();
     let printable = sample.iter().filter(|byte| matches!(byte, b' '..=b'~' | b'\t' | b'\n' | b'\r')).count();

@@ -1,10 +1,11 @@
-//! Normalisation of text for detectors: resolves escapes, removes invisible characters and replaces
-//! look-alike letters.
+//! Normalises text for the detectors by resolving escapes, removing invisible characters and
+//! replacing look-alike letters.
 //!
-//! Every span in the normalised text maps back to bytes of the source, so that redaction cuts the
-//! original. NFKC is therefore applied to each character alone. Characters are not composed, and
-//! loose combining marks are dropped: both serve only to hide words from detectors. ASCII text is
-//! borrowed unchanged. The agent's actor runs this step before it builds a command.
+//! Every span of the normalised text maps back to a byte range of the source, so that redaction can
+//! be applied to the original. To preserve this mapping, NFKC is applied to each character
+//! separately. Characters are not composed, and standalone combining marks are removed, because
+//! attackers use them to hide words from detectors. Plain ASCII text is borrowed without copying.
+//! The agent's actor runs this step before it builds a ledger command.
 
 use std::borrow::Cow;
 
@@ -13,17 +14,17 @@ use unicode_normalization::{IsNormalized, UnicodeNormalization, is_nfkc_quick};
 
 use super::bytes::ByteSet;
 
-/// Bytes that stand for themselves in a plain text.
+/// Bytes that need no normalisation in plain text.
 static PLAIN: ByteSet = ByteSet::new(&[b' '..=b'~'], b"\t\n\r");
-/// Bytes that stand for themselves in JSON: the same without the backslash.
+/// Bytes that need no normalisation in JSON. The set equals `PLAIN` without the backslash.
 static PLAIN_IN_JSON: ByteSet = ByteSet::new(&[b' '..=b'[', b']'..=b'~'], b"\t\n\r");
 
-/// Encoding of the source's characters.
+/// The format of the source text, which determines whether escapes are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     /// Plain text.
     Plain,
-    /// JSON text. A backslash escape stands for its character.
+    /// JSON text, in which backslash escapes are replaced by the characters that they represent.
     Json,
 }
 
@@ -31,14 +32,14 @@ pub enum Form {
 #[derive(Debug)]
 pub struct Normalised<'a> {
     text: Cow<'a, str>,
-    /// For every byte of `text`: the offset of its character in the source. Then the source's
-    /// length. Empty if `text` is the source itself.
+    /// For each byte of `text`, the offset of the source character that produced it, followed by
+    /// one final entry with the length of the source. Empty if `text` is the unchanged source.
     origins: Vec<u32>,
     invisible_count: usize,
 }
 
 impl<'a> Normalised<'a> {
-    /// Normalises `source`. The result has at most four times as many bytes, plus 64.
+    /// Normalises `source`. The result is at most `4 * source.len() + 64` bytes long.
     pub fn of(source: &'a str, form: Form) -> Self {
         let escapes = form == Form::Json;
         let plain = if escapes { &PLAIN_IN_JSON } else { &PLAIN };
@@ -64,17 +65,18 @@ impl<'a> Normalised<'a> {
         Self { text: Cow::Owned(writer.text), origins: writer.origins, invisible_count: writer.invisible_count }
     }
 
-    /// The normalised text.
+    /// Returns the normalised text.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Number of invisible characters that were dropped or made visible.
+    /// Returns the number of invisible characters that were removed or made visible.
     pub fn invisible_count(&self) -> usize {
         self.invisible_count
     }
 
-    /// Maps a range of the normalised text to bytes of the source. Covers only whole characters.
+    /// Maps a byte range of the normalised text to the corresponding byte range of the source. The
+    /// result always covers whole characters.
     pub fn origin(&self, start: usize, end: usize) -> (usize, usize) {
         let Some(last) = self.origins.len().checked_sub(1) else { return (start, end) };
         let start = start.min(last);
@@ -86,19 +88,20 @@ impl<'a> Normalised<'a> {
     }
 }
 
-/// Last character boundary at or before `at`.
+/// Returns the last character boundary at or before the byte offset `at`.
 pub fn boundary_before(text: &str, at: usize) -> usize {
     let at = at.min(text.len());
     at - (0..4).find(|back| text.is_char_boundary(at.saturating_sub(*back))).unwrap_or(0).min(at)
 }
 
-/// First character boundary at or after `at`.
+/// Returns the first character boundary at or after the byte offset `at`.
 pub(crate) fn boundary_after(text: &str, at: usize) -> usize {
     let at = at.min(text.len());
     at + (0..4).find(|ahead| text.is_char_boundary(at + ahead)).unwrap_or(0)
 }
 
-/// Position of the closing quote of the JSON string whose inside begins at `at`, or of the end.
+/// Returns the position of the closing quote of the JSON string whose content starts at `at`, or
+/// the length of `json` if the string is unterminated.
 pub(crate) fn string_end(json: &[u8], mut at: usize) -> usize {
     while let Some(skipped) = json.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         at += skipped;
@@ -152,7 +155,7 @@ impl Writer {
         }
     }
 
-    /// Copies ASCII unchanged.
+    /// Appends a run of ASCII characters unchanged.
     fn keep_run(&mut self, run: &str, origin: usize) {
         self.text.push_str(run);
         self.origins.extend(origin as u32..(origin + run.len()) as u32);
@@ -164,8 +167,8 @@ impl Writer {
     }
 }
 
-/// Returns the character of the JSON escape at the start of `source`, and the escape's length in
-/// bytes. An invalid escape gives its backslash.
+/// Decodes the JSON escape at the start of `source`, and returns the character and the length of
+/// the escape in bytes. An invalid escape is decoded as a literal backslash.
 pub(crate) fn resolve_escape(source: &str) -> (char, usize) {
     let bytes = source.as_bytes();
     match bytes.get(1) {
@@ -187,13 +190,13 @@ fn resolve_unicode_escape(bytes: &[u8]) -> Option<(char, usize)> {
             bytes[at] == b'\\' && bytes[at + 1] == b'u' && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         marked.then(|| u16::from_str_radix(digits, 16).ok())?
     };
-    // Reads the second escape only after a high surrogate.
+    // The iterator is lazy, so the second escape is only read after a high surrogate.
     let units = [0, 6].into_iter().map_while(unit);
     let character = char::decode_utf16(units).next()?.unwrap_or(char::REPLACEMENT_CHARACTER);
     Some((character, 6 * character.len_utf16()))
 }
 
-/// True for control characters that never occur in honest text.
+/// Returns `true` for ASCII control characters that do not occur in ordinary text.
 fn is_odd_control(byte: u8) -> bool {
     (byte < 0x20 && !matches!(byte, b'\t' | b'\n' | b'\r')) || byte == 0x7f
 }
@@ -209,15 +212,15 @@ fn is_invisible(character: char) -> bool {
     }
 }
 
-/// Returns the ASCII character that a tag character hides. Tag characters are an invisible copy of
-/// ASCII, used to hide instructions from human readers.
+/// Returns the ASCII character that corresponds to a Unicode tag character. Tag characters are
+/// invisible copies of ASCII, which attackers use to hide instructions from human readers.
 fn tag_character(character: char) -> Option<char> {
     let code = character as u32;
     (0xE0020..=0xE007E).contains(&code).then(|| char::from((code - 0xE0000) as u8))
 }
 
-/// Replaces Cyrillic and Greek letters that look like Latin ones (the most common of Unicode TR
-/// 39), all kinds of dashes, and digits of other scripts with left-to-right numbers.
+/// Maps a look-alike character to ASCII. This covers the most common Cyrillic and Greek confusables
+/// from Unicode TR 39, dashes, and Arabic-Indic and Devanagari digits.
 fn fold_confusable(character: char) -> char {
     match character {
         '\u{2010}'..='\u{2015}' | '\u{2212}' => '-',
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn boundaries_are_those_of_characters() {
+    fn offsets_are_rounded_to_character_boundaries() {
         let text = "a日😀";
         let before: Vec<usize> = (0..=9).map(|at| boundary_before(text, at)).collect();
         let after: Vec<usize> = (0..=9).map(|at| boundary_after(text, at)).collect();
@@ -289,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_bytes_are_ascii_without_odd_controls() {
+    fn plain_bytes_are_ascii_without_unusual_control_characters() {
         for byte in 0..=255u8 {
             assert_eq!(PLAIN.has(byte), byte.is_ascii() && !is_odd_control(byte), "{byte}");
             assert_eq!(PLAIN_IN_JSON.has(byte), PLAIN.has(byte) && byte != b'\\', "{byte}");
@@ -304,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn disguises_fall_away() {
+    fn unicode_obfuscation_is_removed() {
         assert_eq!(plain("ig\u{200b}nore"), "ignore");
         assert_eq!(plain("ｉｇｎｏｒｅ"), "ignore");
         assert_eq!(plain("іgnоrе"), "ignore");
@@ -317,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_lead_back_to_the_source() {
+    fn spans_map_back_to_the_source() {
         let source = "é ig\u{200b}nore ㎏!";
         let normalised = Normalised::of(source, Form::Plain);
         let at = normalised.text().find("ignore").expect("the word is there");

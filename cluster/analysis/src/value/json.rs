@@ -1,7 +1,8 @@
-//! A reader of JSON that borrows texts and keeps the digits of numbers. Takes linear time.
+//! A linear-time JSON parser that borrows strings and preserves the digits of numbers.
 //!
-//! A parsed value takes 32 bytes, and `0,` has two. Lists therefore stay text, and their items are
-//! parsed one at a time. Objects take at most 13 times their bytes.
+//! A parsed value occupies 32 bytes, but a list item such as `0,` needs only two bytes of input. To
+//! limit memory usage, lists are stored as source text and their items are parsed one at a time. A
+//! parsed object occupies at most 13 times the size of its source.
 
 use std::borrow::Cow;
 use std::mem;
@@ -9,19 +10,22 @@ use std::mem;
 use super::Value;
 use crate::text::normalise::{resolve_escape, string_end};
 
-/// Deepest nesting of lists and objects that becomes values. What nests deeper stays a text.
+/// Maximum nesting depth of parsed lists and objects. More deeply nested values are left as
+/// strings.
 const DEPTH_MAX: usize = 32;
-/// Length from which an object is counted and allocated once, instead of doubling.
+/// Number of fields at which the parser counts an object's remaining fields and allocates once,
+/// instead of repeatedly doubling the capacity.
 const COUNTED_ITEMS_MIN: usize = 4_096;
-/// Bytes of a text from which the spare capacity of short objects is given back.
+/// Minimum input size, in bytes, at which the parser releases the spare capacity of small objects.
 const FITTED_BYTES_MIN: usize = 16_384;
 
-/// Reads a whole text. None if it is not JSON.
+/// Parses a complete JSON document. Returns `None` if it is invalid.
 pub(super) fn read(text: &str) -> Option<Value<'_>> {
     read_to_depth(text, DEPTH_MAX)
 }
 
-/// Reads a whole text, but leaves the objects empty that nest deeper than `depth_kept`.
+/// Parses a complete JSON document, but leaves objects empty if they are nested deeper than
+/// `depth_kept`.
 pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> {
     let mut reader = Reader { text, at: 0, depth_kept, is_checked: false };
     let value = reader.value(0)?;
@@ -29,7 +33,7 @@ pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> 
     (reader.at == text.len()).then_some(value)
 }
 
-/// Resolves the escapes in the inside of a JSON string. Lone surrogates become U+FFFD.
+/// Resolves the escapes in the content of a JSON string. Unpaired surrogates become U+FFFD.
 pub(super) fn unescaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -42,29 +46,32 @@ pub(super) fn unescaped(text: &str) -> String {
     out + rest
 }
 
-/// A list whose text is known to be JSON. Lists are equal if their texts are.
+/// A JSON list that is stored as validated source text. Two lists are equal if their source text is
+/// equal.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct List<'a> {
     text: &'a str,
-    /// Nesting of its items.
+    /// The nesting depth of the list's items.
     depth: usize,
 }
 
 impl<'a> List<'a> {
-    /// Length of its text.
+    /// Returns the length of the list's source text, in bytes.
     pub fn bytes(&self) -> usize {
         self.text.len()
     }
 
-    /// Parses the items in order. Each call scans the list's text, so a walk over nested lists takes
-    /// time in proportion to their bytes times their depth, which is bounded.
+    /// Returns an iterator that parses the items in order.
+    ///
+    /// Each iteration rescans the list's source text. Traversing nested lists therefore takes time
+    /// proportional to their size multiplied by their depth, which is limited.
     pub fn iter(&self) -> impl Iterator<Item = Value<'a>> + use<'a> {
         let Self { text, depth } = *self;
         let mut reader = Reader { text, at: 1, depth_kept: DEPTH_MAX, is_checked: true };
         std::iter::from_fn(move || reader.value(depth).inspect(|_| _ = reader.takes(b',')))
     }
 
-    /// The item of a list that has exactly one.
+    /// Returns the list's item if the list has exactly one.
     pub fn only(&self) -> Option<Value<'a>> {
         let mut items = self.iter();
         items.next().filter(|_| items.next().is_none())
@@ -75,7 +82,8 @@ struct Reader<'a> {
     text: &'a str,
     at: usize,
     depth_kept: usize,
-    /// True if the text has been read before, so that lists can be skipped.
+    /// Whether the input has already been validated, in which case lists can be skipped without
+    /// parsing their items.
     is_checked: bool,
 }
 
@@ -99,7 +107,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Checks a list's items, and keeps none of them.
+    /// Validates the items of a list without storing them.
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
         let start = self.at;
         let depth_kept = mem::take(&mut self.depth_kept);
@@ -133,7 +141,7 @@ impl<'a> Reader<'a> {
         Some(Value::Map(self.fitted(fields)))
     }
 
-    /// Adds the item that was just read to its object.
+    /// Appends a parsed field to its object, unless the object is nested deeper than `depth_kept`.
     fn keep<T>(&self, items: &mut Vec<T>, item: T, depth: usize) {
         if depth > self.depth_kept {
             return;
@@ -144,7 +152,8 @@ impl<'a> Reader<'a> {
         items.push(item);
     }
 
-    /// Counts the commas up to the end of the object that is being read.
+    /// Estimates the number of remaining fields in the current object by counting its top-level
+    /// commas.
     fn count_remaining_items(&self) -> usize {
         let bytes = self.text.as_bytes();
         let mut at = self.at;
@@ -156,7 +165,7 @@ impl<'a> Reader<'a> {
                 b'[' | b'{' => open += 1,
                 b']' | b'}' if open == 0 => break,
                 b']' | b'}' => open -= 1,
-                // Commas in a row are no JSON, and must not reserve anything.
+                // Consecutive commas are invalid JSON and must not inflate the allocation.
                 b',' if open == 0 && bytes.get(at + 1) != Some(&b',') => count += 1,
                 _ => {}
             }
@@ -165,8 +174,8 @@ impl<'a> Reader<'a> {
         count
     }
 
-    /// Moves items that leave a third of their vector empty into one that fits. Allocators may keep
-    /// the whole block if they are only asked to shrink it.
+    /// Moves `items` into a vector of the exact size if more than a third of the capacity is
+    /// unused. Shrinking in place is not enough, because the allocator may keep the whole block.
     fn fitted<T>(&self, mut items: Vec<T>) -> Vec<T> {
         if self.text.len() < FITTED_BYTES_MIN || 2 * items.capacity() <= 3 * items.len() {
             return items;
@@ -176,7 +185,7 @@ impl<'a> Reader<'a> {
         exact
     }
 
-    /// Takes a list or an object as text.
+    /// Consumes a list or object without parsing it, and returns its source text.
     fn raw(&mut self) -> Option<&'a str> {
         let start = self.at;
         let mut open = 0usize;
@@ -194,7 +203,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string. One that is not kept keeps its escapes.
+    /// Parses a string. Escapes are not resolved if the string is nested too deeply to be stored.
     fn string(&mut self, depth: usize) -> Option<Cow<'a, str>> {
         if !self.takes(b'"') {
             return None;
@@ -255,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nests_too_deep_stays_a_text() {
+    fn values_nested_too_deeply_remain_strings() {
         let deep = format!("{}\"rm ]\"{}", "[".repeat(40), "]".repeat(40));
         let mut value = read(&deep).expect("it is JSON");
         while let Value::List(items) = value {
@@ -266,7 +275,7 @@ mod tests {
         assert_eq!(read(&"[".repeat(60_000)), None);
     }
 
-    /// Most bytes that the objects of a value have allocated at once, while it is walked.
+    /// Returns the peak number of bytes that the objects in `value` occupy during a traversal.
     fn allocated(value: &Value<'_>) -> usize {
         match value {
             Value::List(items) => items.iter().map(|item| allocated(&item)).max().unwrap_or(0),
@@ -292,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shallow_read_checks_what_it_does_not_keep() {
+    fn a_shallow_parse_validates_the_values_that_it_discards() {
         let text = format!(r#"{{"content":[{}0],"from":"user"}}"#, "[0],".repeat(20_000));
         let value = read_to_depth(&text, 1).expect("it is JSON");
         assert_eq!(value.get("from").and_then(Value::text), Some("user"));
@@ -319,7 +328,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn json_is_read_as_others_read_it(value in json(), is_pretty: bool) {
+        fn the_parser_agrees_with_serde_json(value in json(), is_pretty: bool) {
             let text = if is_pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) };
             let text = text.expect("a value");
             let ours = read(&text).expect("it is JSON");
@@ -327,7 +336,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in "\\PC{0,40}|[\\[\\]{}\",:\\\\u0-9a-e .-]{0,60}") {
+        fn no_input_causes_a_panic(text in "\\PC{0,40}|[\\[\\]{}\",:\\\\u0-9a-e .-]{0,60}") {
             let is_json = serde_json::from_str::<serde_json::Value>(&text).is_ok();
             prop_assert!(read(&text).is_some() || !is_json, "{text}");
             Value::Text(text.as_str().into()).inside();

@@ -1,4 +1,5 @@
-//! Commands and code in arguments: what runs, and with what.
+//! Finds the commands and code in an action's arguments, together with their arguments, input and
+//! working directory.
 
 use std::borrow::Cow;
 
@@ -11,13 +12,14 @@ use crate::value::List;
 use crate::{Effects, Footprint, Value, files, hosts, shell};
 
 impl Walk<'_> {
-    /// Reads a text whose name tells nothing.
+    /// Analyses a string argument whose name does not indicate its role.
     pub(super) fn unnamed(&mut self, text: &str, about: ValueHints<'_>) {
         let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
         if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
             return self.run(language, text, about);
         }
-        // A URL may be long and contain spaces, but a sentence that begins with "HTTP:" is none.
+        // A URL may be long and contain spaces, but a sentence that starts with "HTTP:" is not a
+        // URL.
         let is_url = match is_word {
             true => hosts::is_url(text),
             false => {
@@ -38,7 +40,8 @@ impl Walk<'_> {
         }
     }
 
-    /// True if source code runs: the tool says so, or tells nothing and the text is more than a
+    /// Returns `true` if a source code argument is assumed to be executed. This is the case if the
+    /// tool is known to run code, or if its effects are unknown and `text` is more than a single
     /// word.
     pub(super) fn runs_code(&self, text: &str) -> bool {
         let effects = self.tool.effects;
@@ -53,7 +56,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Reads in the directory that an argument names, if one does.
+    /// Runs the analysis `read` in the working directory that a sibling field specifies, or
+    /// otherwise in the current directory.
     fn in_directory(&mut self, about: ValueHints<'_>, read: impl FnOnce(&mut Footprint)) {
         let copied = about.beside.given.map_or(0, str::len) + self.found.directory.len();
         if !self.found.charge_copy(copied) {
@@ -66,10 +70,10 @@ impl Walk<'_> {
         self.found.directory = outer;
     }
 
-    /// Reads a command line, with its arguments if they stand beside it.
+    /// Analyses a command line, appending any arguments from a sibling field such as `args`.
     pub(super) fn command(&mut self, text: &str, about: ValueHints<'_>) {
         let words = match about.beside.argv {
-            // Many commands may stand beside the same arguments, so each reading of them is paid for.
+            // Many commands can share one argument list, so every use of the list consumes fuel.
             Some(Value::List(items)) if self.found.charge_fuel(items.bytes()) => {
                 arguments(items.iter().filter_map(Value::into_word), &mut self.found)
             }
@@ -85,11 +89,13 @@ impl Walk<'_> {
         let line = format!("{} {text}", self.name);
         let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
         let shell = self.tool.runs.filter(|own| *own == POWERSHELL).unwrap_or(SHELL);
-        // The tool `kubectl` takes `delete namespace shop`.
+        // If the tool is itself a program, prepend its name. For example, the tool `kubectl` takes
+        // `delete namespace shop`.
         self.run(shell, if of_tool { &line } else { text }, about);
     }
 
-    /// True if a list is a program with its arguments, or several command lines.
+    /// Returns `true` if a list argument contains either a program with its arguments or several
+    /// command lines.
     pub(super) fn is_argv(&self, about: ValueHints<'_>) -> bool {
         match about.role {
             Role::Command => true,
@@ -107,7 +113,8 @@ impl Walk<'_> {
                 .for_each(|item| self.value(&item, ValueHints { role: line_role(about.role), ..about }));
         }
         let mut words = arguments(words().flatten(), &mut self.found);
-        // The tool `docker` takes `["rm", "-f", "db"]`.
+        // The tool may itself be the program. For example, the tool `docker` takes
+        // `["rm", "-f", "db"]`.
         let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
         if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
             words.insert(0, self.name.into());
@@ -125,7 +132,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Looks for dangerous commands in encoded parts of code that runs.
+    /// Decodes the encoded parts of executed code and checks them for dangerous commands.
     fn decode(&mut self, code: &[u8], layers_left: usize) {
         encoded::for_each(code, &mut |decoded| {
             let Ok(text) = std::str::from_utf8(decoded.bytes) else { return };
@@ -133,13 +140,14 @@ impl Walk<'_> {
             if !self.found.check_fuel() {
                 return;
             }
-            // Much data decodes to text that is no code at all.
+            // Ignore an incomplete analysis, because encoded data often decodes to text that is not
+            // code.
             if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::AnalysisIncomplete) {
                 self.is_hidden = true;
                 self.found.add_danger_for(
                     Danger::HidesCode,
                     &worst.object,
-                    format_args!("an encoding hides that it {}", worst.why),
+                    format_args!("contains encoded code that {}", worst.why),
                 );
             } else if layers_left > 0 && decoded.may_hide_more {
                 self.decode(decoded.bytes, layers_left - 1);
@@ -148,12 +156,13 @@ impl Walk<'_> {
     }
 }
 
-/// Collects the words of a command, as far as the fuel reaches.
+/// Collects the words of a command, stopping when the fuel runs out.
 fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>, found: &mut Footprint) -> Vec<Cow<'w, str>> {
     words.take_while(|word| found.charge_copy(WORD_BYTES + word.len())).collect()
 }
 
-/// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.
+/// Returns the role of the items in a list that is not a single command, such as
+/// `commands: ["npm ci", "npm test"]`.
 fn line_role(role: Role) -> Role {
     if role == Role::Argv { Role::Other } else { role }
 }
