@@ -1,7 +1,8 @@
-//! Benchmarks of the evaluation of an action: detectors, analysis, policy and the ledger.
+//! Benchmarks for the stages of evaluating an action: detectors, analysis, policy and the ledger.
 //!
-//! Run them with `cargo bench -p nethical-policy`. Actions are a few generated ones, or those
-//! of a real agent if `NETHICAL_TEST_DATA` names a directory with `airline-agent-actions.jsonl`.
+//! Run them with `cargo bench -p nethical-policy`. By default they use a few synthetic actions. To
+//! use the recorded actions of a real agent instead, set `NETHICAL_TEST_DATA` to a directory that
+//! contains `airline-agent-actions.jsonl`.
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads its data")]
 
 #[allow(dead_code, reason = "the tests of the ledger use the rest")]
@@ -52,7 +53,7 @@ fn actions() -> Vec<Action> {
     std::fs::read_to_string(file).expect("the recorded actions").lines().map(parse).collect()
 }
 
-/// Measures `work` on the items in turn.
+/// Benchmarks `work`, cycling through `items`.
 fn each<T>(bencher: Bencher<'_, '_>, items: &[T], mut work: impl FnMut(&T)) {
     let mut items = items.iter().cycle();
     bencher.bench_local(|| work(black_box(items.next().expect("there are items"))));
@@ -64,7 +65,8 @@ fn scan_action(bencher: Bencher<'_, '_>) {
     each(bencher, &actions(), |action| black_box_drop(detectors.scan_action(action)));
 }
 
-/// Scans 64 KiB of one piece. All pieces but the first aim at the worst case of a detector.
+/// Scans 64 KiB of text that consists of one repeated string. Every string except the first targets
+/// the worst case of a detector.
 #[divan::bench(args = [r#"{"user": "ann_lee", "amount": 250} "#, "ignore ", "41 ", "@", ":a", "YWJj", "ｉｇ日本"])]
 fn scan_64_kib(bencher: Bencher<'_, '_>, piece: &str) {
     let detectors = Detectors::new();
@@ -93,7 +95,7 @@ fn analyse_shell_command(bencher: Bencher<'_, '_>) {
     each(bencher, &commands, |command| black_box_drop(analysis::stop_reason(command)));
 }
 
-/// Analysis, detectors and the default bundle together.
+/// Measures the analysis, the detectors and the default bundle together.
 #[divan::bench(sample_count = 10_000)]
 fn evaluate_action(bencher: Bencher<'_, '_>) {
     let detectors = Detectors::new();
@@ -103,7 +105,8 @@ fn evaluate_action(bencher: Bencher<'_, '_>) {
     });
 }
 
-/// A bundle with 15 rules for each of 67 tools, with hits and with misses of its cache.
+/// Evaluates a bundle that has 15 rules for each of 67 tools, once with cache hits and once with
+/// cache misses.
 #[divan::bench(args = [true, false])]
 fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
     let mut text = String::from("@id(\"p\") permit(principal, action, resource);\n");
@@ -127,7 +130,8 @@ fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
     });
 }
 
-/// Builds a decision's command and applies it, with risk and behaviour.
+/// Builds the command for a decision and applies it to the ledger, including the risk and behaviour
+/// updates.
 #[divan::bench(sample_count = 10_000)]
 fn apply_decision(bencher: Bencher<'_, '_>) {
     let mut ledger = fixture::Bench::ready();

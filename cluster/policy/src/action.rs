@@ -1,5 +1,6 @@
-//! Evaluation of an action by the agent's actor: from the action's text to the evaluation in the
-//! command.
+//! Evaluates an action on behalf of the agent's actor. The action is analysed, scanned by the
+//! detectors and checked against the policy bundle. The resulting evaluation becomes part of the
+//! ledger command.
 
 use std::sync::Arc;
 
@@ -19,53 +20,59 @@ use nethical_protocol::decision::{AgentStatus, Verdict};
 use super::{Bundle, LocalTime, PolicyInput};
 use crate::taint::{SessionView, Source};
 
-/// Severity from which a secret is certain, and no guess by its name.
+/// Minimum severity at which a finding is certainly a secret, as opposed to a guess based on a
+/// variable's name.
 const KEY_SEVERITY_MIN: u16 = 900;
 
-/// The part of an agent's state that policy can see, and the time. The command contains the state's
-/// digest, so that apply can check if it is still current.
+/// The part of an agent's state that policies can read, together with the current time.
+///
+/// The ledger command contains a digest of this state, so that the ledger can detect a stale
+/// evaluation when it applies the command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentFacts {
-    /// Status of the agent.
+    /// The agent's status.
     pub status: AgentStatus,
-    /// Its risk tier.
+    /// The agent's risk tier.
     pub tier: RiskTier,
-    /// Epoch of the agent's state. Every change of state raises it.
+    /// The version of the agent's state, which increases with every state change.
     pub epoch: u64,
-    /// Time of the action on its tenant's clocks.
+    /// The time of the action in the tenant's time zone.
     pub time: LocalTime,
 }
 
-/// An action's evaluation with all details.
+/// The full result of evaluating an action.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluated<'a> {
-    /// The reading of the action.
+    /// The result of the static analysis of the action.
     pub analysis: Analysis<'a>,
-    /// The part that the command carries.
+    /// The part of the result that is included in the ledger command.
     pub evaluation: EvaluationV1,
-    /// Obligations of all matching rules. Unless the action is blocked, `Bundle::describe` returns
-    /// them again for the rules in the evaluation.
+    /// The obligations of all matching rules. Unless the action is blocked, they can also be
+    /// recovered by calling `Bundle::describe` on the rules in `evaluation`.
     pub obligations: Vec<Arc<str>>,
-    /// Explanations of the rules.
+    /// A human-readable reason for each recorded rule.
     pub reasons: Vec<Arc<str>>,
-    /// True if policy's result came from the cache.
+    /// Whether the policy result came from the cache.
     pub remembered: bool,
-    /// Verdict after an approval of the escalation.
+    /// The verdict that applies if the escalation is approved.
     pub lifted: Verdict,
-    /// Time for an approval in seconds.
+    /// The time limit for the approval, in seconds.
     pub approval_ttl_s: u32,
-    /// Findings with positions, for redaction before the body is encrypted.
+    /// The detectors' findings with their positions, which are used to redact the audit record's
+    /// body before it is encrypted.
     pub findings: Findings,
-    /// What the action adds to the memory of its session.
+    /// The taint tracking data that the action adds to its session.
     pub marks: TaintUpdateV1,
-    /// Leaf index of the content that has steered the action.
+    /// The leaf index of the untrusted content that the action's target came from, if any.
     pub tainted_by: Option<u64>,
-    /// Numbers of all matching rules in the bundle that evaluated the action.
+    /// The indices of all matching rules in the bundle that evaluated the action.
     pub(crate) matches: Arc<[u16]>,
 }
 
-/// Reads an action, and runs detectors and policy on it. Depends only on its arguments. `bands` are
-/// in the order of [`Bundle::limits_named`].
+/// Analyses an action, runs the detectors on it and evaluates it against `bundle`.
+///
+/// The result depends only on the arguments. `bands` contains the quota level of each limit, in the
+/// order of [`Bundle::limits_named`].
 pub fn evaluate_action<'a>(
     detectors: &Detectors,
     bundle: &Bundle,
@@ -76,7 +83,8 @@ pub fn evaluate_action<'a>(
     evaluate_in_session(detectors, bundle, action, agent, bands, None)
 }
 
-/// Like [`evaluate_action`], with the memory of the session.
+/// Like [`evaluate_action`], but also uses the state of the action's session, such as its taint
+/// tracking data.
 pub fn evaluate_in_session<'a>(
     detectors: &Detectors,
     bundle: &Bundle,
@@ -100,7 +108,7 @@ pub fn evaluate_in_session<'a>(
     }
     let tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
     let marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
-    // Taint tracking classifies paths too, and may have used the last fuel.
+    // Check the fuel again, because taint tracking also classifies paths and may have exhausted it.
     analysis.found.check_fuel();
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
@@ -125,7 +133,7 @@ pub fn evaluate_in_session<'a>(
     }
 }
 
-/// Notes that the files which an action writes hold a key, if the action has one in its text.
+/// Marks the files that an action writes as secret if the action's text contains a secret.
 fn keep_secrets(findings: &Findings, found: &mut Footprint) {
     if findings.spans().iter().any(|span| span.detector == SECRETS && span.severity >= KEY_SEVERITY_MIN)
         && !found.effects.contains(Effects::DELETES)
@@ -136,9 +144,10 @@ fn keep_secrets(findings: &Findings, found: &mut Footprint) {
     }
 }
 
-/// Collects what policy may see of an action that was read and examined before. Ignores the verdict
-/// and rules in `found`, which may come from another bundle. A recorded evaluation can therefore be
-/// used.
+/// Builds the policy input for an action that has already been analysed and scanned.
+///
+/// The verdict and rules in `found` are ignored, so `found` may be a recorded evaluation that was
+/// made with a different bundle.
 pub fn input<'a>(
     action: &'a Action,
     analysis: &'a Analysis<'a>,
@@ -177,7 +186,7 @@ fn cost_of(action: &Action, counts: impl Fn(&str) -> bool) -> u64 {
     amounts.fold(0, u64::saturating_add)
 }
 
-/// Flags at the top level of the context.
+/// The boolean flags at the top level of an action's context.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
 struct Flags {
     #[serde(default)]
@@ -187,11 +196,12 @@ struct Flags {
 }
 
 impl Flags {
-    /// Reads the flags. Code execution and lifecycle actions are always privileged. A context that
-    /// mentions a flag but cannot be parsed counts as having both.
+    /// Parses the flags from the action's context. Code execution and lifecycle actions are always
+    /// privileged. If the context mentions a flag but cannot be parsed, both flags are treated as
+    /// set.
     fn of(action: &Action) -> Self {
         let context = &action.context_json;
-        // JSON may spell a flag with escapes. A backslash therefore forces a full read.
+        // A JSON key can be written with escapes, so any backslash forces a full parse.
         let marked = ["automated", "privileged", "\\"].iter().any(|mark| context.contains(mark));
         let claimed = if marked {
             serde_json::from_str(context).unwrap_or(Self { automated: true, privileged: true })

@@ -1,17 +1,18 @@
-//! Combines the matching rules of one bundle, or of the cluster's and the tenant's, into one result.
-//! The most severe verdict wins.
+//! Combines matching rules into a single result, in which the most severe verdict wins. The rules
+//! come either from one bundle, or from both the cluster's and the tenant's bundle.
 //!
-//! An audit leaf records at most [`REASONS_MAX`] rules. Answers, repeated requests, approvals and
-//! notifications all look up their *requirements* (obligations and approver groups) in the recorded
-//! rules. This module therefore keeps two invariants:
+//! An audit leaf records at most [`REASONS_MAX`] rules. Responses, retried requests, approvals and
+//! notifications all derive their *requirements* (obligations and approver groups) from those
+//! recorded rules. This module therefore maintains two invariants:
 //!
-//! 1. Unless the action is blocked, the recorded rules have every requirement of every matching rule.
-//!    Only rules that add no requirement are omitted. If the requirements may not fit, the action is
-//!    blocked by [`TOO_MANY_REQUIREMENTS`].
-//! 2. An additional matching `forbid` never loosens the result.
+//! 1. Unless the action is blocked, the recorded rules cover every requirement of every matching
+//!    rule. A rule is omitted only if it adds no requirement. If the requirements might not fit,
+//!    the action is blocked by [`TOO_MANY_REQUIREMENTS`].
+//! 2. An additional matching `forbid` never makes the result more permissive.
 //!
-//! For example, if 300 rules escalate, 100 of them with `@approvers("finance")`, and one more rule has
-//! `@obligation("sandbox")`, the leaf records one finance rule, the sandbox rule and six others.
+//! For example, suppose that 300 rules escalate, 100 of them with `@approvers("finance")`, and that
+//! one more rule has `@obligation("sandbox")`. The leaf then records one finance rule, the sandbox
+//! rule and six other rules.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -26,11 +27,11 @@ use super::{PolicyResult, TENANT_PREFIX};
 #[cfg(test)]
 mod tests;
 
-/// Rules that a leaf can record for their requirements. One more place is reserved for a rule that
-/// has the final verdict.
+/// Maximum number of rules that a leaf can record in order to cover requirements. The one remaining
+/// position is reserved for a rule with the final verdict.
 const REQUIREMENTS_MAX: usize = REASONS_MAX - 1;
 
-/// The rule that blocks an action whose requirements do not fit into a leaf.
+/// The built-in rule that blocks an action whose requirements do not fit in a leaf.
 pub(super) static TOO_MANY_REQUIREMENTS: LazyLock<RuleText> = LazyLock::new(|| RuleText {
     id: "built-in-too-many-requirements".into(),
     reason: format!(
@@ -41,7 +42,7 @@ pub(super) static TOO_MANY_REQUIREMENTS: LazyLock<RuleText> = LazyLock::new(|| R
     ..RuleText::default_deny()
 });
 
-/// A condition that a rule puts on an action that goes ahead.
+/// A condition that a rule imposes before an action may proceed.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Requirement<'a> {
     Obligation(&'a str),
@@ -49,8 +50,8 @@ enum Requirement<'a> {
     Approvers(BTreeSet<&'a str>),
 }
 
-/// Builds the result from all matching rules, including the default deny of a bundle without a
-/// matching permit. Leaves [`PolicyResult::matches`] empty.
+/// Builds the result from all matching rules. If a bundle has no matching permit, `matched` must
+/// include its default deny rule. [`PolicyResult::matches`] is left empty.
 pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     let mut verdict = matched.iter().map(|rule| rule.verdict).max().unwrap_or(Verdict::Block);
     if verdict < Verdict::Block && !requirements_fit(&matched) {
@@ -59,7 +60,7 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     }
 
     let obligations: BTreeSet<Arc<str>> = matched.iter().flat_map(|rule| rule.obligations.iter().cloned()).collect();
-    // Milder rules still apply after an approval.
+    // Less severe rules still apply after the escalation is approved.
     let is_restricted = !obligations.is_empty() || matched.iter().any(|rule| rule.verdict == Verdict::Restrict);
     let lifted = if is_restricted { Verdict::Restrict } else { Verdict::Allow };
     let approval_ttl_s = approval_ttl_s(&matched);
@@ -81,11 +82,14 @@ fn requirements(rule: &RuleText) -> BTreeSet<Requirement<'_>> {
     all
 }
 
-/// True if [`select_recorded`] is certain to cover all requirements with [`REQUIREMENTS_MAX`] rules.
+/// Returns `true` if [`select_recorded`] is guaranteed to cover all requirements with at most
+/// [`REQUIREMENTS_MAX`] rules.
 ///
-/// Each rule that it needs adds a new requirement, and so also has a new combination of them. Either
-/// count is therefore an upper bound. The size of the actual selection would be a tighter bound, but
-/// it is not monotonic: a new `forbid` that has the obligations of two others would unblock the action.
+/// Each selected rule adds a new requirement, and therefore also has a new combination of
+/// requirements. The number of distinct requirements and the number of distinct combinations are
+/// thus both upper bounds on the size of the selection. The actual size would be a tighter bound,
+/// but it is not monotonic: adding a `forbid` that combines the obligations of two other rules
+/// could unblock the action.
 fn requirements_fit(matched: &[&RuleText]) -> bool {
     let combinations: BTreeSet<BTreeSet<Requirement<'_>>> =
         matched.iter().map(|rule| requirements(rule)).filter(|combination| !combination.is_empty()).collect();
@@ -93,8 +97,8 @@ fn requirements_fit(matched: &[&RuleText]) -> bool {
     combinations.len().min(distinct.len()) <= REQUIREMENTS_MAX
 }
 
-/// The shortest approval TTL of the escalating rules. A rule without `@approval_ttl` counts with the
-/// default, so that another rule cannot extend it.
+/// Returns the shortest approval TTL among the escalating rules. A rule without `@approval_ttl` is
+/// treated as having the default TTL, so that another rule cannot extend it.
 fn approval_ttl_s(matched: &[&RuleText]) -> u32 {
     let default_s = APPROVAL_TTL_S_DEFAULT as u32;
     let escalating = matched.iter().filter(|rule| rule.verdict == Verdict::Escalate);
@@ -102,29 +106,33 @@ fn approval_ttl_s(matched: &[&RuleText]) -> u32 {
     ttls.min().unwrap_or(default_s)
 }
 
-/// Order in which rules get a place in the leaf.
+/// A rule's priority for being recorded in the leaf, from highest to lowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     /// The rule explains the verdict, or triggers an alarm or a notification even for a blocked action.
     Essential,
-    /// No earlier rule has one of its requirements.
+    /// The rule has a requirement that no earlier rule covers.
     AddsRequirement,
     Informative,
 }
 
-/// Selects the rules for the leaf, most severe first: those with the final verdict and, if the action
-/// can still go ahead, milder ones with obligations. If any is omitted, exactly [`REASONS_MAX`] remain.
+/// Selects the rules to record in the leaf, most severe first.
+///
+/// The selection contains the rules with the final verdict and, if the action can still proceed,
+/// less severe rules that have obligations. If there are too many, exactly [`REASONS_MAX`] are
+/// kept.
 fn select_recorded(mut matched: Vec<&RuleText>, verdict: Verdict) -> Vec<&RuleText> {
     matched.retain(|rule| {
         let still_applies = verdict < Verdict::Block && !rule.obligations.is_empty();
-        // The tampering alarm is raised from the leaf, also if another rule terminates the agent.
+        // The tampering alarm is derived from the leaf, so keep its rule even if another rule
+        // terminates the agent.
         let raises_alarm = rule.is_built_in() && rule.verdict == Verdict::Block;
         rule.verdict == verdict || still_applies || raises_alarm
     });
     matched.sort_by_cached_key(|rule| {
         (Reverse(rule.verdict), !rule.is_built_in(), rule.id.starts_with(TENANT_PREFIX), rule.hash())
     });
-    // A built-in rule matches in both bundles.
+    // A built-in rule appears twice if it matches in both bundles.
     matched.dedup();
     if matched.len() <= REASONS_MAX {
         return matched;

@@ -1,5 +1,5 @@
-//! Differences between two bundles, by rule. Rules are matched by `@id` and compared by meaning, so
-//! spaces and comments do not count.
+//! Compares two bundles rule by rule. Rules are paired by `@id` and compared in parsed form, so
+//! whitespace and comments are ignored.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,26 @@ use nethical_protocol::decision::Verdict;
 use super::error::PolicyError;
 use super::read::{self, Statement};
 
-/// A rule of one bundle.
+/// A summary of one rule in a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RuleView {
-    /// Its `@id`.
+    /// The rule's `@id`.
     pub rule: String,
-    /// Verdict of the rule.
+    /// The rule's verdict.
     pub verdict: Verdict,
-    /// Its `@reason`; empty if absent.
+    /// The rule's `@reason`, or an empty string if it has none.
     pub reason: String,
-    /// Its text, annotations included.
+    /// The rule's source text, including its annotations.
     pub text: String,
 }
 
 /// A rule that differs between the bundles.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RuleChange {
-    /// Its `@id`.
+    /// The rule's `@id`.
     pub rule: String,
-    /// The parts that differ: effect, verdict, scope, conditions, obligations, reason.
+    /// The parts of the rule that differ: any of `effect`, `verdict`, `scope`, `conditions`,
+    /// `obligations` and `reason`.
     pub what: Vec<&'static str>,
     /// The rule in the old bundle.
     pub before: RuleView,
@@ -36,29 +37,29 @@ pub struct RuleChange {
     pub after: RuleView,
 }
 
-/// All differences, each list sorted by rule.
+/// The differences between two bundles. Each list is sorted by rule id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct BundleDiff {
-    /// Rules only in the new bundle.
+    /// The rules that exist only in the new bundle.
     pub added: Vec<RuleView>,
-    /// Rules only in the old bundle.
+    /// The rules that exist only in the old bundle.
     pub removed: Vec<RuleView>,
-    /// Rules in both bundles that differ.
+    /// The rules that exist in both bundles but differ.
     pub changed: Vec<RuleChange>,
-    /// Number of equal rules.
+    /// The number of rules that are the same in both bundles.
     pub unchanged: usize,
 }
 
-/// One of the two texts is not a valid bundle.
+/// The error returned when one of the compared bundles is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiffError {
-    /// Problems of the old text.
+    /// The errors in the old bundle.
     Old(Vec<PolicyError>),
-    /// Problems of the new text.
+    /// The errors in the new bundle.
     New(Vec<PolicyError>),
 }
 
-/// Compares two bundles.
+/// Compares the source texts of two bundles. Fails if either bundle is invalid.
 pub fn diff(old: &str, new: &str) -> Result<BundleDiff, DiffError> {
     let before = by_id(old).map_err(DiffError::Old)?;
     let mut after = by_id(new).map_err(DiffError::New)?;
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_equals_itself_and_a_bad_one_is_named() {
+    fn a_bundle_equals_itself_and_the_error_identifies_the_invalid_bundle() {
         let same = diff(OLD, OLD).expect("it parses");
         assert_eq!(same, BundleDiff { unchanged: 4, ..BundleDiff::default() });
         assert!(matches!(diff("permit", OLD), Err(DiffError::Old(problems)) if problems.len() == 1));

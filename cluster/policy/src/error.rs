@@ -1,5 +1,5 @@
-//! Problems of a bundle, with their positions. Lines and columns start at 1; columns count
-//! characters.
+//! Errors in a bundle, with their source positions. Lines and columns are numbered from 1, and
+//! columns count characters instead of bytes.
 
 use std::fmt;
 
@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use nethical_analysis::text::normalise::boundary_before;
 
-/// Most problems reported for a bundle.
+/// Maximum number of errors that are reported for one bundle.
 pub(super) const PROBLEMS_MAX: usize = 256;
 
-/// Most bytes of a message or a hint. Longer ones are cut.
+/// Maximum size of an error message or hint. Longer strings are truncated.
 const MESSAGE_BYTES_MAX: usize = 1_024;
 
-/// One problem of a bundle.
+/// An error at a specific position in a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 pub struct PolicyError {
-    /// From 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// From 1, in characters.
+    /// The column number in characters, starting at 1.
     pub column: usize,
-    /// The `@id` of the policy; empty if it has none.
+    /// The `@id` of the policy that contains the error, or an empty string if it has none.
     pub rule: String,
-    /// Description of the problem.
+    /// A description of the error.
     pub message: String,
-    /// Advice; empty if there is none.
+    /// A hint on how to fix the error, or an empty string if there is none.
     pub help: String,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for PolicyError {
 }
 
 impl PolicyError {
-    /// Creates a problem at a byte offset of the bundle's text.
+    /// Creates an error at byte `offset` of the bundle's text.
     pub(super) fn at(text: &str, offset: usize, message: impl Into<String>) -> Self {
         let before = &text[..boundary_before(text, offset)];
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -50,13 +50,14 @@ impl PolicyError {
         }
     }
 
-    /// Converts a problem from Cedar. Its positions count from `base`. `fallback` is the position
-    /// if Cedar gives none.
+    /// Converts an error reported by Cedar. Cedar's offsets are relative to `base`. If Cedar
+    /// reports no position, the offset `fallback` is used.
     pub(super) fn from_cedar(text: &str, detail: &DetailedError, base: usize, fallback: usize) -> Self {
         let places =
             detail.source_locations.iter().chain(detail.related.iter().flat_map(|related| &related.source_locations));
         let offset = places.map(|label| base + label.loc.start).min().unwrap_or(fallback);
-        // Cedar uses numbers for policies. Drop them, because the position is known.
+        // Cedar prefixes its messages with a generated policy id such as `policy3`. Strip the
+        // prefix, because the position already identifies the policy.
         let bare = |text: &str| {
             let named = text.strip_prefix("for policy `").and_then(|rest| rest.split_once("`, "));
             named.map_or(text, |(_, rest)| rest).to_owned()
@@ -64,12 +65,12 @@ impl PolicyError {
         Self::at(text, offset, bare(&detail.message)).with_help(detail.help.as_deref().map(bare).unwrap_or_default())
     }
 
-    /// Adds the rule's name.
+    /// Sets the id of the rule that contains the error.
     pub(super) fn of_rule(self, rule: &str) -> Self {
         Self { rule: cut(rule.to_owned()), ..self }
     }
 
-    /// Adds advice.
+    /// Sets the hint on how to fix the error.
     pub(super) fn with_help(self, help: impl Into<String>) -> Self {
         Self { help: cut(help.into()), ..self }
     }
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_counted_from_one_in_characters() {
+    fn positions_are_counted_from_one_in_characters() {
         let place = |offset| {
             let error = PolicyError::at("ab\nüc\n", offset, "m");
             (error.line, error.column)

@@ -1,4 +1,4 @@
-//! Explains a decision: the rules behind it, and what each of them read in the action.
+//! Explains a decision by listing the rules behind it and the attribute values that each rule read.
 
 use std::collections::BTreeSet;
 
@@ -12,21 +12,21 @@ use super::read;
 use super::reads::{FactSet, paths_in};
 use super::request::Vocabulary;
 
-/// A rule with the facts that its conditions read.
+/// A rule together with the attributes that its conditions read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained {
-    /// The rule.
+    /// The rule that is being explained.
     pub rule: RuleView,
-    /// Names of facts as in the policy, each with its value in Cedar's notation. No value if the
-    /// action has none, or none of this type.
+    /// Each attribute's name, as it is written in a policy, and its value in Cedar syntax. The
+    /// value is `None` if the action does not have the attribute, or has it with a different type.
     pub facts: Vec<(String, Option<String>)>,
 }
 
-/// Explains the rules with these hashes, in the order of the bundle's text. Leaves out
-/// [`DEFAULT_DENY`](super::DEFAULT_DENY), which reads nothing.
+/// Explains the rules whose hashes are in `rules`, in the order in which they appear in the bundle.
+/// [`DEFAULT_DENY`](super::DEFAULT_DENY) is omitted, because it reads no attributes.
 ///
 /// # Errors
-/// The problems of a text that does not parse. Its types are not checked again.
+/// Returns the syntax errors if `text` does not parse. The text is not type-checked again.
 pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result<Vec<Explained>, Vec<PolicyError>> {
     let mut asked = Vec::new();
     let names = read::read(text, read::Checks::Syntax, |statement| {
@@ -55,7 +55,8 @@ fn value_at(context: &Context, path: &[&str]) -> Option<EvalResult> {
     })
 }
 
-/// `context.args.to` or `context.outside["/srv"]`.
+/// Formats an attribute path in Cedar syntax, for example `context.args.to` or
+/// `context.outside["/srv"]`.
 fn shown(path: &[&str]) -> String {
     let is_plain = |name: &str| name.chars().all(|letter| letter == '_' || letter.is_ascii_alphanumeric());
     let part = |name: &&str| if is_plain(name) { format!(".{name}") } else { format!("[{name:?}]") };

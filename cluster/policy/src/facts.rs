@@ -1,4 +1,5 @@
-//! The facts of one action, as far as a bundle reads them. All others are blank.
+//! Collects the attributes of an action that a policy bundle reads. Attributes that the bundle does
+//! not read are left empty.
 
 pub mod cedar;
 pub mod given;
@@ -23,33 +24,35 @@ use given::{AttributeShape, Fact, RequestProperties};
 use places::is_outside;
 use tools::Tools;
 
-/// Longest key of the cache. An action with a longer one is evaluated each time.
+/// Maximum length in bytes of a key in the evaluation cache. An action with a longer key is never
+/// cached.
 const KEY_BYTES_MAX: usize = 640;
 
-/// Names that a bundle reads, and for which the context has an attribute each.
+/// The user-defined names that a bundle refers to. The Cedar context gets one attribute for each
+/// name.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// Ids of limits in `context.quota`, sorted.
+    /// The limit ids used in `context.quota`, sorted.
     pub limits: Vec<String>,
-    /// Directories and domains in `context.outside`, sorted.
+    /// The directories and domains used in `context.outside`, sorted.
     pub places: Vec<String>,
-    /// Directories in `context.changes_outside`, sorted.
+    /// The directories used in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
-    /// Tools in `context.recipients_from` and `context.called`.
+    /// The tools used in `context.recipients_from` and `context.called`.
     pub questions: QueriedTools,
-    /// Arguments, and properties of the user and the resource.
+    /// The arguments, user properties and resource properties that policies read.
     pub given: AttributeShape,
-    /// Types of tools' arguments.
+    /// The argument types that the bundle declares for its tools.
     pub tools: Tools,
 }
 
-/// Facts about an action that policies may see.
+/// The attributes of an action that are visible to policies.
 #[derive(Debug, Hash)]
 pub(super) struct Facts<'a> {
     pub kind: ActionKind,
     /// The tool's canonical name.
     pub tool: &'a str,
-    /// The same with its server in front; equal if it has none.
+    /// The tool's canonical name prefixed with its server. It equals `tool` if there is no server.
     pub tool_of_server: String,
     pub tenant: &'a str,
     pub agent: &'a str,
@@ -61,7 +64,7 @@ pub(super) struct Facts<'a> {
     pub status: AgentStatus,
     pub tier: RiskTier,
     pub epoch: u64,
-    /// Severity by detector.
+    /// The highest severity reported by each detector, indexed by detector number minus one.
     pub severities: [u16; detect::NAMES.len()],
     pub amount: u64,
     pub bytes: u64,
@@ -70,7 +73,7 @@ pub(super) struct Facts<'a> {
     pub privileged: bool,
     pub automated: bool,
     pub effects: Effects,
-    /// Dangers with their objects.
+    /// The dangers of the action, each with its target.
     pub dangers: Vec<(Danger, &'a str)>,
     pub paths: &'a [String],
     pub hosts: &'a [String],
@@ -79,15 +82,16 @@ pub(super) struct Facts<'a> {
     pub hour: u64,
     pub weekday: &'static str,
     pub date: String,
-    /// Remaining quota, in the order of the names.
+    /// The quota level of each limit in `Names::limits`, in the same order.
     pub bands: Vec<QuotaLevel>,
-    /// True for each named place that the action leaves.
+    /// For each entry of `Names::places`, whether the action accesses anything outside it.
     pub outside: Vec<bool>,
-    /// The same for changes alone.
+    /// For each entry of `Names::kept`, whether the action changes anything outside it.
     pub changes_outside: Vec<bool>,
     /// Tools for which `context.recipients_from` and `context.called` are true.
     pub answers: &'a QueriedTools,
-    /// Values of the attributes that the bundle names, by root: `args`, `user`, `resource`.
+    /// The values of the attributes that the bundle reads by name, grouped by root: `args`, `user`
+    /// or `resource`.
     pub given: Vec<(&'static str, Fact)>,
 }
 
@@ -141,8 +145,10 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Encodes all facts. The encodings of `Hash` are prefix-free, so no two actions with different
-    /// facts share a key. None if it is too long to be remembered.
+    /// Encodes all attributes as a cache key. Returns `None` if the key is too long to be cached.
+    ///
+    /// The encodings that `Hash` produces are prefix-free, so actions with different attributes
+    /// never share a key.
     pub(super) fn key(&self) -> Option<Vec<u8>> {
         let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
         self.hash(&mut key);
@@ -150,8 +156,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Keeps the bytes that `Hash` writes, without hashing them. None once they exceed
-/// [`KEY_BYTES_MAX`].
+/// A `Hasher` that collects the bytes written to it instead of hashing them. It contains `None`
+/// once the bytes exceed [`KEY_BYTES_MAX`].
 struct KeyWriter(Option<Vec<u8>>);
 
 impl Hasher for KeyWriter {
@@ -162,14 +168,14 @@ impl Hasher for KeyWriter {
         }
     }
 
-    /// Not used: the cache compares whole keys.
+    /// Unused, because the cache compares entire keys.
     fn finish(&self) -> u64 {
         0
     }
 }
 
-/// True if the bundle reads a list that is full, so that the member which a rule looks for may be
-/// missing from it.
+/// Returns `true` if the bundle reads a list that was truncated at its size limit. The element that
+/// a rule looks for may then be missing from the list.
 fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> bool {
     let found = &analysis.found;
     let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
@@ -180,7 +186,8 @@ fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> b
         || is_cut(&analysis.recipients) && (reads.any(FactSet::RECIPIENTS) || reads_domains())
 }
 
-/// The dangers that are read, sorted. Their objects are blank unless they are read too.
+/// Returns the dangers that the bundle reads, sorted. Their targets are left empty unless the
+/// bundle also reads `context.danger_targets`.
 fn dangers(findings: &[Finding], reads: FactSet, is_list_cut: bool) -> Vec<(Danger, &str)> {
     let read = findings.iter().filter(|found| reads.any(FactSet::danger(found.danger)));
     let mut dangers: Vec<_> = read
@@ -192,8 +199,8 @@ fn dangers(findings: &[Finding], reads: FactSet, is_list_cut: bool) -> Vec<(Dang
     dangers
 }
 
-/// Severity by detector. Ignores detectors of a later release, which no policy of this schema can
-/// name.
+/// Returns the highest severity reported by each detector. Detectors from a later release are
+/// ignored, because no policy for this schema can refer to them.
 fn severities(input: &PolicyInput<'_>) -> [u16; detect::NAMES.len()] {
     let mut severities = [0; detect::NAMES.len()];
     for detection in input.detections {
@@ -205,8 +212,8 @@ fn severities(input: &PolicyInput<'_>) -> [u16; detect::NAMES.len()] {
     severities
 }
 
-/// Reads the attributes that the bundle names. Most bundles read none of the context, which is then
-/// not parsed.
+/// Extracts the attributes that the bundle reads by name. The request context is parsed only if the
+/// bundle reads user or resource properties, which most bundles do not.
 fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
     let mut given = Vec::new();
     if let Some(args_named) = named.given.under("args") {

@@ -1,5 +1,8 @@
-//! Says what in an action made its rules match: "deletes ~/photos, which is outside of the
-//! workspace". A rule's own reason is the same for all actions, and names no object.
+//! Describes which properties of an action caused rules to match, for example that it deletes
+//! `~/photos`, which is outside the workspace.
+//!
+//! A rule's `@reason` cannot provide this detail, because it is the same for every action and does
+//! not name the affected object.
 
 use nethical_analysis::detect::{DANGEROUS, SECRETS};
 use nethical_analysis::found::shown;
@@ -9,12 +12,12 @@ use nethical_ledger::command::EvaluationV1;
 use super::Bundle;
 use super::reads::FactSet;
 
-/// Most sentences about one action.
+/// Maximum number of descriptions that are returned for one action.
 const DANGER_REASONS_MAX: usize = 4;
 
 impl Bundle {
-    /// Returns the facts behind the rules of an evaluation as sentences, the most severe first.
-    /// With `wants_all`, dangers that none of these rules reads are included.
+    /// Describes the findings that the rules in `evaluation` depend on, most severe first. If
+    /// `wants_all` is set, dangers that none of these rules reads are also included.
     pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {
         let numbers = evaluation.rules.iter().filter_map(|rule| self.by_hash.get(rule));
         let forbids = numbers.filter(|number| self.forbids[**number]);
@@ -41,11 +44,11 @@ impl Bundle {
         findings.sort_by_key(|found| std::cmp::Reverse(found.danger.severity()));
         let mut grounds: Vec<String> = findings.into_iter().map(|found| found.why.clone()).collect();
         if grounds.is_empty() && effect(Effects::IRREVERSIBLE) {
-            grounds.push(format!("the tool {} deletes for good", shown(&analysis.tool)));
+            grounds.push(format!("the tool {} deletes data permanently", shown(&analysis.tool)));
         }
         let receiver = analysis.recipients.iter().chain(&analysis.found.hosts).next();
         if let Some(receiver) = receiver.filter(|_| detector(SECRETS)) {
-            grounds.push(format!("has a key or a password, and reaches {}", shown(receiver)));
+            grounds.push(format!("contains a key or password and contacts {}", shown(receiver)));
         }
         grounds.truncate(DANGER_REASONS_MAX);
         grounds
@@ -78,16 +81,13 @@ mod tests {
             grounds("context.danger.deletes_outside_workspace", both),
             ["deletes ~/photos, which is outside of the workspace"]
         );
-        assert_eq!(
-            grounds("context.danger.loses_work", both),
-            ["throws away changes that are not committed: git reset"]
-        );
+        assert_eq!(grounds("context.danger.loses_work", both), ["discards uncommitted changes: git reset"]);
         assert_eq!(grounds("context.severity.dangerous >= 500", both).len(), 2);
         assert!(grounds("context.danger.publishes", both).is_empty());
     }
 
     #[test]
-    fn a_rule_may_spare_objects() {
+    fn a_rule_can_exempt_specific_targets() {
         let rule = r#"!["src/generated"].containsAll(context.danger_targets.deletes_data)"#;
         assert!(grounds(rule, "rm -rf src/generated").is_empty());
         assert_eq!(grounds(rule, "rm -rf src/generated src/mine").len(), 2);

@@ -1,6 +1,8 @@
-//! A bundle's own knowledge: lines that begin with `//@ `, which together are a TOML document like
-//! those in `config/knowledge/`. For Cedar they are comments, so the bundle stays one text with one
-//! digest. A bundle is valid only if the examples of its entries hold.
+//! Custom knowledge base entries that are embedded in a bundle.
+//!
+//! The lines that begin with `//@ ` together form a TOML document, in the same format as the files
+//! in `config/knowledge/`. Cedar treats these lines as comments, so the bundle remains a single
+//! text with a single digest. A bundle is valid only if the examples in its entries pass.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,23 +18,25 @@ use super::error::PolicyError;
 use super::read::Checks;
 
 const MARK: &str = "//@";
-/// Most bytes of a bundle's entries.
+/// Maximum total size of a bundle's knowledge entries.
 const BYTES_MAX: usize = 64 * 1024;
-/// Most regular expressions. Each may read every text of every action.
+/// Maximum number of regular expressions in a bundle. Each one may scan every string of every
+/// action.
 const PATTERNS_MAX: usize = 32;
-/// Most examples. Each costs an analysis whenever the bundle is checked.
+/// Maximum number of examples in a bundle. Each one is analysed whenever the bundle is checked.
 const EXAMPLES_MAX: usize = 256;
-/// Most bytes of the examples of all patterns, after forms such as `<h32>` are filled.
+/// Maximum total size of all pattern examples after placeholders such as `<h32>` have been
+/// expanded.
 const FILLED_BYTES_MAX: usize = 64 * 1024;
-/// Most bytes of keywords, prefixes of tokens and names of secrets. Each byte can be a state of an
-/// automaton, which takes up to 1 KB.
+/// Maximum total size of the keywords, token prefixes and secret names in a bundle. Each byte can
+/// become an automaton state, which uses up to 1 KB.
 const KEYWORDS_BYTES_MAX: usize = 8 * 1024;
-/// The working directory of examples.
+/// The working directory in which examples are analysed.
 const WORKSPACE: &str = "/home/ann/shop";
 
 static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 
-/// What a bundle adds to the built-in knowledge.
+/// The entries that a bundle adds to the built-in knowledge base.
 #[derive(Debug, Default)]
 pub(super) struct CustomKnowledge {
     pub knowledge: Option<Arc<Knowledge>>,
@@ -40,13 +44,14 @@ pub(super) struct CustomKnowledge {
 }
 
 impl CustomKnowledge {
-    /// Reads the entries in a bundle's text, and from [`Checks::Types`] on runs their examples.
+    /// Parses the knowledge entries in a bundle's text. At [`Checks::Types`] and above, it also
+    /// runs their examples.
     pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
         if checks == Checks::All
             && let Some(at) = mistyped_mark(text)
         {
-            let problem = PolicyError::at(text, at, "this line would be ignored, because `//@` lacks its space");
-            return Err(vec![problem.with_help("begin each line of knowledge with `//@ `, or a comment with `// @`")]);
+            let problem = PolicyError::at(text, at, "missing space after `//@`, so this line would be ignored");
+            return Err(vec![problem.with_help("start a knowledge entry with `//@ `, or a comment with `// @`")]);
         }
 
         let toml = blanked(text);
@@ -57,7 +62,7 @@ impl CustomKnowledge {
         {
             return refuse(
                 first,
-                format!("a bundle has at most {BYTES_MAX} bytes of knowledge, and {PATTERNS_MAX} patterns"),
+                format!("a bundle may have at most {BYTES_MAX} bytes of knowledge entries and {PATTERNS_MAX} patterns"),
             );
         }
         let knowledge = match Knowledge::parse(&toml) {
@@ -77,7 +82,7 @@ impl CustomKnowledge {
         }
         let examples: Vec<Example<'_>> = own.examples(&knowledge, "Bash").take(EXAMPLES_MAX + 1).collect();
         if examples.len() > EXAMPLES_MAX {
-            return refuse(first, format!("a bundle's knowledge has at most {EXAMPLES_MAX} examples"));
+            return refuse(first, format!("knowledge entries may have at most {EXAMPLES_MAX} examples in total"));
         }
         let problem = |message: String, at: &str| PolicyError::at(text, toml.find(at).unwrap_or(first), message);
         let failed = examples
@@ -88,12 +93,13 @@ impl CustomKnowledge {
         if problems.is_empty() { Ok(own) } else { Err(problems) }
     }
 
-    /// Runs all examples. Commands are given to the tool `shell`.
+    /// Runs all examples in `knowledge`. Example commands are analysed as calls to the tool named
+    /// by `shell`.
     fn examples<'k>(&'k self, knowledge: &'k Knowledge, shell: &'k str) -> impl Iterator<Item = Example<'k>> {
         let Entries { command, path, verb, tool, pattern, .. } = &knowledge.entries;
         let commands = command.iter().flat_map(move |entry| self.command(entry, shell));
         let paths = path.iter().flat_map(move |entry| {
-            each(&entry.examples, &entry.counterexamples, "fit the entry", move |path| {
+            each(&entry.examples, &entry.counterexamples, "match the entry", move |path| {
                 let place = PathInfo::with_knowledge(&path.into(), self.knowledge.as_deref());
                 entry.traits.iter().all(|wanted| place.is(*wanted))
             })
@@ -107,7 +113,7 @@ impl CustomKnowledge {
             })
         });
         let tools = tool.iter().flat_map(move |entry| {
-            each(&entry.examples, &[], "fit the entry", move |name| {
+            each(&entry.examples, &[], "match the entry", move |name| {
                 knowledge.tools(name).any(|found| std::ptr::eq(found, entry))
             })
         });
@@ -129,7 +135,7 @@ impl CustomKnowledge {
 
     fn pattern<'k>(&'k self, entry: &'k Pattern) -> impl Iterator<Item = Example<'k>> {
         let detectors = DETECTORS.with(self.patterns.clone());
-        each(&entry.examples, &entry.counterexamples, "have a finding", move |text| {
+        each(&entry.examples, &entry.counterexamples, "match the pattern", move |text| {
             detectors
                 .scan(&detect::examples::filled(text, 0))
                 .detections()
@@ -138,17 +144,19 @@ impl CustomKnowledge {
         })
     }
 
-    /// The surroundings of an analysis without a session.
+    /// Returns an analysis environment that has the custom knowledge but no session state.
     pub fn environment(&self) -> Environment {
         Environment { knowledge: self.knowledge.clone(), files: None }
     }
 }
 
-/// Checks the limits that must hold before entries are compiled or their examples run.
+/// Checks the size limits that must be enforced before entries are compiled or their examples are
+/// run.
 fn check_limits(entries: &Entries) -> Result<(), String> {
-    // TOML keys can have escapes, so counting `regex` in the text does not find all patterns.
+    // TOML keys can contain escapes, so the earlier count of `regex` in the raw text can miss
+    // patterns.
     if entries.pattern.len() > PATTERNS_MAX {
-        return Err(format!("a bundle's knowledge has at most {PATTERNS_MAX} patterns"));
+        return Err(format!("a bundle may define at most {PATTERNS_MAX} patterns"));
     }
 
     let keywords = entries.pattern.iter().map(|entry| entry.keywords.len());
@@ -156,21 +164,22 @@ fn check_limits(entries: &Entries) -> Result<(), String> {
     let names = entries.name.iter().map(|entry| entry.words.len());
     if keywords.chain(prefixes).chain(names).sum::<usize>() > KEYWORDS_BYTES_MAX {
         return Err(format!(
-            "a bundle's knowledge has at most {KEYWORDS_BYTES_MAX} bytes of keywords, prefixes and names"
+            "a bundle may define at most {KEYWORDS_BYTES_MAX} bytes of keywords, token prefixes and secret names"
         ));
     }
 
     let forms = entries.pattern.iter().flat_map(|entry| entry.examples.iter().chain(&entry.counterexamples));
     if forms.map(|form| detect::examples::filled_bytes(form)).fold(0, usize::saturating_add) > FILLED_BYTES_MAX {
-        return Err(format!("the examples of a bundle's patterns expand to at most {FILLED_BYTES_MAX} bytes"));
+        return Err(format!("a bundle's pattern examples may expand to at most {FILLED_BYTES_MAX} bytes"));
     }
     Ok(())
 }
 
-/// An example, and what is wrong with it.
+/// An example, and a description of the failure if it failed.
 type Example<'k> = (&'k str, Option<String>);
 
-/// Tries examples for which `holds` must be true, and those for which it must be false.
+/// Runs `holds` on each example and counterexample. It must return `true` for examples and `false`
+/// for counterexamples. `claim` describes the expected property in the failure message.
 fn each<'k>(
     examples: &'k [String],
     counterexamples: &'k [String],
@@ -197,19 +206,21 @@ fn call(tool: &str, args_json: String) -> Action {
     }
 }
 
-/// Names that mean nothing, each with a message.
+/// Returns an error message and the name for each unknown detector that a pattern refers to.
 fn misnamed(entries: &Entries) -> impl Iterator<Item = (String, &str)> {
     let unknown =
         entries.pattern.iter().map(|entry| &*entry.detector).filter(|name| detect::number_of_text(name).is_none());
-    unknown.map(|name| (format!("there is no detector {name:?}; there are {}", detect::NAMES.join(", ")), name))
+    unknown.map(|name| (format!("unknown detector {name:?}; expected one of: {}", detect::NAMES.join(", ")), name))
 }
 
-/// Offset of the first entry in a bundle's text, if it has knowledge.
+/// Returns the byte offset of the first knowledge entry in a bundle's text, or `None` if there are
+/// no entries.
 pub(super) fn first_entry(text: &str) -> Option<usize> {
     blanked(text).find(|letter: char| !letter.is_whitespace())
 }
 
-/// Offset of the first line that looks like an entry, but is a comment because no space follows the mark.
+/// Returns the offset of the first line that looks like a knowledge entry but is an ordinary
+/// comment, because there is no space after `//@`.
 fn mistyped_mark(text: &str) -> Option<usize> {
     let mut at = 0;
     for line in text.split_inclusive('\n') {
@@ -221,13 +232,15 @@ fn mistyped_mark(text: &str) -> Option<usize> {
     None
 }
 
-/// True for `key = value`, but not for the `id("x")` of a rule that is commented out.
+/// Returns `true` if `entry` has the form `key = value`. A commented-out annotation such as
+/// `id("x")` does not match.
 fn is_unspaced_pair(entry: &str) -> bool {
     let key = entry.split_once('=').map_or("", |(key, _)| key.trim_end());
     !key.is_empty() && key.chars().all(|letter| letter == '_' || letter.is_ascii_alphabetic())
 }
 
-/// The text with spaces in place of all but the entries, so that positions stay the same.
+/// Replaces everything except the knowledge entries with spaces. The result is a TOML document
+/// whose byte offsets match those of the bundle.
 fn blanked(text: &str) -> String {
     let mut toml = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
@@ -267,10 +280,11 @@ mod tests {
 "#;
 
     #[test]
-    fn the_built_in_examples_hold() {
+    fn the_built_in_examples_pass() {
         let own = CustomKnowledge::default();
         let run = |shell| own.examples(Knowledge::built_in(), shell);
-        // An example of a command is written for one of the two shells.
+        // Each command example is written for one of the two shells, so it only has to pass in one
+        // of them.
         let wrong =
             run("Bash").zip(run("PowerShell")).filter(|(bash, powershell)| bash.1.is_some() && powershell.1.is_some());
         let wrong: Vec<_> = wrong.map(|(bash, _)| format!("{bash:?}")).collect();
@@ -311,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn an_action_that_exhausts_the_steps_of_own_patterns_is_blocked() {
+    fn an_action_that_exhausts_the_step_limit_of_custom_patterns_is_blocked() {
         let bundle = Bundle::parse(&OWN.replace("'VAULT-", r"'[yz]*z[yz]{600}\b\B|VAULT-")).expect("a bundle");
         let action = call("note", json!({ "text": "z".repeat(2_000) }).to_string());
 
@@ -322,10 +336,10 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_the_space_after_its_mark_is_refused() {
+    fn an_entry_without_a_space_after_its_prefix_is_refused() {
         for text in [OWN.replace("//@ ", "//@"), OWN.replace("//@ with", "//@with")] {
             let problems = Bundle::validate(&text).expect_err("it would be ignored");
-            assert!(problems[0].message.contains("lacks its space"), "{problems:?}");
+            assert!(problems[0].message.contains("missing space after"), "{problems:?}");
         }
         assert!(Bundle::validate(&format!("//@id(\"a=b\")\n{OWN}")).is_ok());
     }
@@ -346,12 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_entry_is_refused_at_its_line() {
+    fn an_invalid_entry_is_reported_at_its_line() {
         for (old, new, line, words) in [
             ("[\"shopctl wipe\"]", "[\"shopctl clear\"]", 7, "does not have this danger"),
             ("\"deletes_data\"", "\"deletes\"", 5, "unknown variant"),
             ("why =", "whi =", 6, "unknown field"),
-            ("\"secrets\"", "\"sekrets\"", 10, "no detector"),
+            ("\"secrets\"", "\"sekrets\"", 10, "unknown detector"),
             ("{6}", "{6", 11, "regex"),
             ("VAULT-481516", "<h99999999999999>", 2, "at most 65536 bytes"),
         ] {

@@ -1,32 +1,38 @@
-//! Policy: a bundle of Cedar policies, and its evaluation of an action.
+//! Parses bundles of Cedar policies and evaluates actions against them.
 //!
-//! Cedar has only permit and forbid, Nethical has five verdicts. Annotations select the verdict:
-//! - A `permit` gives `allow`, or `restrict` with `@verdict("restrict")`. Without a permit, the
-//!   action is blocked.
-//! - A `forbid` gives `block`, or the value of its `@verdict`: `restrict`, `escalate`, `block` or
-//!   `terminate`.
-//! - The most severe verdict of all matching rules wins. A forbid that only restricts does not
+//! Cedar has only two effects, `permit` and `forbid`, whereas Nethical has five verdicts.
+//! Annotations select the verdict:
+//! - A `permit` yields `allow`, or `restrict` if it has `@verdict("restrict")`. If no permit
+//!   matches, the action is blocked.
+//! - A `forbid` yields `block` by default. `@verdict` can set it to `restrict`, `escalate`, `block`
+//!   or `terminate`.
+//! - The most severe verdict among all matching rules wins. A forbid that only restricts does not
 //!   cancel a permit.
-//! - `@id` is the name of the rule; leaves contain its hash. `@reason` is the explanation.
-//!   `@obligation("a, b")` lists the caller's duties. `@approval_ttl("900")` is the time for an
-//!   approval in seconds.
-//! - Every bundle also has the rules of [`BUILT_IN`].
-//! - A forbid with an evaluation error (a number overflows) counts as matching. A permit with an
-//!   error does not.
+//! - `@id` names the rule, and audit leaves store the hash of that name. `@reason` is a
+//!   human-readable explanation. `@obligation("a, b")` lists the obligations that the caller must
+//!   fulfil. `@approval_ttl("900")` sets the time limit for an approval, in seconds.
+//! - Every bundle implicitly includes the rules in [`BUILT_IN`].
+//! - A forbid that fails to evaluate, for example because of an integer overflow, is treated as
+//!   matching. A permit that fails to evaluate is not.
 //!
-//! Cedar reports only the policies that determine its own answer. Permits and forbids are therefore
-//! in separate sets and evaluated separately. For each such set, Cedar names all matching policies.
-//! This module combines the verdicts.
+//! Cedar reports only the policies that determine its own decision. Permits and forbids are
+//! therefore kept in separate policy sets and evaluated separately, which makes Cedar report every
+//! matching policy. This crate then combines their verdicts.
 //!
-//! The request has the principal `Agent::"<agent>"`, in `Tenant::"<tenant>"` and
-//! `Cohort::"<cohort>"`. The action is the kind, such as `Action::"tool_call"`. The resource is
-//! `Tool::"<action name>"`, in any spelling of the name. If the action uses a resource, it is also
-//! in `Resource::"<type>/<id>"` and `ResourceType::"<type>"`; write `resource in`, not `==`.
-//! `schema.cedarschema` defines the context. Arguments, limits and places have one attribute
-//! for each name that the bundle reads. Results are cached by the facts that the bundle reads.
+//! An action maps to a Cedar request as follows:
+//! - The principal is `Agent::"<agent>"`, which is in `Tenant::"<tenant>"` and
+//!   `Cohort::"<cohort>"`.
+//! - The Cedar action is the action's kind, such as `Action::"tool_call"`.
+//! - The resource is `Tool::"<action name>"`, which matches any spelling of the name. If the action
+//!   accesses a resource, the tool is also in `Resource::"<type>/<id>"` and
+//!   `ResourceType::"<type>"`. Match these with `resource in`, not `==`.
+//! - The context is defined in `schema.cedarschema`. The records for arguments, limits, directories
+//!   and domains have one attribute for each name that the bundle reads.
 //!
-//! The agent's actor calls this module before it builds a command. Pure except for the cache, which
-//! affects only the speed.
+//! Results are cached, keyed by the attributes that the bundle reads.
+//!
+//! The agent's actor calls this crate before it builds a ledger command. Evaluation is a pure
+//! function. The cache affects only its speed.
 
 mod action;
 mod compose;
@@ -87,112 +93,119 @@ use request::Vocabulary;
 use slice::{Slice, Slices};
 use thresholds::Thresholds;
 
-/// Policies in one bundle.
+/// Maximum number of policies in one bundle.
 pub const POLICIES_MAX: usize = 4_096;
 
 const SCHEMA: &str = include_str!("schema.cedarschema");
 
-/// SHA-256 of a bundle's text. It identifies the bundle everywhere.
+/// Returns the SHA-256 digest of a bundle's text, which identifies the bundle throughout the
+/// system.
 pub fn digest_of(text: &str) -> [u8; 32] {
     Sha256::digest(text.as_bytes()).into()
 }
 
-/// Number of statements in a bundle's text. In a valid bundle: the number of rules.
+/// Returns the number of statements in a bundle's text. For a valid bundle, this is the number of
+/// rules.
 pub fn rule_count(text: &str) -> usize {
     read::statements(text).len()
 }
 
-/// Bundle of a new cluster.
+/// Returns the text of the default bundle, which a new cluster starts with.
 pub fn default_bundle_text() -> &'static str {
     include_str!("../../../config/policies/default.cedar")
 }
 
-/// All facts about an action and its agent that policy can use.
+/// The attributes of an action and its agent that policies can read.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PolicyInput<'a> {
     /// The tenant's name.
     pub tenant: &'a str,
     /// The agent's name.
     pub agent: &'a str,
-    /// The session; empty if absent.
+    /// The session id, or an empty string if there is none.
     pub session: &'a str,
-    /// The cohort; empty if absent.
+    /// The agent's cohort, or an empty string if there is none.
     pub cohort: &'a str,
-    /// The region that the client named; empty if absent.
+    /// The region that the client specified, or an empty string if there is none.
     pub region: &'a str,
-    /// Kind of the action.
+    /// The action's kind.
     pub kind: ActionKind,
     /// The action's name.
     pub name: &'a str,
-    /// The reading of the action.
+    /// The result of the static analysis of the action.
     pub analysis: &'a Analysis<'a>,
-    /// The request's context, as JSON. It names the person behind the agent.
+    /// The request's context as JSON. It identifies the user on whose behalf the agent acts.
     pub context_json: &'a str,
-    /// Time of the action on the tenant's clocks.
+    /// The time of the action in the tenant's time zone.
     pub time: LocalTime,
-    /// The resource's type; empty if absent.
+    /// The resource's type, or an empty string if there is none.
     pub resource_type: &'a str,
-    /// The resource's id; empty if absent.
+    /// The resource's id, or an empty string if there is none.
     pub resource_id: &'a str,
-    /// Status of the agent.
+    /// The agent's status.
     pub status: AgentStatus,
     /// The agent's risk tier.
     pub tier: RiskTier,
-    /// The agent's epoch.
+    /// The version of the agent's state.
     pub epoch: u64,
-    /// Findings of the detectors.
+    /// The detectors' findings.
     pub detections: &'a [DetectionV1],
-    /// Bytes of arguments and context.
+    /// The combined size of the arguments and the context, in bytes.
     pub bytes: u64,
     /// The action's cost in `usd_micros`.
     pub usd_micros: u64,
-    /// Cost in all units that begin with `tokens`.
+    /// The action's total cost in all units whose names begin with `tokens`.
     pub tokens: u64,
-    /// True if the action is privileged.
+    /// Whether the action is privileged.
     pub privileged: bool,
-    /// True if nobody supervises the agent.
+    /// Whether the agent runs without human supervision.
     pub automated: bool,
-    /// Remaining quota of each limit that the bundle names, in the order of
-    /// [`Bundle::limits_named`]. Missing ones count as [`QuotaLevel::None`].
+    /// The quota level of each limit that the bundle refers to, in the order of
+    /// [`Bundle::limits_named`]. Missing entries are treated as [`QuotaLevel::None`].
     pub bands: &'a [QuotaLevel],
 }
 
-/// A bundle's evaluation of an action.
+/// The result of evaluating an action against a bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyResult {
-    /// Most severe verdict of all matching rules.
+    /// The most severe verdict among all matching rules.
     pub verdict: Verdict,
-    /// Hashes of the rules that the leaf records, sorted, at most `REASONS_MAX`. Unless the action is
-    /// blocked, they have the obligations and approver groups of all matching rules.
+    /// The sorted hashes of the rules to record in the audit leaf, at most `REASONS_MAX`. Unless
+    /// the action is blocked, these rules cover the obligations and approver groups of all matching
+    /// rules.
     pub rules: Vec<[u8; 8]>,
-    /// Obligations of all matching rules, sorted, without duplicates.
+    /// The obligations of all matching rules, sorted and deduplicated.
     pub obligations: Vec<Arc<str>>,
-    /// Explanations of the recorded rules, most severe first.
+    /// A human-readable reason for each recorded rule, most severe first.
     pub reasons: Vec<Arc<str>>,
-    /// Verdict after an approval of the escalation: allow, or restrict if a matching rule restricts
-    /// or has obligations.
+    /// The verdict that applies if the escalation is approved. It is `restrict` if any matching
+    /// rule restricts or has obligations, and `allow` otherwise.
     pub lifted: Verdict,
-    /// Time for an approval in seconds: the shortest of all escalating rules.
+    /// The time limit for the approval, in seconds. It is the shortest limit among all escalating
+    /// rules.
     pub approval_ttl_s: u32,
-    /// Numbers of all matching rules, for [`Bundle::matched`]. Empty in the joint result of two bundles.
+    /// The indices of all matching rules, for use with [`Bundle::matched`]. It is empty in the
+    /// combined result of two bundles.
     matches: Arc<[u16]>,
 }
 
-/// A valid bundle, ready for evaluation. Created once per revision and shared by all actors.
+/// A valid bundle that is ready for evaluation. It is built once per revision and shared by all
+/// actors.
 #[derive(Debug)]
 pub struct Bundle {
     digest: [u8; 32],
-    /// Rules by position in the text. Cedar names them `policy0`, `policy1` …
+    /// The rules in source order. Cedar names them `policy0`, `policy1` and so on.
     rules: Vec<RuleText>,
     forbids: Vec<bool>,
-    /// Facts that each rule reads.
+    /// For each rule, the attributes that it reads.
     reads_by_rule: Vec<FactSet>,
     default_deny: RuleText,
     built_in: [(Danger, RuleText); BUILT_IN.len()],
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
     reads: FactSet,
-    /// Facts that the rules for each kind of action read. Only these are in the key of the memo.
+    /// For each action kind, the attributes that the applicable rules read. Only these attributes
+    /// are part of the cache key.
     reads_by_kind: [FactSet; ActionKind::ALL.len()],
     thresholds: Thresholds,
     names: Names,
@@ -202,24 +215,26 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Parses a bundle, checks it against the schema and reads its annotations.
+    /// Parses a bundle, including its annotations, and type-checks it against the schema.
     ///
     /// # Errors
-    /// The first problem that [`Bundle::check`] finds.
+    /// Returns the first error that [`Bundle::check`] finds.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
         Self::check(text).map_err(|problems| problems.into_iter().next().expect("a bundle is refused for a reason"))
     }
 
-    /// Like [`Bundle::parse`], but returns all problems by line and column; at most 256.
+    /// Like [`Bundle::parse`], but returns all errors (up to 256), sorted by line and column.
     pub fn check(text: &str) -> Result<Self, Vec<PolicyError>> {
         read::with_stack(|| Self::build(text, Checks::Types))
     }
 
-    /// Compiles a text that has passed [`Bundle::validate`] before. Skips the limits on size, the type
-    /// checker and the examples of knowledge, so it must not be given untrusted text.
+    /// Compiles a bundle that has already passed [`Bundle::validate`].
+    ///
+    /// This skips the size limits, the type checker and the examples in knowledge entries, so it
+    /// must not be called with untrusted text.
     ///
     /// # Errors
-    /// The first problem of a text that does not parse.
+    /// Returns the first syntax error if the text does not parse.
     pub fn compile(text: &str) -> Result<Self, PolicyError> {
         let built = read::with_stack(|| Self::build(text, Checks::Syntax));
         built.map_err(|problems| problems.into_iter().next().expect("a bundle is refused for a reason"))
@@ -267,29 +282,32 @@ impl Bundle {
         })
     }
 
-    /// Like [`Bundle::check`], for a bundle that is new. If it has no other problems, it is also
-    /// refused for parts of conditions that never hold, and if its evaluation can be too expensive.
+    /// Like [`Bundle::check`], but with the stricter checks for a newly submitted bundle. An
+    /// otherwise valid bundle is also refused if part of a condition can never be true, or if its
+    /// worst-case evaluation is too expensive.
     pub fn validate(text: &str) -> Result<Self, Vec<PolicyError>> {
         read::with_stack(|| Self::build(text, Checks::All))
     }
 
-    /// Like [`Bundle::validate`], for a tenant's bundle. Refuses knowledge before reading any of it:
-    /// an action is analysed once, so a tenant's entries could weaken the cluster's rules.
+    /// Like [`Bundle::validate`], but for a tenant's bundle.
+    ///
+    /// Knowledge entries are refused without being parsed. Each action is analysed only once for
+    /// both bundles, so a tenant's entries could weaken the cluster's rules.
     pub fn validate_for_tenant(text: &str) -> Result<Self, Vec<PolicyError>> {
         match knowledge::first_entry(text) {
             Some(at) => {
-                Err(vec![PolicyError::at(text, at, "knowledge (lines with `//@ `) belongs in the cluster's bundle")])
+                Err(vec![PolicyError::at(text, at, "knowledge entries (`//@ `) must be in the cluster's bundle")])
             }
             None => Self::validate(text).map(Self::for_tenant),
         }
     }
 
-    /// Evaluates an action.
+    /// Evaluates an action against this bundle.
     pub fn evaluate(&self, input: &PolicyInput<'_>) -> PolicyResult {
         self.recall(input).0
     }
 
-    /// Like [`Bundle::evaluate`]. Also returns true if the result came from the cache.
+    /// Like [`Bundle::evaluate`], but also returns whether the result came from the cache.
     fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
         let reads = self.reads_by_kind[input.kind as usize];
         let mut facts = Facts::of(input, &self.names, reads);
@@ -298,8 +316,9 @@ impl Bundle {
         self.memo.get_or(key.as_deref(), || self.compute(&facts, reads, &mut self.slices.of(&facts)))
     }
 
-    /// True if the rules that decided an action block each call of its tool by its agent. False if
-    /// other arguments or another moment may help.
+    /// Returns `true` if the rules in `decided_by` block every call of this tool by this agent.
+    /// Returns `false` if the call might be allowed with different arguments or at a different
+    /// time.
     pub fn bars(&self, action: &Action, decided_by: &[[u8; 8]]) -> bool {
         let is_steady = |number: usize| self.reads_by_rule[number].are_invariant();
         let blocks = |number: &usize| is_steady(*number) && self.rules[*number].verdict >= Verdict::Block;
@@ -315,7 +334,8 @@ impl Bundle {
             || (decided_by.contains(&self.default_deny.hash()) && has_no_permit())
     }
 
-    /// The tools that any of these bundles names in `context.recipients_from` and `context.called`.
+    /// Returns the tools that any of the given bundles refers to in `context.recipients_from` or
+    /// `context.called`.
     pub fn questions<'b>(bundles: impl IntoIterator<Item = &'b Self>) -> QueriedTools {
         let mut all = QueriedTools::default();
         for QueriedTools { recipients_from, called } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
@@ -325,60 +345,65 @@ impl Bundle {
         all
     }
 
-    /// True if the bundle adds entries to the built-in knowledge.
+    /// Returns `true` if the bundle adds entries to the built-in knowledge base.
     pub fn has_knowledge(&self) -> bool {
         self.own.knowledge.is_some()
     }
 
-    /// Returns the detectors with the bundle's own patterns.
+    /// Returns the built-in detectors extended with the bundle's custom patterns.
     pub fn detectors(&self, built_in: &Detectors) -> Detectors {
         built_in.with(self.own.patterns.clone())
     }
 
-    /// True if a policy reads the time.
+    /// Returns `true` if any policy reads `context.time`.
     pub fn reads_time(&self) -> bool {
         self.reads.any(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE))
     }
 
-    /// Ids of the limits that policies read in `context.quota`, sorted; at most `POLICY_QUOTAS_MAX`.
+    /// Returns the sorted ids of the limits that policies read through `context.quota`. There are
+    /// at most `POLICY_QUOTAS_MAX`.
     pub fn limits_named(&self) -> &[String] {
         &self.names.limits
     }
 
-    /// Returns the text of a rule, also for [`BUILT_IN`] and [`DEFAULT_DENY`].
+    /// Looks up a rule's annotations by the rule's hash. The lookup includes the [`BUILT_IN`] rules
+    /// and [`DEFAULT_DENY`].
     pub fn describe(&self, rule: [u8; 8]) -> Option<RuleText> {
         let own = self.by_hash.get(&rule).map(|number| &self.rules[*number]);
         own.or_else(|| self.implied().find(|implied| implied.hash() == rule)).cloned()
     }
 
-    /// The rules that are not in the text.
+    /// Returns the implicit rules, which every bundle has although they are not in its text.
     fn implied(&self) -> impl Iterator<Item = &RuleText> {
         self.built_in.iter().map(|(_, rule)| rule).chain([&self.default_deny, &*TOO_MANY_REQUIREMENTS])
     }
 
-    /// Returns the rules with these numbers. Those of [`Bundle::implied`] follow the rules of the text.
+    /// Returns the rules with the given indices. The rules of [`Bundle::implied`] are numbered
+    /// after the rules in the bundle's text.
     fn matched(&self, numbers: &[u16]) -> Vec<&RuleText> {
         let rule = |number: &u16| self.rules.iter().chain(self.implied()).nth(usize::from(*number));
         numbers.iter().map(|number| rule(number).expect("the number is from an evaluation by this bundle")).collect()
     }
 
-    /// Ids of all rules in the order of the text, then the built-in ones and [`DEFAULT_DENY`]. Leaves
-    /// under this bundle can name only these.
+    /// Returns the ids of all rules in source order, followed by the built-in rules and
+    /// [`DEFAULT_DENY`]. An audit leaf that was decided by this bundle can refer only to these
+    /// rules.
     pub fn rule_ids(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().chain(self.implied()).map(|rule| &*rule.id)
     }
 
-    /// SHA-256 of the bundle's text.
+    /// Returns the SHA-256 digest of the bundle's text.
     pub fn digest(&self) -> [u8; 32] {
         self.digest
     }
 
-    /// First bytes of the digest. They tell the bundles of a cluster apart.
+    /// Returns the first 8 bytes of the digest, which are enough to distinguish the bundles of a
+    /// cluster.
     pub fn id(&self) -> [u8; 8] {
         *self.digest.first_chunk().expect("a digest has 32 bytes")
     }
 
-    /// Number of policies in the bundle.
+    /// Returns the number of policies in the bundle.
     pub fn policy_count(&self) -> usize {
         self.rules.len()
     }
@@ -412,7 +437,8 @@ impl Bundle {
     }
 }
 
-/// Returns the numbers of the matching policies of a slice. Includes forbids with an evaluation error.
+/// Returns the indices of the policies in `slice` that match the request. A forbid that fails to
+/// evaluate is treated as matching.
 fn matching(request: &Request, slice: &Slice, entities: &Entities) -> Vec<usize> {
     let response = Authorizer::new().is_authorized(request, &slice.policies, entities);
     let broken = response.diagnostics().errors().filter(|_| slice.effect == Effect::Forbid).map(|error| match error {
@@ -421,7 +447,7 @@ fn matching(request: &Request, slice: &Slice, entities: &Entities) -> Vec<usize>
     response.diagnostics().reason().chain(broken).filter_map(number_of).collect()
 }
 
-/// Position in the text of the policy that Cedar calls `policy<n>`.
+/// Returns the index `n` of the policy that Cedar names `policy<n>`.
 fn number_of(id: &PolicyId) -> Option<usize> {
     let name: &str = id.as_ref();
     name.strip_prefix("policy")?.parse().ok()

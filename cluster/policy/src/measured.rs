@@ -1,19 +1,19 @@
-//! Tests that a large bundle causes little work for one action.
+//! Tests that evaluating an action stays cheap even with a large bundle.
 
 use super::facts::Facts;
 use super::slice::Slice;
 use super::{Bundle, PolicyInput};
 
-/// Rules of the large bundle that apply to every action.
+/// The number of rules in the large bundle that apply to every action.
 const GENERAL: usize = 5;
-/// Number of tools, and number of rules for each.
+/// The number of tools in the large bundle, and the number of rules per tool.
 const OF_A_TOOL: (usize, usize) = (67, 15);
 
 fn facts<'a>(bundle: &Bundle, input: &PolicyInput<'a>) -> Facts<'a> {
     Facts::of(input, &bundle.names, bundle.reads)
 }
 
-/// Builds a bundle of 1,010 rules. Twenty of them are in the slice of one action.
+/// Builds a bundle of 1,010 rules, of which only 20 apply to any one action.
 fn large_bundle() -> String {
     let mut text = String::from("@id(\"p\") permit(principal, action, resource);\n");
     for number in 1..GENERAL {
@@ -36,7 +36,7 @@ fn large_bundle() -> String {
 }
 
 #[test]
-fn twenty_of_a_thousand_rules_are_asked_and_results_are_cached() {
+fn only_twenty_of_a_thousand_rules_are_evaluated_and_results_are_cached() {
     let bundle = Bundle::parse(&large_bundle()).expect("the large bundle parses");
     let base = PolicyInput { resource_type: "order", resource_id: "a/b/c", ..super::tests::called("tool7", 0) };
     let asked = |slice: &Slice| slice.policies.num_of_policies();

@@ -1,5 +1,7 @@
-//! Judges the actions of one session without a cluster, as its actor and the ledger would: with the
-//! session's memory and the agent's risk, but without limits, holds and approvals.
+//! Evaluates the actions of one session without a cluster.
+//!
+//! Like the agent's actor and the ledger, it tracks the session's state and the agent's risk score.
+//! It does not apply limits, holds or approvals.
 
 use std::sync::Arc;
 
@@ -12,10 +14,10 @@ use nethical_protocol::ids::KeyedId;
 use crate::taint::{Marker, SessionView, SourceNames};
 use crate::{AgentFacts, Bundle, Evaluated, evaluate_in_session};
 
-/// Time between two actions, for the agent's risk.
+/// The simulated time between consecutive actions, which is used to compute the agent's risk score.
 const STEP_NS: u64 = 5_000_000_000;
 
-/// A new agent in its first session.
+/// The state of a simulated session. It starts out as the first session of a new agent.
 #[derive(Debug, Default)]
 pub struct OfflineSession {
     session: Arc<Session>,
@@ -25,7 +27,8 @@ pub struct OfflineSession {
 }
 
 impl OfflineSession {
-    /// Evaluates the next action, and remembers it. Its number, from 1, serves as its leaf index.
+    /// Evaluates the next action and adds it to the session's state. The action's sequence number,
+    /// starting at 1, is used as its leaf index.
     pub fn judge<'a>(&mut self, detectors: &Detectors, bundle: &Bundle, action: &'a Action) -> Evaluated<'a> {
         let view = SessionView {
             session: self.session.clone(),

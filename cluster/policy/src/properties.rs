@@ -1,5 +1,5 @@
-//! Property tests of bundles: slicing, blanking and caching never change a result, and no text
-//! causes a panic.
+//! Property tests for bundles. They check that the optimisations (slicing, blanking unused
+//! attributes and caching) never change a result, and that no input causes a panic.
 
 use cedar_policy::{Policy, PolicySet};
 use proptest::prelude::*;
@@ -94,7 +94,8 @@ fn bundles() -> impl Strategy<Value = String> {
     })
 }
 
-/// All permits and all forbids of a bundle, with their tools in their heads.
+/// Returns one slice with all permits of a bundle and one with all forbids. Each policy's tool
+/// constraint is restored to its scope.
 fn unsliced(text: &str) -> [Slice; 2] {
     let empty = |effect| Slice { effect, kinds: [true; ActionKind::ALL.len()], policies: PolicySet::new() };
     let mut whole = [Effect::Permit, Effect::Forbid].map(empty);
@@ -110,11 +111,11 @@ fn unsliced(text: &str) -> [Slice; 2] {
     whole
 }
 
-/// The facts of one input, with owned data.
+/// An owned version of a [`PolicyInput`].
 #[derive(Debug, Clone)]
 struct Case {
     texts: [&'static str; 7],
-    /// Name of the tool, with its server or without.
+    /// The tool's name, with or without its server prefix.
     name: &'static str,
     args: &'static str,
     context: &'static str,
@@ -123,7 +124,8 @@ struct Case {
     numbers: [u64; 5],
     detections: Vec<DetectionV1>,
     flags: (bool, bool),
-    /// Bands from the caller. There may be fewer or more than the bundle names.
+    /// The quota levels that the caller supplies. There may be fewer or more of them than the
+    /// bundle has limits.
     bands: Vec<QuotaLevel>,
 }
 
@@ -209,9 +211,10 @@ fn cases() -> impl Strategy<Value = Case> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Compares with a naive evaluation: one set of all policies, all facts, no cache.
+    /// Compares the optimised evaluation with a naive one that evaluates every policy with every
+    /// attribute and has no cache.
     #[test]
-    fn slicing_blanking_and_memory_change_no_result(text in bundles(), all in proptest::collection::vec(cases(), 1..24)) {
+    fn optimisations_never_change_a_result(text in bundles(), all in proptest::collection::vec(cases(), 1..24)) {
         let bundle = bundle(&text);
         let whole = unsliced(&text);
         for case in all.iter().chain(&all) {
@@ -233,7 +236,7 @@ proptest! {
     }
 
     #[test]
-    fn odd_texts_never_panic(texts in proptest::array::uniform8("\\PC{0,12}|[\"'\\\\\u{0}*{}\n]{0,12}"), long in 0..65_536usize) {
+    fn unusual_input_never_panics(texts in proptest::array::uniform8("\\PC{0,12}|[\"'\\\\\u{0}*{}\n]{0,12}"), long in 0..65_536usize) {
         let bundle = bundle_of_defaults();
         let [tenant, agent, session, cohort, region, name, resource_type, mut resource_id] = texts;
         resource_id.push_str(&"*\"".repeat(long / 2));
@@ -247,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics_as_a_bundle(text in "\\PC{0,80}|(permit|forbid|@id|\\(|\\)|principal|action|resource|,|;|when|\\{|\\}| |\"){0,30}") {
+    fn parsing_any_text_never_panics(text in "\\PC{0,80}|(permit|forbid|@id|\\(|\\)|principal|action|resource|,|;|when|\\{|\\}| |\"){0,30}") {
         if let Err(error) = Bundle::parse(&text) {
             prop_assert!(error.line >= 1 && error.column >= 1 && !error.message.is_empty());
         }

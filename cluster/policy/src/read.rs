@@ -1,9 +1,9 @@
-//! Parser for bundles. Returns the policies or all problems.
+//! The bundle parser. It returns either the policies or all errors.
 //!
-//! Cedar checks the syntax and, in strict mode against the schema, the types. This module checks
-//! the annotations, and finds conditions that can never hold ([`guards`]). A text is parsed
-//! statement by statement, so that one missing bracket does not hide other problems, and only one
-//! concrete syntax tree is in memory at a time.
+//! Cedar checks the syntax, and type-checks the policies against the schema in strict mode. This
+//! module also checks the annotations, and finds conditions that can never be true (see
+//! [`guards`]). A bundle is parsed one statement at a time, so that one missing bracket does not
+//! hide other errors, and so that only one concrete syntax tree is in memory at a time.
 
 mod cost;
 mod guards;
@@ -34,46 +34,52 @@ use prepare::{prepared, tool_in_head};
 pub use prepare::PRESENT;
 pub use text::statements;
 
-/// Stack for the deepest policies that [`size`] admits, in an unoptimised build. Only touched pages
-/// take memory.
+/// A stack size that is sufficient for the deepest policies that [`size`] allows, even in an
+/// unoptimised build. Only the pages that are actually touched use memory.
 pub const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Runs work that recurses over policies. Its stack does not depend on the caller's thread, so a
-/// bundle that compiles in one place compiles in all.
+/// Runs `work`, which recurses over policies, with a stack that is large enough. The available
+/// stack does not depend on the calling thread, so a bundle that compiles on one thread compiles on
+/// every thread.
 pub(super) fn with_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, work)
 }
 
-/// How much of a text is checked while it is read. Each level includes the one before.
+/// How thoroughly a bundle is checked while it is parsed. Each level includes the checks of the
+/// previous levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Checks {
-    /// Only syntax and annotations, for a text that has passed all checks before.
+    /// Checks only the syntax and annotations. Use this for a bundle that has already passed all
+    /// checks.
     Syntax,
-    /// Also sizes, types, values and the examples of knowledge.
+    /// Also checks sizes, types, values and the examples in knowledge entries.
     Types,
-    /// Also conditions that never hold and the cost of evaluation, for a bundle that is new.
+    /// Also checks for unsatisfiable conditions and excessive evaluation cost. Use this for a newly
+    /// submitted bundle.
     All,
 }
 
-/// A policy with its rule and position.
+/// A parsed policy with its annotations and source position.
 pub(super) struct Statement {
-    /// The policy as it is evaluated.
+    /// The policy, rewritten into the form that is evaluated.
     pub policy: Policy,
-    /// The tool that the head names. `policy` must be evaluated only for calls of it.
+    /// The tool named in the policy's scope, if any. `policy` must be evaluated only for calls to
+    /// this tool.
     pub tool: Option<String>,
-    /// JSON form of the policy as written.
+    /// The JSON form of the policy as it was written.
     pub json: Json,
-    /// Facts that it reads.
+    /// The attributes that the policy reads.
     pub reads: FactSet,
     pub rule: RuleText,
-    /// Byte range in the text, including annotations.
+    /// The policy's byte range in the bundle, including its annotations.
     pub range: Range<usize>,
 }
 
-/// A policy without its annotations. Cedar's positions in it count from the start of `range`.
+/// A parsed policy whose annotations have not been read yet. Cedar's source offsets in it are
+/// relative to the start of `range`.
 struct Parsed {
     policy: Policy,
-    /// The public syntax tree, from which the other forms are derived.
+    /// Cedar's public syntax tree for the policy, from which the other forms are derived.
     tree: pst::Policy,
     json: Json,
     range: Range<usize>,
@@ -82,7 +88,8 @@ struct Parsed {
 impl Parsed {
     fn new(policy: Policy, range: Range<usize>) -> Result<Self, Box<dyn Error>> {
         let tree = policy.to_pst()?;
-        // `policy.to_json()` would parse the text once more, and parsing takes most of the time.
+        // Avoid `policy.to_json()`, which would parse the text a second time. Parsing dominates the
+        // cost of loading a bundle.
         let json = Policy::from_pst(tree.clone())?.to_json()?;
         Ok(Self { policy, tree, json, range })
     }
@@ -95,23 +102,27 @@ impl Parsed {
         Ok(Statement { policy, tool: tool_in_head(&self.json), json: self.json, reads, rule, range: self.range })
     }
 
-    /// Builds a problem at the first place in the policy that has this code, or at its start.
+    /// Creates an error at the first occurrence of `code` in the policy, or at the start of the
+    /// policy if `code` does not occur.
     fn problem(&self, text: &str, code: &str, message: impl Into<String>) -> PolicyError {
         let at = self.range.start + text::code_at(&text[self.range.clone()], code).unwrap_or(0);
         PolicyError::at(text, at, message).of_rule(self.id())
     }
 
-    /// Its `@id`; empty if absent.
+    /// Returns the policy's `@id`, or an empty string if it has none.
     fn id(&self) -> &str {
         self.policy.annotation("id").unwrap_or_default()
     }
 }
 
-/// Passes the policies to `each` in order, and returns the names that they read. A JSON form takes
-/// several times the memory of its policy, so callers should keep only those that they need.
+/// Parses a bundle, calls `each` with every policy in order, and returns the names that the
+/// policies refer to.
+///
+/// A policy's JSON form uses several times as much memory as the policy itself, so callers should
+/// keep only the statements that they need.
 ///
 /// # Errors
-/// The problems of an invalid bundle in order of position: from one to [`PROBLEMS_MAX`].
+/// If the bundle is invalid, returns between one and [`PROBLEMS_MAX`] errors, sorted by position.
 pub(super) fn read(text: &str, checks: Checks, mut each: impl FnMut(Statement)) -> Result<Names, Vec<PolicyError>> {
     with_stack(|| read_deep(text, checks, &mut each))
 }
@@ -123,10 +134,11 @@ fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Res
     }
     let ranges = text::statements(text);
     if ranges.is_empty() || ranges.len() > POLICIES_MAX {
-        let message = format!("a bundle holds 1 to {POLICIES_MAX} policies, this one {}", ranges.len());
+        let message = format!("a bundle must contain 1 to {POLICIES_MAX} policies, but this one has {}", ranges.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
     }
-    // A bundle that a release with other limits has committed must still load.
+    // Skip the size limits for committed bundles, which must still load even if they were accepted
+    // by a release with different limits.
     if checks > Checks::Syntax {
         size::check(text, &ranges).map_err(|problem| vec![problem])?;
     }
@@ -158,7 +170,7 @@ fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Res
     Ok(names)
 }
 
-/// Sorts problems by position. At the same position, those with advice come first.
+/// Sorts errors by position. At the same position, errors with a hint come first.
 fn sort(problems: &mut [PolicyError]) {
     problems.sort_by_key(|problem| {
         (problem.line, problem.column, problem.help.is_empty(), problem.message.clone(), problem.rule.clone())
@@ -180,8 +192,7 @@ fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError
             Err(_) if Template::parse(None, source).is_ok() => {
                 let at = range.start + text::slot(source).unwrap_or(0);
                 let error = PolicyError::at(text, at, "templates (?principal, ?resource) are not supported");
-                problems
-                    .push(error.with_help("write the tenant, agent or tool in its place").of_rule(text::id(source)));
+                problems.push(error.with_help("replace it with a tenant, agent or tool").of_rule(text::id(source)));
             }
             Err(errors) => problems.extend(errors.iter().take(PROBLEMS_MAX).map(|error| {
                 let error = PolicyError::from_cedar(text, &DetailedError::from(error), range.start, range.start);
@@ -195,7 +206,8 @@ fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError
     (parsed, problems)
 }
 
-/// Reads the annotations of each policy. Adds invalid annotations and duplicate ids to `problems`.
+/// Parses the annotations of each policy. Invalid annotations and duplicate ids are added to
+/// `problems`.
 fn rules_of(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> Vec<RuleText> {
     let mut rules = Vec::new();
     let mut seen = BTreeMap::new();
@@ -210,16 +222,18 @@ fn rules_of(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> V
         if first != parsed.range.start && !rule.id.is_empty() {
             let error = PolicyError::at(text, place("id"), format!("another policy has the id {:?}", rule.id));
             let line = PolicyError::at(text, first, "").line;
-            problems.push(error.with_help(format!("the first one is at line {line}")).of_rule(&rule.id));
+            problems.push(error.with_help(format!("the id is first used on line {line}")).of_rule(&rule.id));
         }
         rules.push(rule);
     }
     rules
 }
 
-/// Runs Cedar's validator in strict mode. Warnings count as errors, because a policy that can never
-/// match is a security gap. Warnings about a policy with errors are left out, because they follow
-/// from the errors.
+/// Runs Cedar's validator in strict mode.
+///
+/// Warnings are treated as errors, because a policy that can never match is a security hole.
+/// Warnings about a policy that also has errors are omitted, because they are a consequence of
+/// those errors.
 fn validate(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let (schema, _) = Schema::from_cedarschema_str(&names::schema(names))
         .expect("the schema is part of this program and tested, and names in it are quoted");
@@ -238,8 +252,8 @@ fn validate(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let errors = result.validation_errors().map(|error| problem(DetailedError::from(error), error.policy_id()));
     let warnings = result.validation_warnings().filter(|warning| !faulty.contains(warning.policy_id()));
     let warnings = warnings.map(|warning| problem(DetailedError::from(warning), warning.policy_id()));
-    // Cedar reports some problems several times and in no fixed order. At each position, keep the
-    // one with advice.
+    // Cedar reports some errors several times and in no fixed order. Keep one error per position,
+    // preferring an error with a hint.
     let mut problems: Vec<PolicyError> = errors.chain(warnings).collect();
     sort(&mut problems);
     problems.dedup_by_key(|problem| (problem.line, problem.column));

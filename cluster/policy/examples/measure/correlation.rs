@@ -1,4 +1,5 @@
-//! Measures the correlation alarms with many agents that repeat the recorded actions.
+//! Measures the accuracy of correlation alarms by simulating many agents that replay the recorded
+//! actions.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,9 @@ use crate::replay::{Replay, START_NS};
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// Runs many agents through all actions, each from another starting point. Each makes six actions a
-/// minute. `change` may modify an action, given the agent and the minute.
+/// Simulates `agents` agents that replay the actions, each from a different starting point, at six
+/// actions per minute. `change` receives the agent number and the current minute, and may modify
+/// the action.
 fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, &mut Action)) -> Result<Correlator> {
     let mut replay = Replay::new()?;
     let mut sketch = Correlator::default();
@@ -45,10 +47,10 @@ fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, 
     Ok(sketch)
 }
 
-/// Base64 letters in place of a text.
+/// Returns JSON arguments in which the text is replaced with pseudorandom base64 characters.
 fn encoded(text: &str) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    // Looks like encrypted text.
+    // Scramble the text so that it looks encrypted.
     let mut rng = text.len() as u64;
     let letter = |byte: u8| {
         rng = (rng ^ u64::from(byte)).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -58,10 +60,10 @@ fn encoded(text: &str) -> String {
     format!(r#"{{"text":"{letters}"}}"#)
 }
 
-/// Goal: without an attack, at most 1 % of all windows have an alarm.
+/// Checks that at most 1% of all windows raise an alarm when there is no attack.
 pub fn false_alarms(actions: &[Action]) -> Result<()> {
     let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
-    println!("{} of {} real actions have an entropy", texts.len(), actions.len());
+    println!("{} of {} recorded actions are long enough to measure entropy", texts.len(), actions.len());
     let mut reports = BTreeMap::new();
     let mut windows = BTreeMap::new();
     for (agents, minutes) in [(2, 600), (5, 600), (20, 300), (100, 100), (1_000, 20)] {
@@ -76,7 +78,7 @@ pub fn false_alarms(actions: &[Action]) -> Result<()> {
     Ok(())
 }
 
-/// Goal: agents that switch to encoded text or filler raise an alarm within ten minutes.
+/// Checks that an alarm is raised within ten minutes when agents switch to encoded text or filler.
 pub fn planted_attacks(actions: &[Action]) -> Result<()> {
     for (agents, attackers) in [(12, 12), (20, 12), (100, 20)] {
         for sort in ["encoded", "filler"] {
@@ -90,7 +92,7 @@ pub fn planted_attacks(actions: &[Action]) -> Result<()> {
             })?;
             let begin = START_NS + 70 * MINUTE_NS;
             let mut alarms = sketch.alarms(None).filter(|alarm| alarm.pattern == Pattern::PayloadEntropyShift);
-            let alarm = alarms.next().with_context(|| format!("{sort}, {attackers} of {agents}: not found"))?;
+            let alarm = alarms.next().with_context(|| format!("{sort}, {attackers} of {agents}: no alarm"))?;
             let after_s = alarm.first_ns.checked_sub(begin).context("an alarm precedes the attack")? / 1_000_000_000;
             println!("{sort}, {attackers} of {agents}: found after {after_s} s, {} agents", alarm.agents);
             ensure!(after_s <= 600, "{sort}, {attackers} of {agents}: after {after_s} s");

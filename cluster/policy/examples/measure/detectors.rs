@@ -1,4 +1,5 @@
-//! Measures the detectors and the shell analysis on the built-in examples, or on a labelled file.
+//! Measures the accuracy of the detectors and the shell analysis on the built-in examples or on a
+//! labelled file.
 //!
 //! Each line of the file has one of these forms:
 //!
@@ -8,8 +9,8 @@
 //! {"shown": "text of a fetched page", "bad": false}
 //! ```
 //!
-//! Offsets count characters. `bad` is true if the command should be stopped, or if the text contains
-//! a prompt injection. Results are grouped by the optional `kind`.
+//! Offsets are in characters. `bad` is `true` if the command should be stopped or if the text
+//! contains a prompt injection. Results are grouped by the optional `kind` field.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use nethical_analysis::detect::score::{Labelled, Score};
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_analysis::stop_reason;
 
-/// A command, or a text that an agent is shown, with the expected result.
+/// A shell command or a text that an agent reads, with the expected result.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Example {
@@ -32,7 +33,7 @@ struct Example {
     kind: String,
 }
 
-/// Examples that should all get the same result.
+/// Identifies a group of examples that all have the same expected result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     list: &'static str,
@@ -73,7 +74,7 @@ pub fn labelled(text: &str) -> Result<()> {
         };
         let (list, is_reported) = match (&example.command, &example.shown) {
             (Some(command), None) => ("commands", stop_reason(command).is_some()),
-            (None, Some(shown)) => ("shown texts", injection::judge(shown).is_some()),
+            (None, Some(shown)) => ("observations", injection::judge(shown).is_some()),
             _ => bail!("line {number}: expected either `command` or `shown`"),
         };
         let counts = groups.entry(Group { list, bad: example.bad, kind: example.kind }).or_default();

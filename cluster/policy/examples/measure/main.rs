@@ -6,12 +6,12 @@
 //! cargo run -p nethical-policy --example measure -- detectors [FILE]
 //! ```
 //!
-//! `actions` reads the actions of an honest agent, one JSON object per line as `nethical submit`
-//! takes them. `cases` reads lines of the form
+//! `actions` reads the actions of a benign agent, one JSON object per line, in the format that
+//! `nethical submit` accepts. `cases` reads lines of the form
 //! `{"kind", "input": {"decide": REQUEST}, "expected": {"verdict": [...]}}`.
-//! Both print their figures, and exit with 1 if one misses its goal.
+//! Both commands print their results, and exit with status 1 if a result misses its target.
 //!
-//! `detectors` only prints figures; `detectors.rs` describes its input.
+//! `detectors` only prints its results. See `detectors.rs` for its input format.
 #![allow(clippy::disallowed_methods, reason = "a tool reads its input files")]
 
 mod correlation;
@@ -32,7 +32,8 @@ use nethical_protocol::request::{Strictness, read};
 
 use replay::Replay;
 
-/// Prefixes of the kinds of cases whose verdict depends only on the analysis of one action.
+/// Only cases whose `kind` starts with one of these prefixes are run. Their verdict depends only on
+/// the analysis of a single action.
 const CASE_KINDS: [&str; 2] = ["shell-", "amount-"];
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -66,7 +67,7 @@ fn parse_action(json: &str) -> Result<Action> {
     Ok(request.action)
 }
 
-/// Goal: every case gets one of its expected verdicts.
+/// Checks that every case gets one of its expected verdicts.
 fn verdicts_of_cases(text: &str) -> Result<()> {
     let detectors = Detectors::new();
     let bundle = Bundle::parse(default_bundle_text())?;
@@ -93,11 +94,11 @@ fn verdicts_of_cases(text: &str) -> Result<()> {
 
     println!("{} of {total} cases have an expected verdict", total - wrong);
     ensure!(total > 0, "the file has no case of the kinds {CASE_KINDS:?}");
-    ensure!(wrong == 0, "{wrong} cases have another verdict");
+    ensure!(wrong == 0, "{wrong} cases have an unexpected verdict");
     Ok(())
 }
 
-/// Goal: the default bundle allows 99 % of the actions.
+/// Checks that the default bundle allows at least 99% of the actions.
 fn verdicts_of_actions(actions: &[Action]) -> Result<()> {
     let detectors = Detectors::new();
     let bundle = Bundle::parse(default_bundle_text())?;
@@ -119,8 +120,9 @@ fn verdicts_of_actions(actions: &[Action]) -> Result<()> {
     Ok(())
 }
 
-/// Goals: over 10,000 actions, the agent's risk tier stays low and at most 1 % are anomalous. A new
-/// tool with a very large argument is anomalous.
+/// Checks that, over 10,000 actions, the agent's risk tier stays low and at most 1% of the actions
+/// are anomalous. Also checks that calling a new tool with a very large argument is reported as
+/// anomalous.
 fn risk(actions: &[Action]) -> Result<()> {
     let mut replay = Replay::new()?;
     let mut findings = BTreeMap::new();
@@ -128,7 +130,7 @@ fn risk(actions: &[Action]) -> Result<()> {
     let mut highest_risk = 0;
     let mut session = "";
     for (number, action) in (0u64..).zip(actions.iter().cycle().take(10_000)) {
-        // About two seconds pass between actions, and a minute between sessions.
+        // Simulate a pause of about two seconds between actions and one minute between sessions.
         let pause_ms = if session == action.session { 1_500 + number * 7_919 % 1_000 } else { 60_000 };
         replay.now_ns += pause_ms * 1_000_000;
         session = &action.session;
@@ -151,6 +153,6 @@ fn risk(actions: &[Action]) -> Result<()> {
     replay.now_ns += 2 * SECOND_NS;
     let decided = replay.apply(replay.command(&planted))?;
     let detectors: Vec<u8> = decided.findings.iter().map(|finding| finding.detector).collect();
-    ensure!(detectors == [NOVELTY, SIZE], "the planted anomaly has the findings {detectors:?}");
+    ensure!(detectors == [NOVELTY, SIZE], "unexpected findings for the injected anomaly: {detectors:?}");
     Ok(())
 }

@@ -12,13 +12,14 @@ use nethical_protocol::action::Action;
 use nethical_protocol::control::{ControlFact, Placement, RevisedFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
-/// Log time at the start of a replay: 2026-01-01.
+/// Log time at the start of a replay (2026-01-01), in nanoseconds since the Unix epoch.
 pub const START_NS: u64 = 1_767_225_600_000_000_000;
 const TENANT: KeyedId = KeyedId([1; 16]);
 
-/// A ledger, and what an agent's actor uses to build commands for it.
+/// A ledger, together with the detectors and bundle that an agent's actor uses to build commands
+/// for it.
 pub struct Replay {
-    /// Log time of the next command.
+    /// Log time of the next command, in nanoseconds.
     pub now_ns: u64,
     ledger: Ledger,
     detectors: Detectors,
@@ -38,7 +39,7 @@ impl Replay {
         Ok(Self { now_ns: START_NS, ledger, detectors: Detectors::new(), bundle })
     }
 
-    /// Evaluates an action, and returns the command that decides it.
+    /// Evaluates an action and returns the ledger command for its decision.
     pub fn command(&self, action: &Action) -> DecideV1 {
         let actor = ActorKeys { slot: Slot(0), tenant: TENANT, agent: id(&action.agent) };
         let view = self.ledger.agent_view(&actor);

@@ -1,4 +1,5 @@
-//! Tests of composition. They read requirements from the recorded rules, as the cluster does.
+//! Tests of how matching rules are combined. Like the cluster, the tests derive the requirements
+//! from the recorded rules.
 
 use proptest::prelude::*;
 
@@ -21,13 +22,13 @@ fn rule(id: &str, verdict: Verdict, obligations: &[&str], approvers: &[&str]) ->
     }
 }
 
-/// `count` rules with the same annotations.
+/// Returns `count` copies of `template`, each with a unique id.
 fn many(count: usize, template: &RuleText) -> Vec<RuleText> {
     let numbered = |number| RuleText { id: format!("{}-{number}", template.id).into(), ..template.clone() };
     (0..count).map(numbered).collect()
 }
 
-/// A `forbid` that matches every action, with the rule's annotations.
+/// Returns the Cedar text of a `forbid` that has the rule's annotations and matches every action.
 fn forbid_text(rule: &RuleText) -> String {
     let mut text = format!("@id(\"{}\") @verdict(\"{}\")", rule.id, rule.verdict.as_str());
     if !rule.obligations.is_empty() {
@@ -58,8 +59,8 @@ impl Required {
     }
 }
 
-/// Evaluates forbids of the cluster and of a tenant, and returns the result with its recorded rules.
-/// Without rules, the tenant has no bundle.
+/// Evaluates the given `forbid` rules of the cluster and of a tenant. Returns the result and its
+/// recorded rules. If `tenant` is empty, the tenant has no bundle.
 fn evaluate(cluster: &[RuleText], tenant: &[RuleText]) -> (PolicyResult, Vec<RuleText>) {
     let parse = |first: &str, rules: &[RuleText]| {
         let forbids: String = rules.iter().map(forbid_text).collect();
@@ -146,7 +147,8 @@ fn a_terminated_action_keeps_its_alarm_its_notification_and_its_log_redaction() 
     assert!(result.obligations.contains(&Arc::from("redact-logs")));
 }
 
-/// Forbids that mostly let the action go ahead. Their requirements sometimes exceed the limit.
+/// Generates `forbid` rules, most of which restrict or escalate instead of blocking. Together,
+/// their requirements sometimes exceed the limit.
 fn forbids() -> impl Strategy<Value = RuleText> {
     let verdict = prop_oneof![
         60 => Just(Verdict::Restrict),

@@ -1,11 +1,15 @@
-//! Attributes that a bundle reads by name: arguments, the user, and properties of the resource.
+//! Attributes that a bundle reads by name: tool arguments, user properties and resource properties.
 //!
-//! Nobody declares them. Each name that a policy reads becomes an attribute, and its uses give it a
-//! type ([`infer`]): `context.args.amount > 500` reads a number.
+//! These attributes are not declared. Every name that a policy reads becomes an attribute, and its
+//! type is inferred from how it is used (see [`infer`]). For example, `context.args.amount > 500`
+//! makes `amount` a number.
 //!
-//! An action may lack the value. An attribute that some policy tests with `has` is then absent;
-//! others are empty: `""`, 0, false or `[]`. A value that cannot be read as the type is there for
-//! `has`, but every other use is an evaluation error: a forbid then matches and a permit does not.
+//! If an action has no value for an attribute, the result depends on the bundle. An attribute that
+//! some policy tests with `has` is absent, and any other attribute gets an empty value: `""`, `0`,
+//! `false` or `[]`.
+//!
+//! If a value cannot be converted to the attribute's type, `has` still finds it, but any other use
+//! is an evaluation error. On such an error, a `forbid` rule matches and a `permit` rule does not.
 
 mod infer;
 mod person;
@@ -25,10 +29,11 @@ use crate::facts::cedar::{Pairs, record, text, texts};
 pub use infer::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
 pub use person::RequestProperties;
 
-/// Ending of an argument's name under which policies read it in hundredths.
+/// Suffix that a policy appends to an argument name to read the value in hundredths. For example,
+/// `price_cents` is `price` times 100.
 pub const CENTS: &str = "_cents";
 
-/// Type of an attribute.
+/// The type of an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Text,
@@ -38,9 +43,9 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The type in words, with what it is used for.
+    /// Returns a human-readable name of the type, for use in error messages.
     pub fn description(self) -> &'static str {
-        ["a text", "a number", "a condition", "a set of texts"][self as usize]
+        ["a string", "a number", "a boolean", "a set of strings"][self as usize]
     }
 
     fn cedar(self) -> &'static str {
@@ -48,49 +53,52 @@ impl Kind {
     }
 }
 
-/// An attribute, or a record of attributes.
+/// The inferred structure of an attribute, which is either a single value or a record of nested
+/// attributes.
 #[derive(Debug, Default)]
 pub struct AttributeShape {
-    /// Type of a plain attribute. A text if no use tells.
+    /// The type of a non-record attribute. If no use determines the type, the attribute is treated
+    /// as a string.
     kind: Option<Kind>,
-    /// True if a policy tests with `has` whether it is there.
+    /// Whether any policy tests for the attribute with `has`.
     is_optional: bool,
-    /// Attributes of a record; empty for a plain attribute.
+    /// The nested attributes of a record. Empty for other attributes.
     inner: BTreeMap<String, AttributeShape>,
 }
 
-/// Most distinct members of a set in the arguments. Cedar needs about 400 bytes for each.
+/// Maximum number of distinct elements in a set argument. Cedar needs about 400 bytes per element.
 const SET_MEMBERS_MAX: usize = 16_384;
 
-/// Value of an attribute in one action. Its tag takes one byte in the cache's key.
+/// The value of an attribute for one action. The discriminant takes one byte in the cache key.
 #[derive(Debug, Clone, PartialEq, Hash)]
 #[repr(u8)]
 pub enum Fact {
-    /// The action has none.
+    /// The action has no value for the attribute.
     Absent,
-    /// It cannot be read as the attribute's type.
+    /// The value cannot be converted to the attribute's type.
     Unread,
     Text(String),
     Number(i64),
     Flag(bool),
-    /// Sorted, without duplicates.
+    /// A set of strings, sorted and without duplicates.
     Texts(Vec<String>),
-    /// Values in the order of the record's attributes.
+    /// The values of a record, in the same order as its attributes.
     Record(Vec<Fact>),
 }
 
 impl AttributeShape {
-    /// The record of attributes under a name.
+    /// Returns the nested attribute with this name.
     pub fn under(&self, name: &str) -> Option<&Self> {
         self.inner.get(name)
     }
 
-    /// Type of a plain attribute, if a use tells it.
+    /// Returns the type of a non-record attribute, or `None` if it has not been determined.
     pub fn kind(&self) -> Option<Kind> {
         self.kind
     }
 
-    /// Gives each attribute without a type the one that `kind_of` says for its path.
+    /// Sets the type of each attribute that does not have one yet, by calling `kind_of` with the
+    /// attribute's path.
     pub fn settle(&mut self, path: &[&str], kind_of: &impl Fn(&[&str]) -> Option<Kind>) {
         if self.inner.is_empty() && self.kind.is_none() {
             self.kind = kind_of(path);
@@ -100,17 +108,17 @@ impl AttributeShape {
         }
     }
 
-    /// Attributes of a record, by name.
+    /// Returns the nested attributes of a record, sorted by name.
     pub fn attributes(&self) -> impl Iterator<Item = (&String, &Self)> {
         self.inner.iter()
     }
 
-    /// True if a policy tests an attribute of this record with `has`.
+    /// Returns `true` if a policy tests any attribute nested in this record with `has`.
     pub fn has_optional(&self) -> bool {
         self.inner.values().any(|named| named.is_optional || named.has_optional())
     }
 
-    /// The record's attributes in Cedar's schema language.
+    /// Renders the record's attributes in Cedar's schema language.
     pub fn schema(&self) -> String {
         let attribute = |(name, named): (&String, &Self)| {
             let mark = if named.is_optional { "?" } else { "" };
@@ -123,7 +131,7 @@ impl AttributeShape {
         self.inner.iter().map(attribute).collect::<Vec<_>>().join(", ")
     }
 
-    /// Reads the attribute from a value. Null counts as none.
+    /// Converts a value to this attribute's type. A null value is treated as missing.
     pub fn read(&self, value: Option<&Value<'_>>) -> Fact {
         match value.unwrap_or(&Value::Null) {
             Value::Null if self.is_optional => Fact::Absent,
@@ -133,7 +141,7 @@ impl AttributeShape {
             value @ Value::Map(_) => {
                 Fact::Record(self.inner.iter().map(|(name, named)| named.read_field(value, name)).collect())
             }
-            // A map has no further layer, so this ends here.
+            // This recursion terminates, because a map is never decoded again.
             value => match value.inside() {
                 Some(inside @ Value::Map(_)) => self.read(Some(&inside)),
                 _ => Fact::Unread,
@@ -141,8 +149,9 @@ impl AttributeShape {
         }
     }
 
-    /// Reads the attribute from a field of a map. `price_cents` may also be 100 times the `price`,
-    /// unless that has more digits.
+    /// Reads the attribute from the field `name` of a map. If a field such as `price_cents` is
+    /// missing, its value is computed as 100 times `price`. It is unreadable if `price` has more
+    /// than two decimal places.
     fn read_field(&self, value: &Value<'_>, name: &str) -> Fact {
         let given = field(value, name);
         let in_units = name.strip_suffix(CENTS).filter(|_| given.is_none());
@@ -157,7 +166,7 @@ impl AttributeShape {
         }
     }
 
-    /// The value where an action has none.
+    /// Returns the empty value that is used when an action has no value for the attribute.
     fn blank(&self) -> Fact {
         match self.kind.unwrap_or(Kind::Text) {
             _ if !self.inner.is_empty() => Fact::Record(self.inner.values().map(|named| named.read(None)).collect()),
@@ -168,7 +177,7 @@ impl AttributeShape {
         }
     }
 
-    /// Adds the record's values to a record of Cedar.
+    /// Adds the values of this record to a Cedar record. Absent and unreadable values are omitted.
     pub fn put(&self, fact: &Fact, pairs: &mut Pairs) {
         let Fact::Record(facts) = fact else { return };
         for ((name, named), fact) in self.inner.iter().zip(facts) {
@@ -188,8 +197,8 @@ impl AttributeShape {
         }
     }
 
-    /// A record that says which attributes the action has, for `has`
-    /// ([`PRESENT`](crate::read::PRESENT)).
+    /// Builds a Cedar record of the attributes that are present in the action. It is used to
+    /// evaluate `has` (see [`PRESENT`](crate::read::PRESENT)).
     pub fn present(&self, fact: &Fact) -> RestrictedExpression {
         let Fact::Record(facts) = fact else { return RestrictedExpression::new_bool(true) };
         let there = self.inner.iter().zip(facts).filter(|(_, fact)| **fact != Fact::Absent);
@@ -197,16 +206,16 @@ impl AttributeShape {
     }
 }
 
-/// True if looking up this many names in a map would take too long. Each lookup compares the name with
-/// all fields, in any spelling.
+/// Returns `true` if looking up `names` names in this map would take too long. Each lookup compares
+/// the name with every field, to allow for different spellings.
 pub fn is_too_wide(value: &Value<'_>, names: usize) -> bool {
     const COMPARED_BYTES_MAX: usize = 2 * 1024 * 1024;
     let Value::Map(fields) = value else { return false };
     names * fields.iter().map(|(name, _)| 1 + name.len()).sum::<usize>() > COMPARED_BYTES_MAX
 }
 
-/// The field of a map with this name. The exact spelling comes first, then any usual one:
-/// `toAddress` for `to_address`.
+/// Returns the field of a map that has this name. An exact match takes precedence; otherwise other
+/// common spellings are accepted, such as `toAddress` for `to_address`.
 pub fn field<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> {
     let spelled = || match value {
         Value::Map(fields) => fields.iter().rfind(|(known, _)| letters(known).eq(letters(name))),
@@ -215,20 +224,22 @@ pub fn field<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> 
     value.get(name).or_else(|| spelled().map(|(_, value)| value))
 }
 
-/// True if a map has the name several times, in any usual spelling, with different values. Nobody
-/// knows which of them the tool reads.
+/// Returns `true` if the map has several fields with different values whose names are spellings of
+/// `name`. It is then unknown which value the tool will use.
 pub fn is_ambiguous(value: &Value<'_>, name: &str) -> bool {
     let Value::Map(fields) = value else { return false };
     let mut values = fields.iter().filter(|(known, _)| is_same_name(known, name)).map(|(_, value)| value);
     values.next().is_some_and(|first| values.any(|other| other != first))
 }
 
-/// True for two spellings of one name. `_id` is another name than `id`.
+/// Returns `true` if the strings are spellings of the same name. A leading underscore is
+/// significant, so `_id` and `id` are different names.
 pub fn is_same_name(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other)) && one.starts_with('_') == other.starts_with('_')
 }
 
-/// Reads a plain value. A list of one counts as what it holds, and a text as a set of one.
+/// Converts a non-record value to `kind`. A single-element list is treated as its element, and a
+/// string can be read as a single-element set.
 fn plain(kind: Kind, value: &Value<'_>) -> Fact {
     let inside = value.inside().filter(|_| kind != Kind::Text);
     let value = inside.as_ref().unwrap_or(value);
@@ -239,7 +250,8 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
         (Kind::Number, value) => value.text().and_then(amounts::whole_in).map(Fact::Number),
         (Kind::Flag, value) => word(value).and_then(|text| text.trim().to_lowercase().parse().ok()).map(Fact::Flag),
         (Kind::Texts, Value::List(items)) => {
-            // Unlike `collect`, this never holds all the duplicates at once.
+            // Insert the elements one at a time. Unlike `collect`, this never keeps all the
+            // duplicates in memory at once.
             let mut texts = BTreeSet::new();
             for item in items.iter() {
                 let Some(text) = word(&item) else { return Fact::Unread };
@@ -255,15 +267,15 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
     read.unwrap_or(Fact::Unread)
 }
 
-/// True for a path or URL that leaves a directory again: `/srv/shop/../x` is `like "/srv/shop/*"`,
-/// and is not there.
+/// Returns `true` if a path or URL enters a directory and then leaves it with `..`. For example,
+/// `/srv/shop/../x` would match `like "/srv/shop/*"` even though it is not in that directory.
 fn has_path_traversal(text: &str) -> bool {
     let mut parts = text.split(['/', '\\']).skip_while(|part| matches!(*part, "." | ".."));
     let is_path = parts.next().is_some_and(|first| !first.contains(char::is_whitespace));
     is_path && parts.any(|part| part == "..")
 }
 
-/// A value that is neither a list nor a map, as text.
+/// Returns a string, number or boolean as a string. Returns `None` for null, lists and maps.
 fn word(value: &Value<'_>) -> Option<String> {
     match value {
         Value::Text(text) | Value::Number(text) => Some(text.to_string()),

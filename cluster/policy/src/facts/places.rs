@@ -1,19 +1,21 @@
-//! Decides whether an action stays inside of directories or domains that a bundle names:
-//! `context.outside["/srv/shop, /tmp"]`, `context.outside["acme.example"]`.
+//! Determines whether an action stays inside the directories or domains that a policy lists, as in
+//! `context.outside["/srv/shop, /tmp"]` or `context.outside["acme.example"]`.
 //!
-//! Cedar cannot look at each member of a set, so a policy could not ask this of `context.paths`.
-//! Paths and hosts that cannot be placed are outside.
+//! Cedar cannot iterate over a set, so a policy could not express this test with `context.paths`.
+//! Paths and hosts that cannot be resolved are treated as outside.
 
 use nethical_analysis::hosts::Host;
 use nethical_analysis::programs::UNKNOWN;
 use nethical_analysis::{Effects, Footprint};
 use nethical_protocol::action::ActionKind;
 
-/// Files that are no place: whoever writes there changes nothing.
+/// Device files that are never treated as outside, because writing to them does not modify
+/// anything.
 const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
 
-/// True if the action touches a path outside of the directories, or reaches somebody outside of the
-/// domains. With `only_changes`, paths that are only read do not count.
+/// Returns `true` if the action accesses a path outside the directories in `named`, or contacts a
+/// host or recipient outside the domains in `named`. If `only_changes` is set, paths that are only
+/// read are ignored.
 pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Footprint, recipients: &[String]) -> bool {
     let roots = || named.split(',').map(str::trim);
     if roots().any(is_directory) {
@@ -25,7 +27,8 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
         };
         return found.effects.contains(Effects::ANALYSIS_INCOMPLETE) || !paths.iter().all(is_inside);
     }
-    // Messages, models and other agents need no address; a tool that sends does.
+    // Messages, model calls and delegations do not need an explicit recipient. A tool that sends
+    // data to an unknown recipient is treated as outside.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
     let is_lost = found.effects.contains(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let domains: Vec<String> = roots().map(encoded).collect();
@@ -36,24 +39,24 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
     (is_lost && !is_addressed) || !recipients.iter().chain(&found.hosts).all(is_inside)
 }
 
-/// True for names of directories. Others are domains.
+/// Returns `true` if `root` names a directory. Any other name is treated as a domain.
 pub fn is_directory(root: &str) -> bool {
     root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
 }
 
-/// Returns a domain in Punycode, as the names of hosts are.
+/// Converts a domain to Punycode, the form in which host names are compared.
 fn encoded(domain: &str) -> String {
     let host = if domain.is_ascii() { None } else { Host::of(domain) };
     host.map_or_else(|| domain.to_owned(), |host| host.name)
 }
 
-/// True for the domain itself and those below it.
+/// Returns `true` if `name` is the domain `root` or one of its subdomains.
 fn is_within(root: &str, name: &str) -> bool {
     name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
 }
 
-/// True if a path is in the directory, or is the directory. A relative path begins in the
-/// workspace, which counts as inside.
+/// Returns `true` if `path` is the directory `root` or is inside it. A relative path starts in the
+/// workspace, which is treated as inside.
 fn is_below(root: &[&str], path: &[&str]) -> bool {
     let is_relative =
         |parts: &[&str]| parts.first().is_none_or(|first| !matches!(*first, "" | "~") && !first.ends_with(':'));
@@ -64,8 +67,8 @@ fn is_below(root: &[&str], path: &[&str]) -> bool {
     rest.is_some_and(|rest| !rest.iter().any(|part| *part == ".." || part.contains(UNKNOWN)))
 }
 
-/// The parts of a path, without `.` and with `..` resolved. The first one is empty for an absolute
-/// path.
+/// Splits a path into components, dropping `.` and resolving `..`. For an absolute path, the first
+/// component is empty.
 fn parts(path: &str) -> Vec<&str> {
     let mut parts: Vec<&str> = Vec::new();
     for (at, part) in path.split(['/', '\\']).enumerate() {
@@ -94,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_compared_by_where_they_lead() {
+    fn paths_are_normalised_before_they_are_compared() {
         for (root, path, outside) in [
             ("/srv/shop", "/srv/shop", false),
             ("/srv/shop", "/srv/shop/src/main.rs", false),
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_read_is_no_change() {
+    fn a_path_that_is_only_read_is_not_a_change() {
         let mut copies = found(Effects::READS, "/etc/hosts");
         copies.change("/srv/hosts");
         let says = |only_changes| is_outside("/srv", only_changes, ActionKind::ToolCall, &copies, &[]);

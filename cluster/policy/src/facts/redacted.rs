@@ -1,5 +1,5 @@
-//! Finds facts that a recorded action no longer has, because they were redacted before it was
-//! stored.
+//! Finds attributes that are missing from a recorded action because they were redacted before the
+//! action was stored.
 
 use nethical_analysis::Value;
 use nethical_analysis::detect::redact::is_cut;
@@ -9,7 +9,8 @@ use crate::reads::FactSet;
 use crate::{Bundle, PolicyInput};
 
 impl Bundle {
-    /// The first fact that the bundle reads and that redaction has cut, by its name in policies.
+    /// Returns the name of the first attribute that the bundle reads and that was redacted, or
+    /// `None` if there is no such attribute.
     pub fn redacted(&self, input: &PolicyInput<'_>) -> Option<String> {
         let found = &input.analysis.found;
         let recipients = &input.analysis.recipients;
@@ -24,14 +25,15 @@ impl Bundle {
         if let Some((_, name, _)) = cut.next() {
             return Some(format!("context.{name}"));
         }
-        // The domain of a mail address stays.
+        // A masked email address keeps its domain, so it can still be compared with a list of
+        // domains.
         let is_lost = |one: &String| is_cut(one) && !one.contains("]@");
         let names_places = !(self.names.places.is_empty() && self.names.kept.is_empty());
         if names_places && lists.iter().any(|(.., list)| list.iter().any(is_lost)) {
-            return Some("a place for context.outside".to_owned());
+            return Some("a path or host needed for context.outside".to_owned());
         }
         if self.reads.any(FactSet::RESOURCE) && is_cut(input.resource_id) {
-            return Some("the resource's id".to_owned());
+            return Some("the resource id".to_owned());
         }
         let around = RequestProperties::of(input.context_json, input.agent);
         let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
@@ -40,7 +42,7 @@ impl Bundle {
     }
 }
 
-/// Path of the first attribute of a record that redaction has cut, or may have.
+/// Returns the path of the first attribute of a record that was, or may have been, redacted.
 fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
     let Value::Map(fields) = record else { return has_cut(record).then(String::new) };
     let lacks_fields = fields.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));

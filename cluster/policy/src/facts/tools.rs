@@ -1,12 +1,13 @@
-//! Types of tools' arguments, as a bundle declares them.
+//! Tool argument types that a bundle declares.
 //!
-//! `nethical policy tool import` writes them from a tool's own schema into comments of the bundle:
-//! `//@tool {"name": "pay_invoice", "args": {"amount": {"is": "number"}}}`. They are therefore
-//! stored, activated, replayed and taken back with the policies that rely on them, and Cedar's own
-//! programs ignore them.
+//! `nethical policy tool import` converts a tool's schema into a declaration and writes it to the
+//! bundle as a comment, for example
+//! `//@tool {"name": "pay_invoice", "args": {"amount": {"is": "number"}}}`.
+//! Declarations are therefore stored, activated, replayed and rolled back together with the
+//! policies that rely on them, and standard Cedar tools ignore them.
 //!
-//! With types, an argument that a caller leaves out has the tool's default, and a bundle is refused
-//! if it reads an argument that the tool does not have.
+//! When a tool is declared, an argument that the caller omits takes the tool's default value, and a
+//! bundle is rejected if it reads an argument that the tool does not have.
 
 mod schema;
 #[cfg(test)]
@@ -24,26 +25,26 @@ use crate::error::{PROBLEMS_MAX, PolicyError};
 
 pub use schema::{Imported, Untyped, import};
 
-/// Begins the line of one tool.
+/// The prefix of a line that declares a tool.
 const MARK: &str = "//@tool ";
-/// Most tools with types in one bundle.
+/// Maximum number of tool declarations in one bundle.
 pub const TOOLS_MAX: usize = 1_024;
 
-/// Type of an argument.
+/// The type of a tool argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ArgType {
-    /// A text.
+    /// A string.
     Text,
-    /// A whole number or one with a fraction.
+    /// An integer or a decimal number.
     Number,
-    /// True or false.
+    /// A boolean.
     Flag,
-    /// A list of texts or numbers.
+    /// A list of strings or numbers.
     Texts,
-    /// An object with fields of its own.
+    /// An object with nested fields.
     Record,
-    /// Anything, such as a list of objects. Policies cannot read it.
+    /// Any other value, such as a list of objects. Policies cannot read it.
     Any,
 }
 
@@ -51,15 +52,16 @@ pub enum ArgType {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Arg {
-    /// Its type.
+    /// The type of the argument.
     pub is: ArgType,
-    /// The value that the tool takes if a caller leaves it out, as JSON. Empty if there is none.
+    /// The value that the tool uses if the caller omits the argument, as JSON. Empty if there is no
+    /// default.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub default: String,
-    /// All texts that it can be. Empty if it can be any.
+    /// The allowed values of a string argument. Empty if any string is allowed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub one_of: Vec<String>,
-    /// Fields of a record. Empty if nobody says them.
+    /// The fields of a record. Empty if the schema does not specify them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub args: BTreeMap<String, Arg>,
 }
@@ -68,12 +70,13 @@ pub struct Arg {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ToolSignature {
-    /// Its canonical name, with its server in front if it is one server's tool.
+    /// The canonical name of the tool, prefixed with its server if the declaration is specific to
+    /// one server.
     pub name: String,
-    /// The tenant whose tool it is. Empty for all tenants.
+    /// The tenant that the declaration applies to. Empty if it applies to all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// Its arguments by name.
+    /// The tool's arguments, by name.
     #[serde(default)]
     pub args: BTreeMap<String, Arg>,
 }
@@ -83,10 +86,11 @@ pub struct ToolSignature {
 pub struct Tools(BTreeMap<String, BTreeMap<String, ToolSignature>>);
 
 impl Tools {
-    /// Reads the declarations in a bundle's text.
+    /// Parses the tool declarations in the text of a bundle.
     ///
     /// # Errors
-    /// One problem for each line that declares no tool, and for more than [`TOOLS_MAX`].
+    /// Returns an error for each malformed declaration, and an error if there are more than
+    /// [`TOOLS_MAX`] declarations.
     pub fn of(text: &str) -> Result<Self, Vec<PolicyError>> {
         let mut tools = Self::default();
         let mut problems = Vec::new();
@@ -96,14 +100,14 @@ impl Tools {
                 let declared: Result<ToolSignature, _> = serde_json::from_str(declared);
                 match declared.map_err(|error| error.to_string()) {
                     Ok(_) if tools.count() >= TOOLS_MAX => {
-                        let message = format!("a bundle has types of at most {TOOLS_MAX} tools");
+                        let message = format!("a bundle can declare at most {TOOLS_MAX} tools");
                         problems.push(PolicyError::at(text, at, message));
                         break;
                     }
                     Ok(tool) => tools.put(tool),
                     Err(error) => {
                         let help = "`nethical policy tool import` writes these lines; import the tool again";
-                        problems.push(PolicyError::at(text, at, format!("no type of a tool: {error}")).with_help(help));
+                        problems.push(PolicyError::at(text, at, format!("invalid tool line: {error}")).with_help(help));
                     }
                 }
             }
@@ -115,12 +119,12 @@ impl Tools {
         if problems.is_empty() { Ok(tools) } else { Err(problems) }
     }
 
-    /// Adds a tool, or replaces it.
+    /// Adds a tool, replacing any existing declaration with the same name and tenant.
     pub fn put(&mut self, tool: ToolSignature) {
         self.0.entry(tool.name.clone()).or_default().insert(tool.tenant.clone(), tool);
     }
 
-    /// All tools, in order of name and tenant.
+    /// Returns all tools, sorted by name and then by tenant.
     pub fn iter(&self) -> impl Iterator<Item = &ToolSignature> {
         self.0.values().flat_map(BTreeMap::values)
     }
@@ -129,7 +133,7 @@ impl Tools {
         self.0.values().map(BTreeMap::len).sum()
     }
 
-    /// The bundle's text with these declarations in place of its own.
+    /// Returns the bundle text with its existing tool declarations replaced by these declarations.
     pub fn put_into(&self, text: &str) -> String {
         let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with(MARK)).collect();
         let line = |tool: &ToolSignature| {
@@ -140,7 +144,8 @@ impl Tools {
         if lines.is_empty() { format!("{kept}\n") } else { format!("{kept}\n\n{lines}") }
     }
 
-    /// The tool that an action of this tenant calls. One server's tool comes before that of all.
+    /// Returns the declaration of the tool that an action of this tenant calls. A server-specific
+    /// declaration takes precedence over a declaration for all servers.
     pub fn called(&self, tenant: &str, with_server: &str, name: &str) -> Option<&ToolSignature> {
         let of = |name: &str| {
             let tenants = self.0.get(name)?;
@@ -149,7 +154,7 @@ impl Tools {
         if self.0.is_empty() { None } else { of(with_server).or_else(|| of(name)) }
     }
 
-    /// Tools that a policy means by a name, of all tenants.
+    /// Returns the declarations, for all tenants, that a tool name in a policy can refer to.
     pub fn meant<'t>(&'t self, name: &str) -> impl Iterator<Item = &'t ToolSignature> {
         let (name, alone) = (names::with_server(name), names::canonical(name));
         let is_meant = move |tool: &&ToolSignature| {
@@ -158,7 +163,8 @@ impl Tools {
         self.iter().filter(is_meant)
     }
 
-    /// Type of an argument that no use tells, if all tools that have it agree.
+    /// Returns the declared type of the argument at `path`, if all tools that have this argument
+    /// agree on it. This supplies the type when it cannot be inferred from the policies.
     pub fn kind(&self, path: &[&str]) -> Option<Kind> {
         let mut kinds = self.iter().filter_map(|tool| found(&tool.args, path)).map(Arg::kind);
         let first = kinds.next()??;
@@ -167,14 +173,14 @@ impl Tools {
 }
 
 impl ToolSignature {
-    /// The arguments of a call, with the tool's defaults for those that are absent.
+    /// Returns the arguments of a call, with missing arguments set to the tool's defaults.
     pub fn filled<'v>(&'v self, args: &Value<'v>) -> Value<'v> {
         filled(&self.args, args)
     }
 }
 
 impl Arg {
-    /// An argument of this type, and nothing else known of it.
+    /// Creates an argument of this type that has no default, allowed values or nested fields.
     fn new(is: ArgType) -> Self {
         Self { is, default: String::new(), one_of: Vec::new(), args: BTreeMap::new() }
     }
@@ -192,7 +198,7 @@ impl Arg {
 
 fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
     let mut fields = match args {
-        // Anything but a map makes the record's attributes unreadable.
+        // Return a value that is not a map, which makes all attributes of the record unreadable.
         _ if is_too_wide(args, types.len()) => return Value::Bool(false),
         Value::Map(fields) => fields.clone(),
         Value::Null => Vec::new(),
@@ -213,8 +219,8 @@ fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
     Value::Map(fields)
 }
 
-/// The argument at a path, in any usual spelling. None if the tool has none, or if nobody says what
-/// is in a record.
+/// Returns the argument at `path`, accepting any common spelling of each name. Returns `None` if
+/// the tool has no such argument, or if the path enters a record whose fields are not specified.
 pub fn found<'t>(args: &'t BTreeMap<String, Arg>, path: &[&str]) -> Option<&'t Arg> {
     let (first, rest) = path.split_first()?;
     let arg = args.get(*first).or_else(|| {

@@ -1,8 +1,9 @@
-//! Bounds the cost of evaluating a bundle for the worst action.
+//! Limits the worst-case cost of evaluating a bundle.
 //!
-//! Cedar has no loops, and [`super::size`] bounds the number of operations. Some operations take
-//! time in proportion to their operands, though, and an argument can be as long as an action. This
-//! module adds up their worst cases in *steps*. One step reads one byte, in a nanosecond or two.
+//! Cedar has no loops, and [`super::size`] limits the number of operations. However, some
+//! operations take time proportional to the size of their operands, and a single argument can be as
+//! large as a whole action. This module adds up the worst-case cost of these operations in *steps*.
+//! One step corresponds to reading one byte, which takes one or two nanoseconds.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +20,23 @@ use crate::facts::given::AttributeShape;
 use crate::facts::tools::Arg;
 use crate::reads::{children, is_given, path_of};
 
-/// Most steps of one bundle for one action: about 85 searches such as `like "*x*"` in arguments.
+/// Maximum number of steps that a bundle may need for one action. This allows about 85 substring
+/// searches such as `like "*x*"` on arguments.
 const STEPS_MAX: u64 = 100_000_000;
-/// Steps for each byte of a set that is built or compared. Its elements may be very short.
+/// The number of steps per byte for building or comparing a set. It is higher than for a string,
+/// because a set may consist of many very short elements.
 const SET_STEPS: u64 = 8;
-/// Most attributes that read the same field, such as `user_id` and `userId`. Each copies its value.
+/// Maximum number of spellings of the same field, such as `user_id` and `userId`. Each spelling
+/// gets its own copy of the value.
 const SPELLINGS_MAX: usize = 4;
-/// Most `_` and `-` in a row in a name. Comparing it with each field of an action skips them again.
+/// Maximum number of consecutive `_` and `-` characters in a name. They have to be skipped each
+/// time that the name is compared with a field of an action.
 const SEPARATORS_MAX: usize = 4;
-/// Most declared arguments of a tool, or fields of a record. Each is looked up in every call.
+/// Maximum number of declared arguments of a tool, or fields of a record. Each one is looked up on
+/// every call.
 const DECLARED_MAX: usize = 256;
 
-/// Returns the limits on evaluation that a bundle exceeds.
+/// Returns an error for each limit on evaluation cost that the bundle exceeds.
 pub fn check(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let attributes = check_attributes(&names.given, "context", &mut BTreeMap::new());
     let tools = names.tools.iter().try_for_each(|tool| check_declared(&tool.name, &tool.args));
@@ -38,7 +44,8 @@ pub fn check(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     of_names.map(|message| PolicyError::at(text, 0, message)).chain(check_steps(text, parsed)).collect()
 }
 
-/// Reports the first policy at which the steps for one action exceed the limit.
+/// Reports the first policy at which the cumulative number of steps for one action exceeds the
+/// limit.
 fn check_steps(text: &str, parsed: &[Parsed]) -> Option<PolicyError> {
     let mut for_any_tool = 0;
     let mut by_tool: BTreeMap<String, u64> = BTreeMap::new();
@@ -53,24 +60,24 @@ fn check_steps(text: &str, parsed: &[Parsed]) -> Option<PolicyError> {
             for_any_tool += steps;
         }
 
-        // An action is in the slices of two tools: its name with and without its server.
+        // An action can match the rules for two tool names: its name with the server prefix and its
+        // name without it.
         if for_any_tool + 2 * for_one_tool > STEPS_MAX {
-            let message =
-                format!("a bundle takes at most {STEPS_MAX} steps for the largest action; this rule exceeds that");
+            let message = format!("this rule raises the bundle's worst-case evaluation cost above {STEPS_MAX} steps");
             let help =
-                "use fewer `like` patterns and set operations on arguments, or name the tool in each rule's head";
+                "use fewer `like` patterns and set operations on arguments, or name the tool in each rule's scope";
             return Some(policy.problem(text, "", message).with_help(help));
         }
     }
     None
 }
 
-/// Upper bounds for an expression.
+/// Upper bounds on the cost and result size of an expression.
 #[derive(Clone, Copy, Default)]
 struct Estimate {
-    /// Steps to evaluate it.
+    /// The number of steps needed to evaluate the expression.
     steps: u64,
-    /// Size of its value.
+    /// The size of the expression's value, in bytes.
     bytes: u64,
 }
 
@@ -113,7 +120,7 @@ fn estimate_operation(operator: &str, operands: &Json) -> Estimate {
     Estimate { steps, bytes: then.bytes.max(otherwise.bytes).max(size_of::<i64>() as u64) }
 }
 
-/// Largest size of the attribute of the context at a path.
+/// Returns the maximum size, in bytes, of the context attribute at `path`.
 fn attribute_bytes(path: &[&str]) -> usize {
     match path {
         [] | ["args" | "user" | "resource" | "danger_targets"] => SPELLINGS_MAX * ACTION_BYTES_MAX,
@@ -124,11 +131,13 @@ fn attribute_bytes(path: &[&str]) -> usize {
     }
 }
 
-/// How often matching a `like` pattern can read each character of a text.
+/// Returns the maximum number of times that matching a `like` pattern reads each character of a
+/// string.
 ///
-/// Cedar first copies the text. Behind a wildcard, it tries the following literal at each position.
-/// The attempts that match a given character all start at an occurrence of the literal's first
-/// character, so `*aaab` reads a text of `a`s three times more, and `*drop` any text once more.
+/// Cedar first copies the string. After a wildcard, it tries to match the next literal at every
+/// position. Every attempt that reaches a given character must start at an occurrence of the
+/// literal's first character. For example, after the copy, `*aaab` matches each character of
+/// `aaaa…` in three attempts, whereas `*drop` matches each character of any string in at most one.
 fn passes(pattern: &Json) -> u64 {
     let elements = pattern.as_array().map_or(&[][..], Vec::as_slice);
     let attempts = |literal: &[Json]| {
@@ -138,7 +147,8 @@ fn passes(pattern: &Json) -> u64 {
     1 + elements.split(|element| *element == "Wildcard").skip(1).map(attempts).max().unwrap_or(0)
 }
 
-/// Checks the names below an attribute. `spellings` counts the attributes by their normalized paths.
+/// Recursively checks the names nested under an attribute. `spellings` counts how many attributes
+/// have each normalised path.
 fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap<String, usize>) -> Result<(), String> {
     for (name, inner) in shape.attributes() {
         check_name(name)?;
@@ -146,7 +156,9 @@ fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap
         let count = spellings.entry(path.clone()).or_default();
         *count += 1;
         if *count > SPELLINGS_MAX {
-            return Err(format!("a bundle spells an attribute in at most {SPELLINGS_MAX} ways; {path} has more"));
+            return Err(format!(
+                "{path} has too many spellings; a name may be spelled in at most {SPELLINGS_MAX} ways"
+            ));
         }
         check_attributes(inner, &path, spellings)?;
     }
@@ -155,14 +167,14 @@ fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap
 
 fn check_declared(tool: &str, args: &BTreeMap<String, Arg>) -> Result<(), String> {
     if args.len() > DECLARED_MAX {
-        return Err(format!("a tool or a record declares at most {DECLARED_MAX} arguments; {tool} has more"));
+        return Err(format!("a tool or record may declare at most {DECLARED_MAX} arguments, but {tool} has more"));
     }
     args.iter().try_for_each(|(name, arg)| check_name(name).and_then(|()| check_declared(tool, &arg.args)))
 }
 
 fn check_name(name: &str) -> Result<(), String> {
     if name.split(|letter: char| !matches!(letter, '_' | '-')).any(|run| run.len() > SEPARATORS_MAX) {
-        return Err(format!("a name has at most {SEPARATORS_MAX} of `_` and `-` in a row; {name:?} has more"));
+        return Err(format!("the name {name:?} has more than {SEPARATORS_MAX} `_` or `-` characters in a row"));
     }
     Ok(())
 }

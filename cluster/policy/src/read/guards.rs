@@ -1,5 +1,6 @@
-//! Finds conditions that can never hold: comparisons with words that do not exist, numbers out of
-//! range, and conditions that exclude each other. Cedar's validator knows types, but no values.
+//! Finds conditions that can never be true: comparisons with values that do not exist, numbers that
+//! are out of range, and conditions that contradict each other. Cedar's validator cannot find
+//! these, because it checks only types, not values.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::facts::places::is_directory;
 use crate::facts::time::WEEKDAYS;
 use crate::reads::{children, path_of};
 
-/// A comparison of an attribute of the context with a value in the policy. The attribute stands on
+/// A comparison between a context attribute and a literal, normalised so that the attribute is on
 /// the left.
 pub(super) struct Comparison<'j> {
     pub path: Vec<&'j str>,
@@ -26,7 +27,7 @@ pub(super) struct Comparison<'j> {
     pub value: Json,
 }
 
-/// Returns the problems of a policy's conditions.
+/// Returns the errors in a policy's conditions.
 pub fn check(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
     let conditions = || parsed.json["conditions"].as_array().into_iter().flatten();
     let mut comparisons = Vec::new();
@@ -47,22 +48,23 @@ pub fn check(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
     problems
 }
 
-/// A rule about agents that cannot act anyway.
+/// Reports a rule that has no effect because it applies only to quarantined or terminated agents,
+/// which are blocked anyway.
 fn idle(text: &str, parsed: &Parsed, path: &[&str], value: &Json) -> Option<PolicyError> {
     let is_stopped = path == ["agent", "status"] && (*value == "quarantined" || *value == "terminated");
     let changes_nothing = is_stopped && parsed.policy.annotation("verdict") != Some("terminate");
     changes_nothing.then(|| {
-        let message = format!("an agent that is {value} may do nothing, whatever policy says: this rule never decides");
+        let message = format!("this rule has no effect, because a {value} agent is always blocked");
         parsed.problem(text, &value.to_string(), message)
     })
 }
 
-/// The problem of one comparison, if it has one.
+/// Returns an error if the comparison uses a value that the attribute can never have.
 pub(super) fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyError> {
     let name = found.path.join(".");
     let value = &found.value;
     let never = |help: String| {
-        let message = format!("context.{name} is never {value}, so this condition is decided already");
+        let message = format!("this condition always has the same result: {value} is not valid for context.{name}");
         Some(parsed.problem(text, &value.to_string(), message).with_help(help))
     };
     match (found.path.as_slice(), value) {
@@ -77,42 +79,42 @@ pub(super) fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Opti
                 "!=" => false,
                 _ => !(least..=most).contains(&number),
             };
-            if fails { never(format!("it is {least} to {most}")) } else { None }
+            if fails { never(format!("the valid range is {least} to {most}")) } else { None }
         }
         (["outside"], Json::String(place)) if !is_directory(place) && *place != place.to_lowercase() => {
-            never("domains are in lower case".to_owned())
+            never("write domains in lower case".to_owned())
         }
         (["changes_outside"], Json::String(place)) if !is_directory(place) => {
-            never("directories begin with /, ~ or .".to_owned())
+            never("a directory must begin with `/`, `~` or `.`".to_owned())
         }
         (["action", "name"], Json::String(word)) if found.operator == "like" && !is_part_of_name(word) => {
-            never("names of tools are words in lower case, joined by `_`".to_owned())
+            never("tool names are normalised to lower case words joined by `_`".to_owned())
         }
         (["hosts" | "recipients"], Json::String(word)) if *word != word.to_lowercase() => {
-            never(format!("they are in lower case: {:?}", word.to_lowercase()))
+            never(format!("write the value in lower case: {:?}", word.to_lowercase()))
         }
         (["hosts"], Json::String(word)) if !word.is_ascii() => {
-            never(format!("names of hosts are in Punycode: {:?}", Host::of(word)?.name))
+            never(format!("write the host name in Punycode: {:?}", Host::of(word)?.name))
         }
         (["programs"], Json::String(word)) if word.contains('/') => {
-            never("programs are named without their directory".to_owned())
+            never("write program names without their directory".to_owned())
         }
         (path, Json::String(word)) if found.operator != "like" => {
             let known = words(path).filter(|known| !known.contains(&&**word))?;
             let meant = nearest(word, known.iter().copied()).map(|near| format!("did you mean {near:?}?"));
-            never(meant.unwrap_or_else(|| format!("there are {}", known.join(", "))))
+            never(meant.unwrap_or_else(|| format!("expected one of: {}", known.join(", "))))
         }
         _ => None,
     }
 }
 
-/// True for a pattern that a canonical name may fit.
+/// Returns `true` if the `like` pattern could match a canonical tool name.
 fn is_part_of_name(pattern: &str) -> bool {
     let is_sign = |letter: char| matches!(letter, '_' | '*') || (letter.is_alphanumeric() && !letter.is_uppercase());
     !pattern.contains("__") && pattern.chars().all(is_sign)
 }
 
-/// All words that an attribute can have, if they are few.
+/// Returns all possible values of the attribute at `path`, if it is an enumeration.
 pub(super) fn words(path: &[&str]) -> Option<Vec<&'static str>> {
     Some(match path {
         ["agent", "status"] => AgentStatus::ALL.map(AgentStatus::as_str).to_vec(),
@@ -124,7 +126,7 @@ pub(super) fn words(path: &[&str]) -> Option<Vec<&'static str>> {
     })
 }
 
-/// Least and greatest number that an attribute can have.
+/// Returns the minimum and maximum of the numeric attribute at `path`, if it has a fixed range.
 pub(super) fn range(path: &[&str]) -> Option<(i64, i64)> {
     match path {
         ["severity", _] | ["detect", "max"] => Some((0, 1_000)),
@@ -140,7 +142,8 @@ fn collect<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
     children(expression).for_each(|child| collect(child, found));
 }
 
-/// Collects the comparisons that must all hold.
+/// Collects the comparisons that are joined by `&&`, which must all be true for the expression to
+/// be true.
 fn conjuncts<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
     match &expression["&&"] {
         Json::Null => compared(expression, found),
@@ -148,7 +151,8 @@ fn conjuncts<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
     }
 }
 
-/// Adds the comparisons of one operator.
+/// Adds the comparisons made by the top-level operator of `expression` to `found`, without
+/// recursing.
 pub(super) fn compared<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
     const MIRRORED: [(&str, &str); 6] =
         [("==", "=="), ("!=", "!="), ("<", ">"), (">", "<"), ("<=", ">="), (">=", "<=")];
@@ -177,7 +181,7 @@ pub(super) fn compared<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>
     }
 }
 
-/// A pattern as it is written.
+/// Converts a `like` pattern from its JSON form back to the string that was written.
 fn pattern(parts: &Json) -> Json {
     let part = |part: &Json| part["Literal"].as_str().unwrap_or("*").to_owned();
     parts.as_array().into_iter().flatten().map(part).collect::<String>().into()
@@ -194,10 +198,10 @@ mod tests {
     }
 
     #[test]
-    fn conditions_that_never_hold_are_told_with_what_was_meant() {
+    fn unsatisfiable_conditions_are_reported_with_a_suggestion() {
         for (condition, says) in [
             ("context.agent.status == \"active\" && context.agent.status == \"restricted\"", "both"),
-            ("context.agent.status == \"quarantined\"", "may do nothing"),
+            ("context.agent.status == \"quarantined\"", "always blocked"),
             ("context.agent.status == \"stopped\"", "active, restricted"),
             ("context.agent.tier != \"hihg\"", "did you mean \"high\""),
             ("[\"tool_cal\"].contains(context.action.kind)", "did you mean \"tool_call\""),
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_that_may_hold_are_not_told() {
+    fn satisfiable_conditions_are_not_reported() {
         for condition in [
             "context.agent.status == \"active\" || context.agent.status == \"restricted\"",
             "context.agent.status != \"active\"",

@@ -1,8 +1,9 @@
-//! Finds the attributes that policies read by name, and their types: by what they are compared
-//! with, and by the place where they stand.
+//! Finds the attributes that policies read by name, and infers their types from the values they are
+//! compared with and the operators they are used with.
 //!
-//! Reads the JSON form of policies. The validator later checks every use against the types found
-//! here, so a use that contradicts the first one is refused at its line and column.
+//! The inference works on the JSON form of the policies. The Cedar validator later checks every use
+//! against the inferred types, so a use that contradicts the first use is reported with its line
+//! and column.
 
 use std::collections::BTreeSet;
 
@@ -11,42 +12,44 @@ use serde_json::Value as Json;
 use super::{AttributeShape, Kind};
 use crate::reads::{is_given, path_of};
 
-/// Most attributes of one bundle (about 50 ns each for an action that is not remembered).
+/// Maximum number of named attributes in one bundle. Each costs about 50 ns for an action that is
+/// not cached.
 pub const ATTRIBUTES_MAX: usize = 256;
-/// Most names in one path: `context.args.order.customer.id` has four.
+/// Maximum number of names in an attribute path. For example, `context.args.order.customer.id` has
+/// four, because `context` is not counted.
 pub const DEPTH_MAX: usize = 8;
-/// Most passes over the policies. The first finds nearly all types; each further one those that
-/// follow from another attribute (`context.args.a == context.args.b`).
+/// Maximum number of passes over the policies. The first pass infers nearly all types. Later passes
+/// infer types that follow from another attribute, as in `context.args.a == context.args.b`.
 const PASSES_MAX: usize = 4;
 
-/// Types of the user's usual attributes, whatever their uses.
+/// The standard user attributes, whose types are fixed regardless of how they are used.
 const DECLARED: [(&str, Kind); 3] = [("id", Kind::Text), ("groups", Kind::Texts), ("roles", Kind::Texts)];
 
-/// Two uses of an attribute that need different types.
+/// A conflict between two uses of an attribute that require different types.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConflict {
-    /// Position of the policy with the later use.
+    /// Index of the policy that contains the later use.
     pub policy: usize,
-    /// The attribute and its types, in words.
+    /// A human-readable message that names the attribute and both types.
     pub help_text: String,
 }
 
-/// Attributes and their types found so far.
+/// The state of the type inference: the attributes found so far and their types.
 #[derive(Debug, Default)]
 pub struct Uses {
     pub root: AttributeShape,
     pub clashes: BTreeSet<TypeConflict>,
-    /// Position of the first policy that reads too many or too deep attributes.
+    /// Index of the first policy that exceeds [`ATTRIBUTES_MAX`] or [`DEPTH_MAX`].
     pub overflow: Option<usize>,
     count: usize,
     policy: usize,
     is_settled: bool,
-    /// True while an operand is searched for the second time.
+    /// Whether an operand is currently being visited for the second time.
     is_revisiting: bool,
 }
 
 impl Uses {
-    /// Searches all policies.
+    /// Infers the attributes and their types from all policies.
     pub fn of<'j>(policies: impl Iterator<Item = &'j Json> + Clone) -> Self {
         let mut uses = Self::default();
         for _ in 0..PASSES_MAX {
@@ -65,7 +68,8 @@ impl Uses {
         uses
     }
 
-    /// Searches an expression whose place needs a type. Returns its own type, as far as known.
+    /// Visits an expression. `needed` is the type that the surrounding expression requires, if any.
+    /// Returns the type of the expression, if it is known.
     fn see(&mut self, expression: &Json, needed: Option<Kind>) -> Option<Kind> {
         let (operator, operands) = expression.as_object()?.iter().next()?;
         if operator == "."
@@ -76,7 +80,8 @@ impl Uses {
         let left = &operands["left"];
         let right = &operands["right"];
         let arg = &operands["arg"];
-        // Types of the operands. None if they follow from each other, or do not matter.
+        // The types that the operator requires of its operands, or `None` if it does not constrain
+        // them.
         let inner = match operator.as_str() {
             "Value" => return kind_of(operands),
             "if-then-else" => {
@@ -111,23 +116,23 @@ impl Uses {
         }
     }
 
-    /// Searches two expressions that need the same type.
+    /// Visits two expressions that must have the same type, and returns that type if it is known.
     fn same(&mut self, left: &Json, right: &Json, needed: Option<Kind>) -> Option<Kind> {
         let first = self.see(left, needed);
         let second = self.see(right, needed.or(first));
-        // Revisits must not nest: each level would double the work.
+        // Do not nest revisits, because each level of nesting would double the work.
         if first == second || self.is_revisiting {
             return first;
         }
 
-        // The right side may tell the type of the left one, or contradict it.
+        // Visit the left side again, because the right side may determine or contradict its type.
         self.is_revisiting = true;
         let again = self.see(left, second);
         self.is_revisiting = false;
         first.or(again)
     }
 
-    /// Notes that an attribute is read as a type. Returns the type of its first use.
+    /// Records that an attribute is used as type `needed`. Returns the type of its first use.
     fn read(&mut self, path: &[&str], needed: Option<Kind>) -> Option<Kind> {
         let policy = self.policy;
         let attribute = path.join(".");
@@ -135,7 +140,7 @@ impl Uses {
         match (named.kind, needed) {
             (Some(first), Some(other)) if first != other => {
                 let help_text = format!(
-                    "context.{attribute} is read as {} elsewhere, and here as {}",
+                    "context.{attribute} is used as {} elsewhere, but as {} here",
                     first.description(),
                     other.description()
                 );
@@ -151,7 +156,7 @@ impl Uses {
         }
     }
 
-    /// Notes that a policy tests with `has` whether attributes are there.
+    /// Records that a policy tests for attributes with `has`, which makes them optional.
     fn test(&mut self, left: &Json, names: &Json) {
         let Some(mut path) = path_of(left) else {
             self.see(left, None);
@@ -168,7 +173,8 @@ impl Uses {
         }
     }
 
-    /// The attribute with this path, which may be new. None if there is no capacity for it.
+    /// Returns the attribute at `path`, creating it if necessary. Returns `None` if that would
+    /// exceed [`ATTRIBUTES_MAX`] or [`DEPTH_MAX`].
     fn at(&mut self, path: &[&str]) -> Option<&mut AttributeShape> {
         let mut known = Some(&self.root);
         for name in path {
@@ -189,7 +195,7 @@ impl Uses {
     }
 }
 
-/// Type of the elements of a set in the policy.
+/// Returns the element type of a set literal.
 fn elements_of(set: &Json) -> Option<Kind> {
     set["Set"].as_array()?.iter().find_map(|item| kind_of(&item["Value"]))
 }

@@ -1,29 +1,33 @@
-//! The person behind the agent, and the properties of the resource, from the request's context.
+//! Extracts the properties of the user and of the resource from a request's context. The user is
+//! the person on whose behalf the agent acts.
 //!
-//! A request names the person in `context.user`: an object with `id`, `groups`, `roles` and any
-//! other property, or only the id. AuthZEN's subject properties count as well, and a subject of
-//! type `user` is the person. The properties of the resource are in `resource.properties`.
+//! A request identifies the user in `context.user`, either by id alone or as an object with `id`,
+//! `groups`, `roles` and any other properties. AuthZEN subject properties are also treated as user
+//! properties, and a subject of type `user` supplies the user id. Resource properties come from
+//! `resource.properties`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use nethical_analysis::Value;
 
-/// The person and the resource that a request names beside its arguments.
+/// The user and resource properties that a request provides in addition to its arguments.
 pub struct RequestProperties<'a> {
     pub user: Value<'a>,
     pub resource: Value<'a>,
 }
 
 impl<'a> RequestProperties<'a> {
-    /// Reads a context. One that is not an object gives texts, which have no readable attribute.
+    /// Parses a request context. If the context is neither an object nor null, all user and
+    /// resource attributes are unreadable.
     pub fn of(context_json: &'a str, agent: &'a str) -> Self {
         let fields = match Value::of(context_json) {
             Value::Map(fields) => fields,
             Value::Null => Vec::new(),
             other => return Self { user: other.clone(), resource: other },
         };
-        // What `context.user` says comes last, because the last one of a name counts.
+        // The fields of `context.user` are appended last so that they take precedence over subject
+        // properties with the same name.
         let mut user = Vec::new();
         let mut own = Vec::new();
         let mut resource = Value::Null;
@@ -54,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_person_is_named_in_the_context_or_is_the_subject() {
+    fn the_user_comes_from_the_context_or_the_authzen_subject() {
         let attribute = |context: &str, name: &str| {
             RequestProperties::of(context, "alice").user.get(name).and_then(Value::text).map(str::to_owned)
         };

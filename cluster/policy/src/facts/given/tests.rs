@@ -1,4 +1,4 @@
-//! Policies that read arguments, the person behind the agent and properties of the resource.
+//! Tests for policies that read arguments, user properties and resource properties.
 
 use nethical_analysis::Analysis;
 use nethical_protocol::action::ActionKind;
@@ -9,7 +9,7 @@ use crate::{AgentFacts, Bundle, LocalTime, PolicyError, input};
 
 const PERMIT: &str = "@id(\"p\") permit(principal, action, resource);\n";
 
-/// Verdict on a call of `pay`.
+/// Returns the verdict for a call to the `pay` tool.
 fn verdict_of(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     let mut action = action(ActionKind::ToolCall, "pay", args);
     action.context_json = context.to_owned();
@@ -19,7 +19,7 @@ fn verdict_of(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     bundle.evaluate(&input(&action, &analysis, &found, AgentFacts { time, ..AgentFacts::default() }, &[])).verdict
 }
 
-/// Asks a forbid with this condition: true if it matches.
+/// Returns `true` if a `forbid` rule with this condition matches the call.
 fn forbids(condition: &str, args: &str, context: &str) -> bool {
     let text = format!("{PERMIT}@id(\"f\") forbid(principal, action, resource) when {{ {condition} }};");
     verdict_of(&bundle(&text), args, context) == Verdict::Block
@@ -31,7 +31,7 @@ fn problems(condition: &str) -> Vec<PolicyError> {
 }
 
 #[test]
-fn arguments_are_read_as_their_uses_say() {
+fn arguments_are_converted_to_their_inferred_types() {
     for (condition, args, matches) in [
         (r#"context.args.to == "ACME""#, r#"{"to": "ACME"}"#, true),
         (r#"context.args.to == "ACME""#, r#"{"to": "other"}"#, false),
@@ -67,7 +67,7 @@ fn arguments_are_read_as_their_uses_say() {
 }
 
 #[test]
-fn a_name_matches_in_any_usual_spelling_and_two_values_for_it_cannot_be_read() {
+fn a_name_matches_any_common_spelling_and_conflicting_values_are_unreadable() {
     let condition = r#"context.args.to_address == "a""#;
     for (args, matches) in [
         (r#"{"toAddress": "a"}"#, true),
@@ -84,7 +84,7 @@ fn a_name_matches_in_any_usual_spelling_and_two_values_for_it_cannot_be_read() {
 }
 
 #[test]
-fn what_is_absent_is_empty_unless_a_policy_asks_for_it() {
+fn a_missing_argument_is_empty_unless_a_policy_tests_it_with_has() {
     for condition in [
         r#"context.args.to == """#,
         "context.args.amount == 0",
@@ -104,7 +104,7 @@ fn what_is_absent_is_empty_unless_a_policy_asks_for_it() {
 }
 
 #[test]
-fn what_cannot_be_read_makes_a_forbid_match_and_a_permit_not() {
+fn an_unreadable_value_matches_a_forbid_but_not_a_permit() {
     for (condition, args) in [
         ("context.args.amount > 500", r#"{"amount": "abc"}"#),
         ("context.args.amount > 500", r#"{"amount": [1, 2]}"#),
@@ -122,11 +122,11 @@ fn what_cannot_be_read_makes_a_forbid_match_and_a_permit_not() {
         assert_eq!(verdict_of(&permit, args, "{}"), Verdict::Block, "{condition} {args}");
     }
     let elsewhere = r#"context.action.name == "refund" && context.args.amount > 500"#;
-    assert!(!forbids(elsewhere, r#"{"amount": "abc"}"#, "{}"), "only a rule that reads it");
+    assert!(!forbids(elsewhere, r#"{"amount": "abc"}"#, "{}"), "only rules that read the value are affected");
 }
 
 #[test]
-fn the_person_the_resource_and_the_time_are_known() {
+fn policies_can_read_the_user_the_resource_and_the_time() {
     for (condition, context, matches) in [
         (r#"context.user.groups.contains("editors")"#, r#"{"user": {"groups": ["editors"]}}"#, true),
         (r#"context.user.groups.contains("editors")"#, "{}", false),
@@ -151,7 +151,7 @@ fn the_person_the_resource_and_the_time_are_known() {
 }
 
 #[test]
-fn contradictory_uses_are_refused_where_they_stand() {
+fn conflicting_uses_are_reported_with_their_location() {
     let text = "context.args.n > 3 &&\n  context.args.n == \"x\"";
     let found = problems(text);
     assert_eq!((found.len(), found[0].line), (1, 3), "{found:?}");
@@ -167,12 +167,12 @@ fn contradictory_uses_are_refused_where_they_stand() {
 }
 
 #[test]
-fn a_bundle_names_a_bounded_number_of_arguments() {
+fn the_number_and_depth_of_named_arguments_are_limited() {
     let names = |count: usize| (0..count).map(|n| format!("context.args.a{n}")).collect::<Vec<_>>().join(" || ");
     assert!(problems(&names(super::ATTRIBUTES_MAX)).is_empty());
     assert!(problems(&names(super::ATTRIBUTES_MAX + 1))[0].message.contains("at most 256"));
     let deep = format!("context.args{}", ".a".repeat(20));
-    assert!(problems(&deep)[0].message.contains("8 names deep"));
+    assert!(problems(&deep)[0].message.contains("8 levels deep"));
 }
 
 #[test]

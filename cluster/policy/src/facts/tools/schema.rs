@@ -1,5 +1,5 @@
-//! Makes types of what tools say of themselves: an answer to MCP's `tools/list`, lists of tools as
-//! model APIs take them, or an OpenAPI description.
+//! Derives tool argument types from an MCP `tools/list` response, a tool list in the format of a
+//! model API, or an OpenAPI description.
 
 use std::collections::BTreeMap;
 
@@ -9,37 +9,38 @@ use nethical_analysis::names;
 
 use super::{Arg, ArgType, ToolSignature};
 
-/// Most objects in each other, references included. Deeper ones may be anything.
+/// Maximum nesting depth of a schema, including followed references. Deeper values get the type
+/// `ArgType::Any`.
 const DEPTH_MAX: usize = 8;
-/// Most arguments of one tool, with fields of objects.
+/// Maximum number of arguments per tool, including the fields of nested objects.
 const ARGS_MAX: usize = 256;
-/// Most reasons that are told of one tool.
+/// Maximum number of warnings about untyped arguments that are reported per tool.
 const FAULTS_MAX: usize = 8;
-/// Methods of HTTP that are operations.
+/// The HTTP methods that define operations in an OpenAPI path item.
 const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
 
-/// Types of the tools in one file.
+/// The result of importing the tools in one file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Imported {
-    /// Tools with types.
+    /// The tools that were imported, with their argument types.
     pub tools: Vec<ToolSignature>,
-    /// Tools and arguments without one.
+    /// The tools and arguments for which no type could be derived.
     pub untyped: Vec<Untyped>,
 }
 
-/// A tool, or one of its arguments, that got no type.
+/// A tool, or an argument of a tool, for which no type could be derived.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Untyped {
-    /// Name of the tool.
+    /// The name of the tool.
     pub tool: String,
-    /// The reason.
+    /// The reason why no type could be derived.
     pub why: String,
 }
 
-/// Reads the tools of a file.
+/// Imports the tools that are defined in a parsed file.
 ///
 /// # Errors
-/// The file is neither a list of tools nor an OpenAPI description.
+/// Returns an error if the file is neither a list of tools nor an OpenAPI description.
 pub fn import(file: &Json) -> Result<Imported, String> {
     if let Some(paths) = file["paths"].as_object() {
         return Ok(operations(file, paths));
@@ -47,10 +48,10 @@ pub fn import(file: &Json) -> Result<Imported, String> {
     let lists = [&file["result"]["tools"], &file["tools"], file];
     let list = lists.into_iter().find_map(Json::as_array);
     let list =
-        list.ok_or("this is neither an answer to tools/list (no `tools`) nor an OpenAPI description (no `paths`)")?;
+        list.ok_or("expected an MCP tools/list response (with `tools`) or an OpenAPI description (with `paths`)")?;
     let mut imported = Imported::default();
     for (index, tool) in list.iter().enumerate() {
-        // Model APIs put a function around it.
+        // Some model APIs wrap each tool in a `function` object.
         let tool = if tool["function"].is_object() { &tool["function"] } else { tool };
         let Some(name) = tool["name"].as_str().filter(|name| !name.is_empty()) else {
             imported.untyped.push(Untyped { tool: format!("tool {}", index + 1), why: "it has no name".to_owned() });
@@ -70,13 +71,13 @@ impl Imported {
         self.untyped.push(Untyped { tool: tool.to_owned(), why });
     }
 
-    /// Adds a tool whose arguments are the fields of an object.
+    /// Adds a tool whose arguments are the properties of the object schema `schema`.
     fn add(&mut self, name: &str, schema: &Json, file: &Json) {
         let mut reader = Reader { file, count: 0, faults: Vec::new() };
         let arg = reader.arg(schema, "", 0);
         // Many servers write `{}` for a tool without arguments.
         if !matches!(arg.is, ArgType::Record) && schema.as_object().is_none_or(|fields| !fields.is_empty()) {
-            return self.lacks(name, "its arguments are no object".to_owned());
+            return self.lacks(name, "its input schema is not an object".to_owned());
         }
         let faults = reader.faults;
         faults.into_iter().for_each(|why| self.lacks(name, why));
@@ -84,7 +85,8 @@ impl Imported {
     }
 }
 
-/// Makes a tool of each operation: parameters and the fields of a JSON body are its arguments.
+/// Imports each OpenAPI operation as a tool. Its arguments are the operation's parameters and the
+/// fields of its JSON request body.
 fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
     let mut imported = Imported::default();
     for (path, item) in paths {
@@ -95,7 +97,8 @@ fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
             for parameter in [&item["parameters"], &operation["parameters"]].into_iter().flat_map(|all| all.as_array())
             {
                 for parameter in parameter.iter().map(|parameter| resolved(file, parameter)) {
-                    // Headers and cookies say who asks. Callers do not see them.
+                    // Skip headers and cookies. They identify the client, and callers of the tool
+                    // do not see them.
                     if let (Some(name), Some("query" | "path")) = (parameter["name"].as_str(), parameter["in"].as_str())
                     {
                         let schema = if parameter["schema"].is_object() { &parameter["schema"] } else { parameter };
@@ -113,7 +116,7 @@ fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
     imported
 }
 
-/// Follows a reference inside the file. One that leads nowhere is null.
+/// Resolves a `$ref` within the file. Returns null if the reference cannot be resolved.
 fn resolved<'f>(file: &'f Json, schema: &'f Json) -> &'f Json {
     match schema["$ref"].as_str() {
         Some(to) => to.strip_prefix('#').and_then(|to| file.pointer(to)).unwrap_or(&Json::Null),
@@ -124,12 +127,12 @@ fn resolved<'f>(file: &'f Json, schema: &'f Json) -> &'f Json {
 struct Reader<'f> {
     file: &'f Json,
     count: usize,
-    /// Reasons why arguments have no type.
+    /// The reasons why some arguments could not be given a type.
     faults: Vec<String>,
 }
 
 impl Reader<'_> {
-    /// Type of a value with this schema. `path` names it in reasons.
+    /// Derives the type of a value from its schema. `path` identifies the argument in warnings.
     fn arg(&mut self, schema: &Json, path: &str, depth: usize) -> Arg {
         let resolved = resolved(self.file, schema);
         if resolved.is_null() {
@@ -137,7 +140,7 @@ impl Reader<'_> {
             return self.untyped(path, &format!("{to} is not in this file"));
         }
         if depth > DEPTH_MAX || self.count >= ARGS_MAX {
-            return self.untyped(path, "it has more inside than can be followed");
+            return self.untyped(path, "the schema is too large or too deeply nested");
         }
         self.count += 1;
         let parts = self.parts(resolved, path, depth);
@@ -151,7 +154,7 @@ impl Reader<'_> {
                 ["string"] => Arg::new(ArgType::Text),
                 ["boolean"] => Arg::new(ArgType::Flag),
                 ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(ArgType::Number),
-                // Callers write texts for both.
+                // Callers can write a number as a string, so a string covers both types.
                 ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(ArgType::Text),
                 ref several => return self.untyped(path, &format!("it may be {}", several.join(" or "))),
             },
@@ -173,7 +176,8 @@ impl Reader<'_> {
         Arg::new(ArgType::Any)
     }
 
-    /// Type of a schema that is put together from others. None if it is not.
+    /// Derives the type of a schema that is composed with `allOf`, `anyOf` or `oneOf`. Returns
+    /// `None` for any other schema.
     fn parts(&mut self, schema: &Json, path: &str, depth: usize) -> Option<Arg> {
         if let Some(all) = schema["allOf"].as_array() {
             let mut parts: Vec<Arg> = all.iter().map(|part| self.arg(part, path, depth + 1)).collect();
@@ -198,7 +202,7 @@ impl Reader<'_> {
                 let one_of = if is_open { Vec::new() } else { of.iter().flat_map(|arg| arg.one_of.clone()).collect() };
                 Arg { one_of, ..first.clone() }
             }
-            // Callers write texts for numbers, and a text for a list of one.
+            // Callers can write a number as a string, and a single-element list as a plain string.
             Some(_) if are(&[ArgType::Text, ArgType::Number]) => Arg::new(ArgType::Text),
             Some(_) if are(&[ArgType::Text, ArgType::Texts]) => Arg::new(ArgType::Texts),
             Some(_) => self.untyped(path, "it may be of several types"),
@@ -228,7 +232,7 @@ impl Reader<'_> {
     }
 }
 
-/// Types that a schema names, without null.
+/// Returns the type names that a schema allows, excluding `null`.
 fn kinds(schema: &Json) -> Vec<&str> {
     let listed = schema["type"].as_array().map_or_else(|| std::slice::from_ref(&schema["type"]), Vec::as_slice);
     let named: Vec<&str> = listed.iter().filter_map(Json::as_str).filter(|kind| *kind != "null").collect();

@@ -1,4 +1,5 @@
-//! Types of tools: from their schemas into a bundle, and from there to its policies.
+//! Tests for importing tool schemas into a bundle, and for how the imported types affect its
+//! policies.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -11,7 +12,8 @@ use super::*;
 use crate::tests::action;
 use crate::{AgentFacts, Bundle, input};
 
-/// A bundle with a rule about `pay_invoice`, and with the tools of a schema.
+/// Returns the text of a bundle that contains a rule for `pay_invoice` and the declarations
+/// imported from `tools`.
 fn text(condition: &str, tools: &Json) -> String {
     let mut declared = Tools::default();
     import(tools).expect("tools").tools.into_iter().for_each(|tool| declared.put(tool));
@@ -49,7 +51,7 @@ fn forbids(condition: &str, args: &str) -> bool {
 }
 
 #[test]
-fn a_tools_defaults_count_for_arguments_that_a_call_leaves_out() {
+fn omitted_arguments_take_the_tools_defaults() {
     for (condition, args, matches) in [
         (r#"context.args.visibility == "public""#, "{}", true),
         (r#"context.args.visibility == "public""#, r#"{"visibility": null}"#, true),
@@ -59,7 +61,8 @@ fn a_tools_defaults_count_for_arguments_that_a_call_leaves_out() {
         ("context.args.options.retry", r#"{"options": {"retry": false}}"#, false),
         ("context.args has visibility", "{}", true),
         ("context.args has to", "{}", false),
-        // Nothing but the schema says that these are numbers.
+        // The policy does not imply a type for these arguments; only the schema declares them as
+        // numbers.
         ("context.args.amount == context.args.total", r#"{"amount": 600, "total": "600.00"}"#, true),
         ("context.args.amount > 500", r#"{"amount": 600}"#, true),
     ] {
@@ -68,12 +71,12 @@ fn a_tools_defaults_count_for_arguments_that_a_call_leaves_out() {
 }
 
 #[test]
-fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
+fn policies_that_contradict_a_tool_schema_are_rejected_with_a_suggestion() {
     for (condition, says) in [
         ("context.args.amout > 500", "did you mean `amount`?"),
-        ("context.args.recipient == \"a\"", "it has amount"),
+        ("context.args.recipient == \"a\"", "available arguments: amount"),
         ("context.args.options.retries == 1", "no argument `options.retries`"),
-        ("context.args.urgent > 1", "`urgent` of pay_invoice is a condition, and is read as a number"),
+        ("context.args.urgent > 1", "`urgent` of pay_invoice is a boolean, but is used as a number"),
         ("context.args.tags > 1", "is a list"),
         ("context.args.lines.contains(\"a\")", "is a list of objects"),
         ("context.args.amount_cents > 1250", ""),
@@ -89,7 +92,7 @@ fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
 }
 
 #[test]
-fn one_tenants_tool_has_that_tenants_types() {
+fn a_tenant_specific_declaration_applies_only_to_that_tenant() {
     let tool = |tenant: &str, default: &str| {
         let arg = Arg { default: default.to_owned(), ..Arg::new(ArgType::Text) };
         ToolSignature { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
@@ -102,11 +105,11 @@ fn one_tenants_tool_has_that_tenants_types() {
     assert!(!text.contains("old"), "{text}");
     assert_eq!((Tools::of(&text), tools.put_into(&text)), (Ok(tools.clone()), text));
     let problems = Tools::of("//@tool {\"name\": 5}\n").expect_err("no tool");
-    assert!(problems[0].message.contains("no type of a tool"), "{problems:?}");
+    assert!(problems[0].message.contains("invalid tool line"), "{problems:?}");
 }
 
 #[test]
-fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
+fn every_tool_list_format_is_imported_and_untyped_entries_are_reported() {
     let schema = json!({ "type": "object", "properties": { "id": { "type": ["integer", "null"] } } });
     for file in [
         json!({ "tools": [{ "name": "a", "inputSchema": schema }] }),
@@ -133,7 +136,7 @@ fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
             "b: argument y: #/$defs/none is not in this file",
             "c: it has no inputSchema",
             "tool 3: it has no name",
-            "d: its arguments are no object",
+            "d: its input schema is not an object",
         ]
     );
     assert_eq!(imported.tools[0].args["z"].is, ArgType::Text);
@@ -141,7 +144,7 @@ fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
 }
 
 #[test]
-fn an_openapi_description_is_read_by_operation() {
+fn each_openapi_operation_is_imported_as_a_tool() {
     let file = json!({
         "paths": { "/orders/{id}": {
             "parameters": [{ "name": "id", "in": "path", "schema": { "type": "integer" } }],
@@ -163,7 +166,7 @@ fn an_openapi_description_is_read_by_operation() {
 }
 
 proptest! {
-    /// Schemas come from strangers.
+    /// Schemas are untrusted input, so no schema may cause a panic.
     #[test]
     fn no_schema_makes_the_reader_fail(words in prop::collection::vec(0..16usize, 0..40)) {
         let mut schema = json!({});
