@@ -1,10 +1,10 @@
-//! Determines the facts that a bundle can read. The evaluation builds only these, and the cache
-//! uses only them as key.
+//! Determines which *facts* (attributes of an action or its agent) a bundle can read. Evaluation
+//! computes only those facts, and only they are part of the cache key.
 //!
-//! The search walks through the policies' JSON form. An unknown element counts as reading
-//! everything, so the result may have too many facts, but not too few. Even a missing fact could
-//! not give a wrong cached result, because unread facts are blanked before policies see them (see
-//! [`super::request`]).
+//! The analysis walks the JSON form of each policy. An unrecognised expression is assumed to read
+//! everything, so the result may include too many facts but never too few. Even if a fact were
+//! missed, the cache could not return a wrong result, because facts outside the set are blanked
+//! before policies see them (see [`super::request`]).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects};
 use nethical_protocol::taxonomy::Classification;
 
-/// A set of facts, one bit each.
+/// A set of facts, represented as a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FactSet(u128);
 
@@ -29,14 +29,14 @@ macro_rules! facts {
 }
 
 facts! {
-    /// Agent, tenant and cohort of the principal.
+    /// The principal's agent, tenant and cohort.
     PRINCIPAL = 0, &[];
-    /// Parents of the resource.
+    /// The parent entities of the resource.
     RESOURCE_ABOVE = 1, &[];
     STATUS = 2, &["agent.status"];
     TIER = 3, &["agent.tier", "agent.tier_level"];
     EPOCH = 4, &["agent.epoch"];
-    /// The resource as text.
+    /// The resource's type and id as strings.
     RESOURCE_TEXT = 5, &["resource.type", "resource.id"];
     AMOUNT = 6, &["action.amount"];
     BYTES = 7, &["action.bytes"];
@@ -46,14 +46,15 @@ facts! {
     REGION = 11, &["region"];
     SESSION = 12, &["session"];
     FLAGS = 13, &["automated", "privileged"];
-    /// Always known, because they select the slices.
+    /// The action's name and kind. They are always available, because they select the slices to
+    /// evaluate.
     NAME = 14, &["action.name", "action.kind"];
     TOKENS = 15, &["cost.tokens"];
-    /// Remaining quota of the limits that the bundle names.
+    /// The quota levels of the limits that the bundle refers to.
     QUOTA = 16, &["quota"];
-    /// Set if any personal data was found.
+    /// Whether any personal data was found.
     PII = 17, &["detect.pii"];
-    /// Highest severity.
+    /// The highest severity among all findings.
     MAX = 18, &["detect.max"];
     PATHS = 20, &["paths"];
     HOSTS = 21, &["hosts"];
@@ -62,78 +63,80 @@ facts! {
     HOUR = 24, &["time.hour"];
     WEEKDAY = 25, &["time.weekday"];
     DATE = 26, &["time.date"];
-    /// Arguments, properties or places that the bundle names.
+    /// The arguments, properties, directories and domains that the bundle refers to by name.
     NAMED = 27, &[];
-    /// Objects of the dangers that are read.
+    /// The targets of the dangers that the bundle reads.
     DANGER_TARGETS = 28, &[];
-    /// Categories and OWASP ids. Reading one also reads every finding that belongs to it.
+    /// Finding categories and OWASP ids. Reading one of them also reads every finding that belongs
+    /// to it.
     TAXONOMY = 29, &[];
 }
 
-/// First bits of each detector's finding and severity.
+/// The first of the bits that indicate a finding, one per detector. The severity bits follow them.
 const FOUND_AT: usize = 40;
 const SEVERITY_AT: usize = FOUND_AT + detect::NAMES.len();
-/// First bit of the effects.
+/// The first of the bits for effects.
 const EFFECTS_AT: usize = SEVERITY_AT + detect::NAMES.len();
-/// First bit of the dangers.
+/// The first of the bits for dangers.
 const DANGERS_AT: usize = EFFECTS_AT + u16::BITS as usize;
 const _: () = assert!(DANGERS_AT + Danger::ALL.len() <= 128);
 
 impl FactSet {
     pub(super) const NOTHING: FactSet = FactSet(0);
     pub(super) const EVERYTHING: FactSet = FactSet(u128::MAX);
-    /// All facts from detectors.
+    /// All facts that come from detectors.
     pub(super) const DETECTIONS: FactSet =
         FactSet(u128::MAX << FOUND_AT & !(u128::MAX << EFFECTS_AT)).or(Self::PII).or(Self::MAX);
     /// All effects.
     pub(super) const EFFECTS: FactSet = FactSet(u128::MAX << EFFECTS_AT & !(u128::MAX << DANGERS_AT));
     /// All dangers.
     pub(super) const DANGERS: FactSet = FactSet(u128::MAX << DANGERS_AT);
-    /// The resource in either form.
+    /// The resource, both as parent entities and as strings.
     pub(super) const RESOURCE: FactSet = Self::RESOURCE_ABOVE.or(Self::RESOURCE_TEXT);
 
-    /// Fact that the detector at this index of `detect::NAMES` has a finding.
+    /// Returns the fact for whether the detector at `index` in `detect::NAMES` has a finding.
     pub(super) const fn found(index: usize) -> FactSet {
         FactSet(1 << (FOUND_AT + index))
     }
 
-    /// The effect at this index of `Effects::NAMES`.
+    /// Returns the fact for the effect at `index` in `Effects::NAMES`.
     pub(super) const fn effect(index: usize) -> FactSet {
         FactSet(1 << (EFFECTS_AT + index))
     }
 
-    /// Fact that the action has this danger.
+    /// Returns the fact for whether the action has `danger`.
     pub(super) const fn danger(danger: Danger) -> FactSet {
         FactSet(1 << (DANGERS_AT + danger as usize))
     }
 
-    /// Severity of that detector's finding.
+    /// Returns the fact for the severity reported by the detector at `index` in `detect::NAMES`.
     pub(super) const fn severity(index: usize) -> FactSet {
         FactSet(1 << (SEVERITY_AT + index))
     }
 
-    /// True if any of these facts is read.
+    /// Returns `true` if this set contains any of `facts`.
     pub(super) fn any(self, facts: FactSet) -> bool {
         self.0 & facts.0 != 0
     }
 
-    /// True if all facts are the same in each call of one tool by one agent.
+    /// Returns `true` if every fact in the set has the same value whenever a given agent calls a
+    /// given tool.
     pub(super) fn are_invariant(self) -> bool {
         let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
         !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
     }
 
-    /// The effects that are read, as bits of `Effects`.
+    /// Returns the effects in this set as `Effects` bits.
     pub(super) fn effects(self) -> u16 {
         (self.0 >> EFFECTS_AT) as u16
     }
 
-    /// Union of two sets.
+    /// Returns the union of two sets.
     pub(super) const fn or(self, other: FactSet) -> FactSet {
         FactSet(self.0 | other.0)
     }
 
-    /// Facts that a policy reads, from its JSON form.
+    /// Returns the facts that `policy` reads. `json` must be the policy's JSON form.
     pub(super) fn of(policy: &Policy, json: &Value) -> FactSet {
         let mut reads = Self::NOTHING;
         if policy.principal_constraint() != PrincipalConstraint::Any {
@@ -145,7 +148,7 @@ impl FactSet {
         reads.or(json.get("conditions").map_or(Self::NOTHING, Self::of_expression))
     }
 
-    /// Facts that a part of a policy reads.
+    /// Returns the facts that an expression in a policy's JSON form reads.
     pub(super) fn of_expression(expression: &Value) -> FactSet {
         if let Some(path) = path_of(expression) {
             return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
@@ -160,7 +163,8 @@ impl FactSet {
         }
     }
 
-    /// Facts at, above or below a path.
+    /// Returns the facts whose paths are equal to `path`, contain it or are nested under it. An
+    /// unknown path is assumed to read everything.
     fn of_path(path: &str) -> FactSet {
         let below = |longer: &str, shorter: &str| {
             longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -196,13 +200,14 @@ fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iter
     std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(FactSet::TAXONOMY)))
 }
 
-/// True for attributes that a bundle names. They are always read, because they exist only then.
+/// Returns `true` for an attribute whose name is chosen by the bundle. Such an attribute exists
+/// only if a policy reads it, so it is always computed.
 fn is_named(path: &[&str]) -> bool {
     is_given(path) || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
 }
 
-/// True for an attribute that exists because a policy names it: `args.to`, `user.team`,
-/// `resource.owner`.
+/// Returns `true` for a caller-supplied attribute that exists only because a policy refers to it,
+/// such as `args.to`, `user.team` or `resource.owner`.
 pub(super) fn is_given(path: &[&str]) -> bool {
     match path {
         ["args" | "user", _, ..] => true,
@@ -211,8 +216,8 @@ pub(super) fn is_given(path: &[&str]) -> bool {
     }
 }
 
-/// Adds the attributes of a record in the context that an expression reads: `x` for
-/// `context.quota.x` and `context.quota has x`.
+/// Adds to `found` the attributes of the context record `record` that an expression reads. For
+/// example, for the record `quota`, both `context.quota.x` and `context.quota has x` add `x`.
 pub(super) fn names_in(record: &str, expression: &Value, found: &mut BTreeSet<String>) {
     if let Some([first, name]) = path_of(expression).as_deref()
         && *first == record
@@ -224,7 +229,7 @@ pub(super) fn names_in(record: &str, expression: &Value, found: &mut BTreeSet<St
     }
 }
 
-/// Adds the attributes of the context that an expression reads, each with its full path.
+/// Adds to `found` the full path of every context attribute that an expression reads.
 pub(super) fn paths_in<'j>(expression: &'j Value, found: &mut BTreeSet<Vec<&'j str>>) {
     if let Some(path) = path_of(expression) {
         found.insert(path);
@@ -235,21 +240,22 @@ pub(super) fn paths_in<'j>(expression: &'j Value, found: &mut BTreeSet<Vec<&'j s
     }
 }
 
-/// The values directly inside a part of a policy's JSON form.
+/// Returns the direct children of a node in a policy's JSON form.
 pub(super) fn children(expression: &Value) -> impl Iterator<Item = &Value> {
     let fields = expression.as_object().into_iter().flat_map(|fields| fields.values());
     fields.chain(expression.as_array().into_iter().flatten())
 }
 
-/// Returns `["agent", "tier"]` for `context.agent.tier` and `context.agent has tier`. None if the
-/// expression is not an attribute of the context.
+/// Returns the path of the context attribute that an expression accesses, or `None` if it is not
+/// such an access. For example, both `context.agent.tier` and `context.agent has tier` give
+/// `["agent", "tier"]`.
 pub(super) fn path_of(expression: &Value) -> Option<Vec<&str>> {
     let fields = expression.as_object().filter(|fields| fields.len() == 1)?;
     let access = fields.get(".").or_else(|| fields.get("has"))?;
     let left = &access["left"];
     let names = &access["attr"];
     let mut path = if left["Var"] == "context" { Vec::new() } else { path_of(left)? };
-    // `has a.b` has a list of names.
+    // For `has a.b`, the attribute is a list of names instead of a single name.
     path.extend(names.as_array().map_or(std::slice::from_ref(names), Vec::as_slice).iter().filter_map(Value::as_str));
     Some(path)
 }

@@ -1,8 +1,9 @@
-//! Builds Cedar's request from the facts: principal, action, resource, context, and their parent
-//! entities.
+//! Builds the Cedar request for an action: the principal, action, resource and context, and their
+//! parent entities.
 //!
-//! [`Facts`] holds only what the bundle reads; all else is blank. The facts form both the request
-//! and the cache's key. A cached result therefore depends only on its key.
+//! [`Facts`] contains only the attributes that the bundle reads, and all other attributes are
+//! blank. Both the request and the cache key are built from the same facts, so a cached result
+//! depends only on its key.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ use super::facts::{Facts, Names};
 use super::read::PRESENT;
 use super::reads::FactSet;
 
-/// Names of entity types and actions, parsed once per bundle.
+/// The Cedar entity type names and action ids, which are parsed once per bundle.
 #[derive(Debug)]
 pub(super) struct Vocabulary {
     agent: EntityTypeName,
@@ -46,7 +47,7 @@ impl Vocabulary {
         }
     }
 
-    /// Builds the request and its entities. Reads only facts in `reads`.
+    /// Builds the Cedar request and its entities, using only the facts in `reads`.
     pub(super) fn request(&self, facts: &Facts<'_>, names: &Names, reads: FactSet) -> (Request, Entities) {
         let principal = uid(&self.agent, facts.agent);
         let tool = uid(&self.tool, facts.tool);
@@ -58,7 +59,7 @@ impl Vocabulary {
             }
             entities.push(Entity::new_no_attrs(principal.clone(), above));
         }
-        // A policy may name the tool with its server, too.
+        // A policy may also refer to the tool by its name with the server prefix.
         let mut above = HashSet::new();
         if facts.tool_of_server != facts.tool {
             above.insert(uid(&self.tool, &facts.tool_of_server));
@@ -86,7 +87,7 @@ fn uid(entity_type: &EntityTypeName, name: &str) -> EntityUid {
     EntityUid::from_type_name_and_id(entity_type.clone(), EntityId::new(name))
 }
 
-/// Builds the context.
+/// Builds the attributes of the Cedar context.
 fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
     let mut pairs = plain(facts, reads);
     if reads.any(FactSet::DETECTIONS) {
@@ -120,7 +121,8 @@ fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
     pairs
 }
 
-/// Adds the attributes that exist because the bundle names them. The resource has others as well.
+/// Adds the attributes that exist only because the bundle refers to them by name. The `resource`
+/// record also keeps its standard `type` and `id` attributes.
 fn given(facts: &Facts<'_>, names: &Names, reads: FactSet, pairs: &mut Pairs) {
     let mut present = Pairs::new();
     for (root, fact) in &facts.given {
@@ -144,7 +146,8 @@ fn resource(facts: &Facts<'_>) -> Pairs {
     Pairs::from([("type".to_owned(), text(facts.resource_type)), ("id".to_owned(), text(facts.resource_id))])
 }
 
-/// Builds the attributes that the schema declares, without the facts from detectors and limits.
+/// Builds the attributes that the schema declares, except for those that come from detectors and
+/// limits.
 fn plain(facts: &Facts<'_>, reads: FactSet) -> Pairs {
     let mut pairs = Pairs::new();
     let mut put = |facts: FactSet, name: &str, value: &dyn Fn() -> RestrictedExpression| {
@@ -223,16 +226,18 @@ fn effects(effects: Effects, reads: FactSet) -> RestrictedExpression {
     record(read.map(|(place, name)| (name, RestrictedExpression::new_bool(effects.bits() >> place & 1 == 1))))
 }
 
-/// A field of a record: the fact behind it, its name, its value.
+/// A field of a context record: the fact that it depends on, its name, and a function that computes
+/// its value.
 type Fact<'a> = (FactSet, &'static str, &'a dyn Fn() -> RestrictedExpression);
 
-/// Builds a record of the fields that are read. No policy can notice the missing ones.
+/// Builds a record that contains only the fields in `reads`. No policy reads the other fields, so
+/// omitting them cannot change a result.
 fn read_of<const N: usize>(reads: FactSet, facts: [Fact<'_>; N]) -> RestrictedExpression {
     let read = facts.into_iter().filter(|(fact, ..)| reads.any(*fact));
     record(read.map(|(_, name, value)| (name, value())))
 }
 
-/// Builds the facts from detectors that are read.
+/// Builds `context.detect` and `context.severity`, including only the attributes in `reads`.
 fn findings(severities: [u16; detect::NAMES.len()], reads: FactSet) -> Pairs {
     let pii = detect::DetectorSet::PERSONAL.numbers().any(|detector| severities[usize::from(detector) - 1] > 0);
     let max = severities.iter().copied().max().unwrap_or(0);
@@ -248,7 +253,7 @@ fn findings(severities: [u16; detect::NAMES.len()], reads: FactSet) -> Pairs {
 }
 
 /// Builds `context.category` and `context.owasp`. Only the attributes that the bundle reads are
-/// accurate, because the findings behind the others may be blank.
+/// accurate, because the findings that the other attributes depend on may have been blanked.
 fn classifications(facts: &Facts<'_>) -> Pairs {
     let detectors = (1u8..).zip(facts.severities).filter(|(_, severity)| *severity > 0);
     let mut found: Vec<Classification> = detectors.filter_map(|(number, _)| taxonomy::of_detection(number)).collect();

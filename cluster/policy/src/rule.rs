@@ -1,4 +1,4 @@
-//! Annotations of one policy: its id, verdict, reason and obligations.
+//! Parses the annotations of a policy, such as its id, verdict, reason and obligations.
 
 use std::sync::Arc;
 
@@ -9,37 +9,39 @@ use nethical_analysis::Danger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, GROUPS_MAX, NAME_BYTES_MAX};
 
-/// Id of the rule for a missing permit. No policy may use it.
+/// The id of the implicit rule that blocks an action when no permit matches. A policy may not use
+/// this id.
 pub const DEFAULT_DENY: &str = "default-deny";
 
-/// Begins the id of each rule of a tenant's bundle, as decisions name it.
+/// The prefix that decisions add to the id of each rule from a tenant's bundle.
 pub const TENANT_PREFIX: &str = "tenant:";
 
-/// The rules that every bundle has: their dangers, ids, verdicts and reasons. An agent that could
-/// reach what governs it would be free of all other rules, and so would one that hides an action
-/// behind the limits of the analysis.
+/// The rules that every bundle includes, each as a tuple of danger, id, verdict and reason.
+///
+/// They protect all other rules. An agent could bypass every policy if it were able to tamper with
+/// Nethical, or to hide an action by exceeding the limits of the analysis.
 pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
     (
         Danger::TampersWithNethical,
         "built-in-protect-nethical",
         Verdict::Block,
-        "an agent may not reach what governs it",
+        "an agent may not tamper with Nethical, the system that governs it",
     ),
     (
         Danger::ChangesAgentSettings,
         "built-in-protect-settings",
         Verdict::Escalate,
-        "these settings say what an agent may do",
+        "the action changes settings that control the agent's permissions",
     ),
     (
         Danger::TooComplex,
         TOO_COMPLEX,
         Verdict::Block,
-        "the action exceeds a limit of the analysis, or names more than 128 paths, hosts, programs or recipients; split it up",
+        "the action is too complex to analyse or names over 128 paths, hosts, programs or recipients; split it up",
     ),
 ];
 
-/// Id of the built-in rule that blocks an action whose analysis is incomplete.
+/// The id of the built-in rule that blocks an action that is too complex to analyse fully.
 pub const TOO_COMPLEX: &str = "built-in-too-complex";
 
 const ID_BYTES_MAX: usize = 128;
@@ -47,39 +49,41 @@ const REASON_BYTES_MAX: usize = 512;
 const OBLIGATIONS_MAX: usize = 8;
 const OBLIGATION_BYTES_MAX: usize = 64;
 
-/// Text of a rule. Leaves contain only its hash.
+/// The annotations of a rule. Audit leaves store only the hash of the rule's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleText {
-    /// `@id`.
+    /// The value of `@id`.
     pub id: Arc<str>,
-    /// `@reason`; empty if absent.
+    /// The value of `@reason`, or an empty string if there is none.
     pub reason: Arc<str>,
-    /// `@obligation`, split at commas.
+    /// The comma-separated values of `@obligation`.
     pub obligations: Vec<Arc<str>>,
-    /// `@verdict`, or the default for the policy's effect.
+    /// The value of `@verdict`, or the default verdict for the policy's effect.
     pub verdict: Verdict,
-    /// `@approval_ttl`: time for an approval in seconds; 0 if absent.
+    /// The value of `@approval_ttl`, which is the time limit for an approval in seconds, or 0 if
+    /// there is none.
     pub approval_ttl_s: u32,
-    /// `@approvers`, split at commas: the groups of which one must answer. Empty for anybody.
+    /// The comma-separated groups in `@approvers`. The approver must belong to at least one of
+    /// them. If the list is empty, any approver may respond.
     pub approvers: Vec<Arc<str>>,
 }
 
 impl RuleText {
-    /// The rule that applies without a permit.
+    /// Returns the rule that blocks an action when no permit matches.
     pub(super) fn default_deny() -> Self {
         let reason = "no policy permits this action".into();
         let (obligations, approval_ttl_s, approvers) = Default::default();
         Self { id: DEFAULT_DENY.into(), reason, obligations, verdict: Verdict::Block, approval_ttl_s, approvers }
     }
 
-    /// The built-in rules, each with the danger that makes it match.
+    /// Returns the built-in rules, each paired with the danger that triggers it.
     pub(super) fn built_in() -> [(Danger, Self); 3] {
         BUILT_IN.map(|(danger, id, verdict, reason)| {
             (danger, Self { id: id.into(), reason: reason.into(), verdict, ..Self::default_deny() })
         })
     }
 
-    /// Reads a policy's annotations and returns all problems.
+    /// Parses a policy's annotations. Returns the rule together with all errors that were found.
     pub(super) fn read(policy: &Policy) -> (Self, Vec<AnnotationError>) {
         let mut faults: Vec<AnnotationError> = policy.annotations().filter_map(|(key, _)| unknown(key)).collect();
         let mut note = |fault: Result<(), AnnotationError>| faults.extend(fault.err());
@@ -97,7 +101,7 @@ impl RuleText {
         });
         if verdict == Verdict::Allow && !obligations.is_empty() {
             let message = "a permit with @obligation needs @verdict(\"restrict\")";
-            note(Err(AnnotationError::new("obligation", message, "allow obliges to nothing")));
+            note(Err(AnnotationError::new("obligation", message, "`allow` cannot have obligations")));
         }
         let approval_ttl_s = read_approval_ttl(policy.annotation("approval_ttl"), verdict).unwrap_or_else(|fault| {
             note(Err(fault));
@@ -110,23 +114,24 @@ impl RuleText {
         (Self { id: id.into(), reason: reason.into(), obligations, verdict, approval_ttl_s, approvers }, faults)
     }
 
-    /// True for a rule that every bundle has, other than [`DEFAULT_DENY`].
+    /// Returns `true` if this is a built-in rule. [`DEFAULT_DENY`] does not count as one.
     pub(super) fn is_built_in(&self) -> bool {
         self.id.starts_with("built-in-")
     }
 
-    /// Hash of the rule in leaves: the first 8 bytes of SHA-256 of its id.
+    /// Returns the hash that identifies the rule in audit leaves, which is the first 8 bytes of the
+    /// SHA-256 digest of its id.
     pub fn hash(&self) -> [u8; 8] {
         rule_hash(&self.id)
     }
 
-    /// `id: reason`, for answers.
+    /// Formats the rule for a response as `id: reason`, or as just the id if it has no reason.
     pub fn sentence(&self) -> String {
         if self.reason.is_empty() { self.id.to_string() } else { format!("{}: {}", self.id, self.reason) }
     }
 }
 
-/// Returns the first 8 bytes of SHA-256 of a rule's id.
+/// Returns the first 8 bytes of the SHA-256 digest of a rule id.
 pub fn rule_hash(id: &str) -> [u8; 8] {
     let digest = Sha256::digest(id.as_bytes());
     let mut hash = [0; 8];
@@ -134,9 +139,9 @@ pub fn rule_hash(id: &str) -> [u8; 8] {
     hash
 }
 
-/// Problem of one annotation.
+/// An error in one annotation.
 pub(super) struct AnnotationError {
-    /// Name of the annotation without `@`.
+    /// The annotation's name, without the `@`.
     pub key: String,
     pub message: String,
     pub help: String,
@@ -150,19 +155,19 @@ impl AnnotationError {
 
 fn unknown(key: &str) -> Option<AnnotationError> {
     let is_known = ["id", "verdict", "obligation", "reason", "approval_ttl", "approvers"].contains(&key);
-    let known = "known are @id, @verdict, @obligation, @reason, @approval_ttl and @approvers";
+    let known = "the supported annotations are @id, @verdict, @obligation, @reason, @approval_ttl and @approvers";
     (!is_known).then(|| AnnotationError::new(key, format!("unknown annotation @{key}"), known))
 }
 
 fn check_id(id: &str) -> Result<(), AnnotationError> {
     if id.is_empty() || id.len() > ID_BYTES_MAX || id == DEFAULT_DENY || id.starts_with("built-in-") {
         let message = format!(
-            "every policy needs an @id of 1 to {ID_BYTES_MAX} bytes that is not {DEFAULT_DENY:?} or \"built-in-…\""
+            "every policy needs an @id of 1 to {ID_BYTES_MAX} bytes; {DEFAULT_DENY:?} and \"built-in-…\" are reserved"
         );
         return Err(AnnotationError::new(
             "id",
             message,
-            "decisions name rules by it: write @id(\"what-it-does\") in front",
+            "decisions refer to rules by id; add @id(\"what-it-does\") before the policy",
         ));
     }
     Ok(())
@@ -171,7 +176,7 @@ fn check_id(id: &str) -> Result<(), AnnotationError> {
 fn check_reason(reason: &str) -> Result<(), AnnotationError> {
     if reason.len() > REASON_BYTES_MAX {
         let message = format!("@reason has {} bytes; at most {REASON_BYTES_MAX} are accepted", reason.len());
-        return Err(AnnotationError::new("reason", message, "one sentence for the caller is enough"));
+        return Err(AnnotationError::new("reason", message, "shorten the reason to one sentence"));
     }
     Ok(())
 }
@@ -180,8 +185,8 @@ fn read_verdict(policy: &Policy) -> Result<Verdict, AnnotationError> {
     let fault = |word: &str, effect: &str, words: &str| {
         AnnotationError::new(
             "verdict",
-            format!("@verdict({word:?}) on a {effect}: use {words}"),
-            "verdicts are in lower case",
+            format!("@verdict({word:?}) is not valid on a {effect}; use {words}"),
+            "write verdicts in lower case",
         )
     };
     let of_forbid = "restrict, escalate, block or terminate";
@@ -200,11 +205,11 @@ fn read_approval_ttl(text: Option<&str>, verdict: Verdict) -> Result<u32, Annota
     let fault = |message: String, help: &str| Err(AnnotationError::new("approval_ttl", message, help));
     if verdict != Verdict::Escalate {
         let message = "@approval_ttl needs @verdict(\"escalate\")".to_owned();
-        return fault(message, "only what is escalated can be approved");
+        return fault(message, "only escalated actions need approval");
     }
     match text.parse::<u32>() {
         Ok(seconds) if (1..=APPROVAL_TTL_S_MAX).contains(&u64::from(seconds)) => Ok(seconds),
-        _ => fault(format!("@approval_ttl holds seconds, 1 to {APPROVAL_TTL_S_MAX}"), "write @approval_ttl(\"900\")"),
+        _ => fault(format!("@approval_ttl must be 1 to {APPROVAL_TTL_S_MAX} seconds"), "write @approval_ttl(\"900\")"),
     }
 }
 
@@ -213,10 +218,10 @@ fn read_approvers(text: Option<&str>, verdict: Verdict) -> Result<Vec<Arc<str>>,
     let groups: Vec<&str> = text.split(',').map(str::trim).collect();
     let fault = |message: String, help: &str| Err(AnnotationError::new("approvers", message, help));
     if verdict != Verdict::Escalate {
-        return fault("@approvers needs @verdict(\"escalate\")".to_owned(), "only what is escalated can be approved");
+        return fault("@approvers needs @verdict(\"escalate\")".to_owned(), "only escalated actions need approval");
     }
     if groups.len() > GROUPS_MAX || groups.iter().any(|group| !(1..=NAME_BYTES_MAX).contains(&group.len())) {
-        let message = format!("@approvers holds 1 to {GROUPS_MAX} names of groups, separated by commas");
+        let message = format!("@approvers must list 1 to {GROUPS_MAX} group names, separated by commas");
         return fault(message, "write @approvers(\"finance, legal\")");
     }
     Ok(groups.into_iter().map(Into::into).collect())
@@ -228,14 +233,14 @@ fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, AnnotationError
     let odd = parts.iter().any(|part| part.is_empty() || part.len() > OBLIGATION_BYTES_MAX);
     if odd || parts.len() > OBLIGATIONS_MAX {
         let message = format!(
-            "@obligation holds 1 to {OBLIGATIONS_MAX} words of 1 to {OBLIGATION_BYTES_MAX} bytes, separated by commas"
+            "@obligation must list 1 to {OBLIGATIONS_MAX} comma-separated names of 1 to {OBLIGATION_BYTES_MAX} bytes"
         );
         return Err(AnnotationError::new("obligation", message, "write @obligation(\"redact, notify\")"));
     }
     if let Some(Err(message)) =
         parts.iter().find_map(|part| nethical_analysis::detect::redact::obligation(part).filter(Result::is_err))
     {
-        return Err(AnnotationError::new("obligation", message, "redact alone is redact:standard:mask"));
+        return Err(AnnotationError::new("obligation", message, "`redact` is short for `redact:standard:mask`"));
     }
     Ok(parts.into_iter().map(Into::into).collect())
 }

@@ -1,9 +1,11 @@
-//! Index of policies by the tool, agent or tenant in their heads, and by kind of action.
+//! An index that limits evaluation to the policies that can apply to an action.
 //!
-//! A policy is stored once: under the tool in its head, otherwise under the agent, otherwise under
-//! the tenant, otherwise under all. There it shares a slice with the policies that have the same
-//! effect and apply to the same kinds of action. Permits and forbids are separate, because Cedar
-//! reports only the policies that determine its answer, so in a mixed set only one of the two.
+//! Each policy is stored once, under the most specific key in its scope: its tool, otherwise its
+//! agent, otherwise its tenant. Policies with none of these are stored in a general list. Under
+//! each key, policies that have the same effect and apply to the same action kinds form a *slice*.
+//! Permits and forbids are kept in separate slices because Cedar reports only the policies that
+//! determine its decision. For a mixed set, it would report either the permits or the forbids, but
+//! not both.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +14,16 @@ use nethical_protocol::action::ActionKind;
 
 use super::facts::Facts;
 
-/// Policies that are always evaluated together.
+/// A set of policies that are always evaluated together.
 #[derive(Debug)]
 pub(super) struct Slice {
     pub effect: Effect,
-    /// Whether the policies apply, for each kind of action.
+    /// For each action kind, whether the policies apply to it.
     pub kinds: [bool; ActionKind::ALL.len()],
     pub policies: PolicySet,
 }
 
-/// All slices of a bundle.
+/// The index of all slices of a bundle.
 #[derive(Debug, Default)]
 pub(super) struct Slices {
     all: Vec<Slice>,
@@ -31,7 +33,8 @@ pub(super) struct Slices {
 }
 
 impl Slices {
-    /// Adds a prepared policy. If its head named a tool, it is evaluated only for calls of `tool`.
+    /// Adds a policy that has been prepared for evaluation. If `tool` is set, the policy is
+    /// evaluated only for calls to that tool.
     pub(super) fn add(&mut self, tool: Option<String>, policy: Policy) {
         let effect = policy.effect();
         let constraint = policy.action_constraint();
@@ -40,7 +43,8 @@ impl Slices {
         let slices = self.under(tool, &policy);
         let position = slices.iter().position(|slice| slice.effect == effect && slice.kinds == kinds);
         let position = position.unwrap_or_else(|| {
-            // A slice is large, and most tools and agents have only one.
+            // Avoid spare capacity, because a slice is large and most tools and agents have only
+            // one.
             slices.reserve_exact(1);
             slices.push(Slice { effect, kinds, policies: PolicySet::new() });
             slices.len() - 1
@@ -61,12 +65,13 @@ impl Slices {
         }
     }
 
-    /// The slices that may contain policies for an action.
+    /// Returns the slices whose policies can apply to an action.
     pub(super) fn of<'a>(&'a self, facts: &Facts<'_>) -> impl Iterator<Item = &'a Slice> + use<'a> {
         self.named(facts.kind, [facts.tool, &facts.tool_of_server, facts.agent, facts.tenant])
     }
 
-    /// Like [`Slices::of`], for a tool without and with its server, an agent and a tenant.
+    /// Like [`Slices::of`], but takes the lookup keys directly. `names` contains the tool's name
+    /// without its server prefix, its name with the prefix, the agent and the tenant.
     pub(super) fn named<'a>(&'a self, kind: ActionKind, names: [&str; 4]) -> impl Iterator<Item = &'a Slice> + use<'a> {
         let [tool, of_server, agent, tenant] = names;
         let of_server = (of_server != tool).then(|| self.tools.get(of_server)).flatten();
@@ -76,7 +81,7 @@ impl Slices {
     }
 }
 
-/// True if a policy with this constraint applies to actions of this kind.
+/// Returns `true` if a policy with the given action constraint applies to actions of `kind`.
 pub(super) fn applies(constraint: &ActionConstraint, kind: ActionKind) -> bool {
     let is_kind = |action: &EntityUid| action.id().unescaped() == kind.as_str();
     match constraint {

@@ -1,7 +1,7 @@
-//! Taint tracking: makes marks of the content that an agent is shown, and compares the targets of
-//! its actions with them.
+//! Taint tracking. This module computes keyed hashes, called *marks*, of the words in content that
+//! an agent reads, and compares the targets of the agent's actions with those marks.
 //!
-//! [`nethical_ledger::taint`] explains the method, and stores the marks of each session.
+//! [`nethical_ledger::taint`] explains the method and stores the marks of each session.
 
 mod content;
 #[cfg(test)]

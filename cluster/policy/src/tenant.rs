@@ -1,14 +1,16 @@
-//! A tenant's own bundle, and its evaluation beside the cluster's.
+//! Evaluates a tenant's bundle together with the cluster's bundle.
 //!
-//! Each bundle judges an action by itself, and the more severe verdict wins. A tenant can therefore
-//! tighten the cluster's rules, and never loosen them.
+//! Each bundle evaluates an action independently, and the more severe verdict wins. A tenant can
+//! therefore tighten the cluster's rules, but never loosen them.
 //!
-//! - Without a permit of the cluster, the action is blocked, whatever the tenant permits.
-//! - A tenant's bundle with a `permit` is a list of what is allowed: all else is blocked.
+//! - If no permit in the cluster's bundle matches, the action is blocked regardless of what the
+//!   tenant permits.
+//! - A tenant's bundle that contains a `permit` acts as an allowlist, so it blocks every action
+//!   that it does not permit.
 //! - A tenant's bundle without any `permit` only adds its forbids.
 //!
-//! The ids of a tenant's rules get the prefix [`TENANT_PREFIX`]. Reasons and leaves thus say which
-//! bundle a rule is of, and both bundles may use the same id.
+//! The ids of a tenant's rules are prefixed with [`TENANT_PREFIX`]. Decision reasons and audit
+//! leaves therefore show which bundle a rule came from, and both bundles can use the same id.
 
 use std::sync::Arc;
 
@@ -22,7 +24,8 @@ use super::compose::compose;
 use super::{AgentFacts, Bundle, Evaluated, PolicyResult, RuleText, TENANT_PREFIX, input};
 
 impl Bundle {
-    /// Makes this a tenant's bundle, for [`DecidingBundles::tenant`]. It must not have evaluated anything.
+    /// Converts this bundle into a tenant's bundle, for use as [`DecidingBundles::tenant`]. Call
+    /// this before the bundle has evaluated any action.
     pub fn for_tenant(mut self) -> Self {
         for rule in self.rules.iter_mut().chain([&mut self.default_deny]) {
             rule.id = format!("{TENANT_PREFIX}{}", rule.id).into();
@@ -35,32 +38,33 @@ impl Bundle {
     }
 }
 
-/// The bundles that decide about an action.
+/// The bundles that together decide an action.
 #[derive(Debug, Clone)]
 pub struct DecidingBundles {
-    /// The cluster's active bundle, or its canary.
+    /// The cluster's active bundle or its canary bundle.
     pub cluster: Arc<Bundle>,
-    /// The tenant's bundle, made by [`Bundle::for_tenant`]. `None` if it has none.
+    /// The tenant's bundle, created with [`Bundle::for_tenant`], or `None` if the tenant has no
+    /// bundle.
     pub tenant: Option<Arc<Bundle>>,
 }
 
 impl DecidingBundles {
-    /// The cluster's bundle, and then the tenant's.
+    /// Returns the cluster's bundle, followed by the tenant's bundle if there is one.
     pub fn each(&self) -> impl Iterator<Item = &Arc<Bundle>> {
         std::iter::once(&self.cluster).chain(&self.tenant)
     }
 
-    /// Returns the text of a rule of either bundle.
+    /// Looks up a rule's annotations by the rule's hash in both bundles.
     pub fn describe(&self, rule: [u8; 8]) -> Option<RuleText> {
         self.each().find_map(|bundle| bundle.describe(rule))
     }
 
-    /// [`Bundle::bars`] for either bundle.
+    /// Returns `true` if [`Bundle::bars`] is true for either bundle.
     pub fn bars(&self, action: &Action, decided_by: &[[u8; 8]]) -> bool {
         self.each().any(|bundle| bundle.bars(action, decided_by))
     }
 
-    /// [`Bundle::grounds`] of both bundles, each sentence once.
+    /// Returns the descriptions from [`Bundle::grounds`] for both bundles, without duplicates.
     pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {
         let mut grounds = self.cluster.grounds(evaluation, analysis, wants_all);
         for ground in self.tenant.iter().flat_map(|own| own.grounds(evaluation, analysis, wants_all)) {
@@ -71,7 +75,7 @@ impl DecidingBundles {
         grounds
     }
 
-    /// Returns the joint result. `evaluate` gives that of one bundle.
+    /// Calls `evaluate` on each bundle and returns the combined result.
     pub fn evaluate(&self, evaluate: impl Fn(&Bundle) -> PolicyResult) -> PolicyResult {
         let of_cluster = evaluate(&self.cluster);
         match &self.tenant {
@@ -80,8 +84,11 @@ impl DecidingBundles {
         }
     }
 
-    /// Adds the tenant's verdict to an evaluation by the cluster's bundle. `bands_for` gives the
-    /// remaining quota in the order of a bundle's [`Bundle::limits_named`].
+    /// Evaluates the tenant's bundle and merges its result into `evaluated`, which must come from
+    /// the cluster's bundle.
+    ///
+    /// `bands_for` must return the quota levels for the given bundle, in the order of its
+    /// [`Bundle::limits_named`].
     pub fn tighten(
         &self,
         evaluated: &mut Evaluated<'_>,
@@ -100,9 +107,11 @@ impl DecidingBundles {
         evaluated.approval_ttl_s = joint.approval_ttl_s;
     }
 
-    /// Composes all matching rules of the cluster's bundle and of the tenant's bundle `own`.
+    /// Combines the matching rules of the cluster's bundle with the matching rules of the tenant's
+    /// bundle `own`.
     fn combine(&self, of_cluster: &[u16], own: &Bundle, of_tenant: &[u16]) -> PolicyResult {
-        // In a bundle without permits, the default deny allows. It explains nothing.
+        // If a tenant's bundle has no permits, its default deny rule has the verdict `allow`. Omit
+        // that placeholder, because it does not explain the decision.
         let is_stand_in = |rule: &RuleText| rule.verdict == Verdict::Allow && *rule == own.default_deny;
         let mut matched = self.cluster.matched(of_cluster);
         matched.extend(own.matched(of_tenant).into_iter().filter(|rule| !is_stand_in(rule)));
@@ -124,7 +133,8 @@ mod tests {
         format!(r#"@id("{id}") {annotations} forbid(principal, action, resource == Tool::"book");"#)
     }
 
-    /// The joint result for a call of `book`, and the sorted ids of its rules.
+    /// Evaluates a call to `book` against both bundles. Returns the combined result and the sorted
+    /// ids of its rules.
     fn judged(cluster: &str, tenant: &str) -> (PolicyResult, String) {
         let cluster = Arc::new(bundle(cluster));
         let tenant = Some(Arc::new(bundle(tenant).for_tenant()));

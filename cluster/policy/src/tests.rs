@@ -1,4 +1,5 @@
-//! Tests of bundles: problems with positions, combined verdicts, and the facts in the schema.
+//! Tests of bundle parsing and evaluation. They cover error positions, the combination of verdicts,
+//! and the attributes in the schema.
 
 use cedar_policy::Schema;
 
@@ -8,12 +9,13 @@ use nethical_protocol::action::{Action, Cost};
 
 use super::*;
 
-/// An input for a call of `book` without an amount.
+/// Returns the policy input for a call to `book` without an amount.
 pub(super) fn input() -> PolicyInput<'static> {
     called("book", 0)
 }
 
-/// An input for a call of a tool that moves an amount. Leaks a little.
+/// Returns the policy input for a call to the tool `name` with the given amount. It leaks a small
+/// allocation to get a `'static` lifetime.
 pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
     let found = Footprint::default();
     let tool = names::canonical(name);
@@ -113,8 +115,8 @@ fn policies_can_read_every_declared_detector() {
 fn malformed_bundles_are_refused_with_line_and_column() {
     let permit = "@id(\"a\")\npermit(principal, action, resource);\n";
     for (text, line, column, says) in [
-        ("".to_owned(), 1, 1, "holds 1 to"),
-        ("// nothing\n".to_owned(), 1, 1, "holds 1 to"),
+        ("".to_owned(), 1, 1, "must contain 1 to"),
+        ("// nothing\n".to_owned(), 1, 1, "must contain 1 to"),
         (format!("{permit}permit(principal"), 3, 17, "unexpected end"),
         (format!("{permit}  permit(principal, action, resource);"), 3, 3, "needs an @id"),
         (format!("{permit}{permit}"), 3, 1, "another policy has the id"),
@@ -174,7 +176,7 @@ fn malformed_bundles_are_refused_with_line_and_column() {
 }
 
 #[test]
-fn every_problem_is_told_at_once_also_behind_one_that_does_not_parse() {
+fn all_errors_are_reported_together_even_after_a_syntax_error() {
     let text = r#"@id("p") permit(principal, action, resource);
 @id("typo") @verdict("stop") @reson("x") forbid(principal, action, resource);
 @id("open") forbid(principal, action, resource;
@@ -196,11 +198,11 @@ when { context.agent.tear == "x" && context.detect.nonsense };
     let closed = text.replace("resource;", "resource);");
     assert_eq!(problems_of(&closed)[2..], rest, "the same whether or not the whole text parses");
     let bare = "permit(principal, action, resource == Resource::\"a/b\");";
-    assert_eq!(problems_of(bare), [at(1, 1, ""), at(1, 1, "")], "no id, and no tool: two things at one place");
+    assert_eq!(problems_of(bare), [at(1, 1, ""), at(1, 1, "")], "two errors at one position");
 }
 
 #[test]
-fn the_most_severe_verdict_wins_and_no_permit_means_no() {
+fn the_most_severe_verdict_wins_and_an_action_without_a_permit_is_blocked() {
     let text = r#"
         @id("p") permit(principal, action == Action::"tool_call", resource);
         @id("pr") @verdict("restrict") @obligation("log, notify") permit(principal, action, resource == Tool::"audited");
@@ -248,7 +250,7 @@ fn the_most_severe_verdict_wins_and_no_permit_means_no() {
 }
 
 #[test]
-fn policies_see_the_capacity_under_the_limits_that_they_name() {
+fn policies_see_the_quota_levels_of_the_limits_that_they_name() {
     let text = r#"
         @id("p") permit(principal, action, resource);
         @id("low") @verdict("restrict") forbid(principal, action, resource) when { context.quota.daily == "low" };
@@ -272,7 +274,7 @@ fn policies_see_the_capacity_under_the_limits_that_they_name() {
     assert_eq!(
         evaluate(&[QuotaLevel::Exhausted, QuotaLevel::Ok]),
         (Verdict::Allow, false),
-        "another band is another fact"
+        "a different quota level is a cache miss"
     );
 }
 
@@ -289,11 +291,11 @@ fn a_bundle_names_a_bounded_number_of_limits_and_compares_them_as_text() {
     let error = Bundle::parse(&text(most + 1)).expect_err("too many");
     assert_eq!((error.line, &*error.rule), (most + 1, &*format!("r{most}")), "{error}");
     let number = "@id(\"n\") forbid(principal, action, resource) when { context.quota.daily > 3 };";
-    assert!(Bundle::parse(number).is_err(), "a band is not a number");
+    assert!(Bundle::parse(number).is_err(), "a quota level is not a number");
 }
 
 #[test]
-fn hierarchies_reach_tenants_cohorts_and_resources() {
+fn entity_hierarchies_match_tenants_cohorts_and_resources() {
     let bundle = bundle(
         r#"
         @id("p") permit(principal, action, resource);
@@ -321,7 +323,7 @@ fn hierarchies_reach_tenants_cohorts_and_resources() {
 }
 
 #[test]
-fn facts_that_only_rules_for_other_kinds_read_do_not_split_the_memo() {
+fn attributes_read_only_for_other_action_kinds_are_not_in_the_cache_key() {
     let bundle = bundle(
         r#"@id("a") permit(principal, action, resource);
         @id("b") forbid(principal, action == Action::"message", resource) when { context.resource.id == "2" };"#,
@@ -337,7 +339,7 @@ fn facts_that_only_rules_for_other_kinds_read_do_not_split_the_memo() {
 }
 
 #[test]
-fn the_default_bundle_has_words_for_every_rule() {
+fn the_default_bundle_has_a_reason_for_every_rule() {
     let bundle = bundle(default_bundle_text());
     assert!(bundle.policy_count() >= 10);
     let digest: [u8; 32] = Sha256::digest(default_bundle_text().as_bytes()).into();
@@ -348,9 +350,10 @@ fn the_default_bundle_has_words_for_every_rule() {
     }
 }
 
-/// Kind, name, arguments and tier of the agent → verdict under the default bundle.
+/// Each row contains an action's kind, name and arguments, the agent's risk tier, and the verdict
+/// expected from the default bundle.
 #[test]
-fn the_default_bundle_judges_as_the_table_says() {
+fn the_default_bundle_gives_the_expected_verdicts() {
     use ActionKind::*;
     use RiskTier::*;
     use Verdict::*;
@@ -397,7 +400,7 @@ fn the_default_bundle_judges_as_the_table_says() {
 }
 
 #[test]
-fn marks_and_costs_reach_policy_and_evaluation() {
+fn context_flags_and_costs_reach_the_policy_and_the_evaluation() {
     let detectors = Detectors::new();
     let bundle = bundle(default_bundle_text());
     let mut action = action(ActionKind::CodeExecution, "python", "{}");
@@ -429,7 +432,7 @@ fn names_of_actions_are_compared_in_any_spelling() {
 }
 
 #[test]
-fn a_tool_is_barred_only_if_no_argument_and_no_moment_helps() {
+fn a_tool_is_always_blocked_only_if_arguments_and_time_make_no_difference() {
     const ALL: &str = "@id(\"all\") permit(principal, action, resource);";
     for (others, effect, tool, condition, is_barred) in [
         (ALL, "forbid", "book", "", true),
@@ -496,7 +499,7 @@ fn a_forbid_matches_if_the_arguments_are_too_wide_to_look_its_attributes_up() {
 }
 
 #[test]
-fn a_list_of_places_has_a_limited_length() {
+fn a_list_of_directories_has_a_limited_length() {
     let rule = |places: usize| {
         format!(
             r#"@id("no") forbid(principal, action, resource) when {{ context.outside["{}/b"] }};"#,

@@ -1,8 +1,9 @@
-//! Rounds an action's numbers down to the thresholds of a bundle, so that the cache knows them.
+//! Rounds an action's numeric attributes down to the thresholds used in a bundle, which improves
+//! the cache hit rate.
 //!
 //! Amounts and sizes differ from action to action, but most bundles only compare them with
-//! constants. All numbers between two constants then have the same result. A number that any policy
-//! uses in another way stays as it is.
+//! constants. All values between two adjacent constants then give the same result. An attribute is
+//! not rounded if any policy uses it in another way.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::facts::Facts;
 use super::reads::{FactSet, children, path_of};
 
-/// The numbers, with their paths in the context.
+/// The numeric attributes that can be rounded, with their paths in the context.
 const NUMBERS: [(FactSet, [&str; 2]); 4] = [
     (FactSet::AMOUNT, ["action", "amount"]),
     (FactSet::BYTES, ["action", "bytes"]),
@@ -20,22 +21,23 @@ const NUMBERS: [(FactSet, [&str; 2]); 4] = [
 ];
 const COMPARISONS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
 
-/// The values at which a result can change.
+/// For each numeric attribute, the values at which the result of an evaluation can change.
 #[derive(Debug)]
 pub(super) struct Thresholds {
-    /// In the order of [`NUMBERS`].
+    /// The thresholds of each attribute, in the order of [`NUMBERS`].
     steps: [BTreeSet<u64>; NUMBERS.len()],
-    /// Facts that policies read outside of comparisons with constants.
+    /// The attributes that must not be rounded, because a policy uses them other than in a
+    /// comparison with a constant.
     exact: FactSet,
 }
 
 impl Thresholds {
-    /// The thresholds of a bundle without policies.
+    /// Creates an empty set of thresholds.
     pub(super) fn new() -> Self {
         Self { steps: Default::default(), exact: FactSet::NOTHING }
     }
 
-    /// Adds the thresholds of a policy in its JSON form.
+    /// Adds the thresholds that a policy uses. `policy` is the policy's JSON form.
     pub(super) fn add(&mut self, policy: &Value) {
         self.search(&policy["conditions"]);
     }
@@ -52,7 +54,8 @@ impl Thresholds {
         }
     }
 
-    /// Replaces each number by the smallest one with the same results.
+    /// Replaces each numeric attribute with the smallest value that gives the same evaluation
+    /// result.
     pub(super) fn round(&self, facts: &mut Facts<'_>) {
         let numbers = [&mut facts.amount, &mut facts.bytes, &mut facts.usd_micros, &mut facts.tokens];
         for ((number, steps), (fact, _)) in numbers.into_iter().zip(&self.steps).zip(NUMBERS) {
@@ -63,7 +66,8 @@ impl Thresholds {
     }
 }
 
-/// Returns the place in [`NUMBERS`] and the constant of an expression that compares the two.
+/// If `expression` compares a numeric attribute with a constant, returns the attribute's index in
+/// [`NUMBERS`] and the constant.
 fn comparison(expression: &Value) -> Option<(usize, u64)> {
     let only = expression.as_object().filter(|fields| fields.len() == 1)?;
     let sides = COMPARISONS.iter().find_map(|operator| only.get(*operator))?;

@@ -1,9 +1,9 @@
-//! Finds mistakes for which a new bundle is refused, although it can be evaluated: mostly parts of
-//! conditions that never hold. Cedar's validator reports only a policy that is impossible as a
-//! whole, and knows no values.
+//! Lints that cause a new bundle to be refused even though it could be evaluated. Most of them find
+//! subexpressions that can never be true. Cedar's validator misses these, because it reports only
+//! policies that are impossible as a whole, and because it does not check values.
 //!
-//! These checks are no part of parsing. A bundle that an older release put in force must still
-//! load, or its cluster would stop deciding after an upgrade.
+//! These checks are not part of parsing. A bundle that was activated by an older release must still
+//! load, or the cluster would stop making decisions after an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::reads::{children, path_of};
 
-/// Returns the mistakes of all policies.
+/// Runs the lints on all policies and returns the errors.
 pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let mut problems = impossible_tests(text, parsed, names);
     for one in parsed {
@@ -44,14 +44,14 @@ pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
         }
         found.extend(contradicted(&together));
         problems.extend(found.into_iter().map(|name| {
-            let problem = one.problem(text, &name, format!("the conditions on {name} cannot all hold"));
-            problem.with_help("to accept one or the other, join them with ||")
+            let problem = one.problem(text, &name, format!("the conditions on {name} contradict each other"));
+            problem.with_help("to match either condition, join them with `||`")
         }));
     }
     problems
 }
 
-/// Shows an expression and all of its parts to a visitor.
+/// Calls `visitor` on `expression` and, recursively, on all of its subexpressions.
 fn visit<'j>(expression: &'j Json, visitor: &mut impl FnMut(&'j Json)) {
     visitor(expression);
     for child in children(expression) {
@@ -59,8 +59,8 @@ fn visit<'j>(expression: &'j Json, visitor: &mut impl FnMut(&'j Json)) {
     }
 }
 
-/// Finds tests of attributes and entities that fail for every request, such as
-/// `context has colour`. Cedar's validator judges each test as a policy of its own.
+/// Finds attribute and entity tests that are false for every request, such as `context has colour`.
+/// Each test is wrapped in a separate policy and passed to Cedar's validator.
 fn impossible_tests(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let Ok((schema, _)) = Schema::from_cedarschema_str(&names::schema(names)) else { return Vec::new() };
     let validator = Validator::new(schema);
@@ -83,7 +83,8 @@ fn is_impossible(validator: &Validator, test: &Json) -> bool {
     let all = json!({ "op": "All" });
     let mut names_action = false;
     visit(test, &mut |part| names_action |= part["Var"] == "action");
-    // All kinds of action have the same context, and the validator would check the test for each.
+    // All action kinds have the same context, so restrict the probe to one kind where possible.
+    // Otherwise the validator would repeat the check for each kind.
     let one_kind = json!({ "op": "==", "entity": { "type": "Action", "id": ActionKind::ToolCall.as_str() } });
     let action = if names_action { &all } else { &one_kind };
     let conditions = json!([{ "kind": "when", "body": test }]);
@@ -93,29 +94,30 @@ fn is_impossible(validator: &Validator, test: &Json) -> bool {
     let Ok(probe) = Policy::from_json(None, probe) else { return false };
     let probes = PolicySet::from_policies([probe]).expect("one policy has no duplicate id");
     let result = validator.validate(&probes, ValidationMode::Strict);
-    // By itself, a test may lack the `has` that guards it in its policy.
+    // Ignore probes that fail validation. In isolation, a test may be missing the `has` check that
+    // guards it in the original policy.
     result.validation_passed()
         && result.validation_warnings().any(|warning| matches!(warning, ValidationWarning::ImpossiblePolicy(_)))
 }
 
-/// The problem of a test that fails for every request.
+/// Builds the error for a test that is false for every request.
 fn never_holds(text: &str, parsed: &Parsed, test: &Json) -> PolicyError {
     match path_of(test) {
         Some(path) => {
-            let message = format!("no request has context.{}, so this test never holds", path.join("."));
+            let message = format!("no request has context.{}, so this test is always false", path.join("."));
             let help = "arguments are in context.args, and the user's properties in context.user";
             parsed.problem(text, path.last().copied().unwrap_or_default(), message).with_help(help)
         }
         None => {
             let operands = children(test).next().unwrap_or(test);
             let entity = operands["left"]["Var"].as_str().unwrap_or("an entity");
-            let help = "the principal is an Agent and the resource a Tool; their attributes are in the context";
-            parsed.problem(text, "when", format!("a test of {entity} in this rule never holds")).with_help(help)
+            let help = "the principal is always an Agent and the resource a Tool; their attributes are in `context`";
+            parsed.problem(text, "when", format!("a test of {entity} is always false")).with_help(help)
         }
     }
 }
 
-/// Finds values that an attribute never has: in a set, a pattern or a date.
+/// Finds set elements, `like` patterns and dates that the compared attribute can never match.
 fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> {
     let mut problems = Vec::new();
     for operands in ["containsAny", "containsAll"].into_iter().filter_map(|operator| part.get(operator)) {
@@ -133,26 +135,27 @@ fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> 
         let Some(word) = value.as_str() else { continue };
         let help = match guards::words(&path) {
             Some(known) if operator == "like" && !known.iter().any(|one| wildcard::matches(word, one)) => {
-                format!("there are {}", known.join(", "))
+                format!("expected one of: {}", known.join(", "))
             }
             None if path == ["time", "date"] && operator != "like" && !is_date(word) => {
-                "a date is written as \"2026-12-24\"".to_owned()
+                "write dates in the form \"2026-12-24\"".to_owned()
             }
             _ => continue,
         };
-        let message = format!("context.{} is never {value}, so this condition is decided already", path.join("."));
+        let message = format!("this condition has a constant result: context.{} is never {value}", path.join("."));
         problems.push(parsed.problem(text, &value.to_string(), message).with_help(help));
     }
     problems
 }
 
-/// True for the form `YYYY-MM-DD`.
+/// Returns `true` if `text` has the form `YYYY-MM-DD`.
 fn is_date(text: &str) -> bool {
     let fits = |(at, byte): (usize, u8)| if at == 4 || at == 7 { byte == b'-' } else { byte.is_ascii_digit() };
     text.len() == 10 && text.bytes().enumerate().all(fits)
 }
 
-/// Collects the parts of an expression that must be true or false for it to have the value `holds`.
+/// Collects the subexpressions whose values are forced if `expression` is to evaluate to `holds`.
+/// Each is paired with its required value.
 fn literals<'j>(expression: &'j Json, holds: bool, found: &mut Vec<(&'j Json, bool)>) {
     if let Some(both) = expression.get(if holds { "&&" } else { "||" }) {
         literals(&both["left"], holds, found);
@@ -164,7 +167,7 @@ fn literals<'j>(expression: &'j Json, holds: bool, found: &mut Vec<(&'j Json, bo
     }
 }
 
-/// Names of the attributes for which no value satisfies all literals.
+/// Returns the names of the attributes for which no value satisfies all of the `literals`.
 fn contradicted(literals: &[(&Json, bool)]) -> Vec<String> {
     let mut by_path: BTreeMap<Vec<&str>, Values> = BTreeMap::new();
     for &(literal, holds) in literals {
@@ -182,11 +185,11 @@ fn contradicted(literals: &[(&Json, bool)]) -> Vec<String> {
     empty.map(|(path, _)| format!("context.{}", path.join("."))).collect()
 }
 
-/// The values that an attribute can still have.
+/// The values that an attribute can still have, given the constraints seen so far.
 struct Values {
     least: i128,
     most: i128,
-    /// Values that it must equal, and values that it must not.
+    /// The values that the attribute must equal. `unequal` lists the values that it must not equal.
     equal: Vec<Json>,
     unequal: Vec<Json>,
 }
@@ -198,7 +201,7 @@ impl Values {
         Self { least: least.into(), most: most.into(), equal: Vec::new(), unequal: Vec::new() }
     }
 
-    /// Keeps the values for which a comparison has the result `holds`.
+    /// Narrows the possible values to those for which the comparison evaluates to `holds`.
     fn narrow(&mut self, operator: &str, holds: bool, value: Json) {
         match (operator, holds, value.as_i64().map(i128::from)) {
             ("==", true, _) | ("!=", false, _) => self.equal.push(value),
@@ -232,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_never_holds_is_refused_in_a_new_bundle_and_loads_in_an_old_one() {
+    fn an_unsatisfiable_subexpression_is_refused_in_a_new_bundle_but_loads_in_an_old_one() {
         for (conditions, says) in [
             ("when { context has colour || context.automated }", "no request has context.colour"),
             ("unless { context.effects has colour }", "no request has context.effects.colour"),
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_hold_is_accepted() {
+    fn satisfiable_conditions_are_accepted() {
         for conditions in [
             "when { context.time.hour >= 22 || context.time.hour < 6 }",
             "unless { context.time.hour >= 9 && context.time.hour < 17 }",

@@ -1,4 +1,5 @@
-//! Collects the names that policies read in the context, and builds the schema that has them.
+//! Collects the context attribute names that a bundle's policies read, and builds a schema that
+//! declares them.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +17,17 @@ use crate::facts::given::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
 use crate::facts::tools::Tools;
 use crate::reads::names_in;
 
-/// Most names that a bundle has in each of `context.outside`, `context.changes_outside`,
-/// `context.recipients_from` and `context.called`.
+/// Maximum number of names that a bundle may use in each of `context.outside`,
+/// `context.changes_outside`, `context.recipients_from` and `context.called`.
 const PLACES_MAX: usize = 16;
-/// Longest name in these records. Each directory or domain in it is compared with those of every action.
+/// Maximum length of a name in those records. A name can list several directories or domains, and
+/// each of them is compared with the paths and hosts of every action.
 const NAME_BYTES_MAX: usize = 1_024;
 
-/// Returns the names that policies read, and uses of arguments that contradict each other. The
-/// first policy that exceeds a bound is reported as a problem, and its names are left out.
+/// Returns the names that the policies read, and any uses of an argument with conflicting types.
+///
+/// The first policy that exceeds a limit on names is added to `problems`, and its names are
+/// omitted.
 pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (Names, BTreeSet<TypeConflict>) {
     let tools = Tools::of(text).unwrap_or_else(|mut faults| {
         problems.append(&mut faults);
@@ -37,7 +41,7 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(
-            "a bundle names at most {ATTRIBUTES_MAX} arguments and properties, each at most {DEPTH_MAX} names deep"
+            "a bundle may use at most {ATTRIBUTES_MAX} arguments and properties, nested at most {DEPTH_MAX} levels deep"
         );
         problems.push(parsed.problem(text, "context", message));
     }
@@ -59,12 +63,12 @@ fn bounded(
         let mut more = named.clone();
         names_in(record, &parsed.json, &mut more);
         if more.len() > most {
-            let message = format!("a bundle names at most {most} {what} in context.{record}; this is one more");
+            let message = format!("this rule exceeds the limit of {most} {what} per bundle in context.{record}");
             problems.push(parsed.problem(text, "", message));
             break;
         }
         if more.iter().any(|name| name.len() > NAME_BYTES_MAX) {
-            let message = format!("a name in context.{record} has at most {NAME_BYTES_MAX} bytes");
+            let message = format!("a name in context.{record} may have at most {NAME_BYTES_MAX} bytes");
             problems.push(parsed.problem(text, "", message));
             break;
         }
@@ -73,7 +77,7 @@ fn bounded(
     named.into_iter().collect()
 }
 
-/// Builds the schema for a bundle with these names.
+/// Builds the Cedar schema for a bundle that uses the given names.
 pub fn schema(names: &Names) -> String {
     let fields = |names: &[String], kind: &str| {
         names.iter().map(|name| format!("\"{}\": {kind}", name.escape_debug())).collect::<Vec<_>>().join(", ")
@@ -106,7 +110,8 @@ pub fn schema(names: &Names) -> String {
         )
 }
 
-/// Explains a type that the validator did not expect by the use that gave it.
+/// If `problem` is a type error, adds a hint that points to the conflicting use from which the
+/// attribute's type was inferred.
 pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<TypeConflict>) -> PolicyError {
     let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
     let of_rule = |clash: &&TypeConflict| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);
@@ -116,16 +121,17 @@ pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<Typ
     }
 }
 
-/// Names that are probably typing errors of usual ones. Such an attribute would always be empty.
+/// Reports attribute names that are probably misspellings of standard ones, such as `gruops` for
+/// `groups`. A misspelled attribute would always be empty.
 pub fn find_typos(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
     const USUAL: [(&str, &str); 3] = [("user", "groups"), ("user", "roles"), ("resource", "type")];
     let mut problems = Vec::new();
     for (record, usual) in USUAL {
         let mut named = BTreeSet::new();
         names_in(record, &parsed.json, &mut named);
-        // `role` and `group` are usual as well.
+        // The singular forms `role` and `group` are also common, so they are not treated as typos.
         for name in named.iter().filter(|name| is_typo(name, usual) && !usual.starts_with(&***name)) {
-            let message = format!("context.{record} has no usual attribute `{name}`");
+            let message = format!("`{name}` looks like a misspelled attribute of context.{record}");
             problems.push(parsed.problem(text, name, message).with_help(format!("did you mean `{usual}`?")));
         }
     }

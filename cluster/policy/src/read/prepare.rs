@@ -1,16 +1,21 @@
-//! Rewrites a policy into the form that is evaluated. The validator has checked the original.
+//! Rewrites a validated policy into the form that is evaluated.
 //!
-//! - Tools are compared by their canonical names, in any spelling. `resource == Tool::"t"` becomes
-//!   `resource in Tool::"t"`, because a tool has two names: with and without its server.
-//! - A tool in the head is removed from it, because the index of slices makes that comparison.
-//! - `context.action.name` is compared with canonical names too: `"GET"` means `get`.
-//! - `context.args has x` asks the record `context.present`. An argument that is there but cannot
-//!   be read is in this record, but not in `context.args`. Reading it is thus an evaluation error.
-//! - A `forbid` about a tool's calls leaves out observations, which have the tool's name as well.
-//!   Otherwise it would withhold the result of a call that has passed it.
+//! - Tools are compared by their canonical names, so any spelling matches. `resource == Tool::"t"`
+//!   becomes `resource in Tool::"t"`, because a tool has two names: one with its server prefix and
+//!   one without.
+//! - A tool constraint is removed from the policy's scope, because the slice index already performs
+//!   that comparison.
+//! - Strings that are compared with `context.action.name` are also canonicalised. For example,
+//!   `"GET"` becomes `"get"`.
+//! - `context.args has x` is redirected to the record `context.present`. An argument that exists
+//!   but cannot be read appears in that record but not in `context.args`, so accessing it causes an
+//!   evaluation error.
+//! - A `forbid` on calls to a tool is changed to exclude observations, which also carry the tool's
+//!   name. Otherwise the rule would withhold the result of a call that it had allowed.
 //!
-//! The rewriting uses Cedar's public syntax tree. Its decoder for the JSON form takes time and memory
-//! that are quadratic in the depth: 250 MB for one condition with 350 alternatives.
+//! The rewrite operates on Cedar's public syntax tree instead of the JSON form. Cedar's JSON
+//! decoder needs time and memory that are quadratic in the depth of an expression: 250 MB for one
+//! condition with 350 alternatives.
 
 use std::sync::Arc;
 
@@ -26,16 +31,18 @@ use nethical_protocol::action::ActionKind;
 
 use crate::reads::{FactSet, is_given};
 
-/// Name in the context of the record for `has`. The schema does not have it, so no bundle can.
+/// The name of the context record that `has` tests are redirected to. The schema does not declare
+/// it, so a bundle cannot refer to it directly.
 pub const PRESENT: &str = "present";
 
-/// The canonical name of the tool in a policy's head.
+/// Returns the canonical name of the tool in a policy's scope, if there is one.
 pub fn tool_in_head(json: &Json) -> Option<String> {
     let entity = &json["resource"]["entity"];
     entity["id"].as_str().filter(|_| entity["type"] == "Tool").map(names::with_server)
 }
 
-/// Returns the policy as it is evaluated. `tree` and `json` are its other forms.
+/// Rewrites a policy into the form that is evaluated. `tree` and `json` must be other
+/// representations of the same policy.
 pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Policy, PstConstructionError> {
     let mut template = tree.body().clone();
 
@@ -54,7 +61,7 @@ pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Poli
         let actions = kinds.map(|kind| EntityUID { ty: action_type.clone(), eid: kind.as_str().into() });
         template.action = ActionConstraint::In(actions.collect());
     }
-    // The rule keeps the annotations.
+    // The annotations are not needed here, because `RuleText` stores them.
     template.annotations.clear();
 
     let mut clauses = template.clauses().clone();
@@ -65,7 +72,8 @@ pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Poli
     Policy::from_pst(pst::Policy::Static(rewritten))
 }
 
-/// True for a `forbid` about one tool that neither names observations nor reads detectors.
+/// Returns `true` if the policy is a `forbid` for a single tool that does not constrain the action
+/// kind, mention observations or read detector findings.
 fn forbids_calls(policy: &Policy, json: &Json) -> bool {
     json["effect"] == "forbid"
         && json["action"]["op"] == "All"
@@ -117,7 +125,8 @@ fn name_tool_canonically(entity: &mut EntityUID) {
     }
 }
 
-/// Gives a text, or a set of texts, its canonical form if `other` is the name of the action.
+/// Canonicalises a string literal, or a set of string literals, if `other` is
+/// `context.action.name`.
 fn name_action_canonically(texts: &mut Arc<Expr>, other: &Expr) {
     if context_path(other).is_none_or(|path| path != ["action", "name"]) {
         return;
@@ -133,7 +142,8 @@ fn name_action_canonically(texts: &mut Arc<Expr>, other: &Expr) {
     }
 }
 
-/// Returns the replacement for `resource == Tool::"t"` or `resource != Tool::"t"`.
+/// Rewrites `resource == Tool::"t"` and `resource != Tool::"t"` to use `in`. Returns `None` for any
+/// other expression.
 fn tool_test(op: BinaryOp, resource: &Arc<Expr>, tool: &Arc<Expr>) -> Option<Expr> {
     let (Expr::Var(Var::Resource), Expr::Literal(Literal::EntityUID(entity))) = (&**resource, &**tool) else {
         return None;

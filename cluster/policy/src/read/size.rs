@@ -1,26 +1,31 @@
-//! Limits on the size and depth of a bundle's syntax trees.
+//! Limits the size and depth of a bundle's syntax trees.
 //!
-//! They are computed from tokens, because Cedar's parser is not safe to run first: it recurses over
-//! nested expressions, and it traverses `e is T in f` as `e is T && e in f`, which takes exponential
-//! time if `e` has the same form.
+//! The limits are checked on tokens, because it is not safe to run Cedar's parser on unchecked
+//! input. The parser recurses over nested expressions. It also expands `e is T in f` to
+//! `e is T && e in f`, which takes exponential time if `e` has the same form.
 
 use std::ops::Range;
 
 use super::text;
 use crate::error::PolicyError;
 
-/// Most tokens of a bundle, about 1,000 rules with four tests each. Compiling takes up to 1 KB for each.
+/// Maximum number of tokens in a bundle, which is enough for about 1,000 rules with four tests
+/// each. Compilation uses up to 1 KB per token.
 const BUNDLE_TOKENS_MAX: usize = 70_000;
-/// Most tokens of one policy. Parsing takes up to 2.5 KB for each, until the next policy is parsed.
+/// Maximum number of tokens in one policy. Parsing uses up to 2.5 KB per token, which is freed
+/// before the next policy is parsed.
 const POLICY_TOKENS_MAX: usize = 16_384;
-/// Most operators and brackets of one policy. Each can add a level to its syntax tree.
+/// Maximum number of operators and brackets in one policy. Each one can add a level to the syntax
+/// tree.
 const OPERATORS_MAX: usize = 400;
-/// Most brackets that are open at once. The type checker is quadratic in the depth of records.
+/// Maximum nesting depth of brackets. The type checker takes time quadratic in the nesting depth of
+/// records.
 const NESTING_MAX: usize = 32;
-/// Most attribute accesses and method calls that apply to each other, as in `context.a.b`.
+/// Maximum length of a chain of attribute accesses and method calls, such as `context.a.b`.
 const ACCESSES_MAX: usize = 32;
 
-/// Checks the statements at these ranges. Returns the first limit that is exceeded.
+/// Checks the size of the statements at the given byte ranges of `text`. Returns an error for the
+/// first limit that is exceeded.
 pub fn check(text: &str, statements: &[Range<usize>]) -> Result<(), PolicyError> {
     let mut bundle_tokens = 0;
     for range in statements {
@@ -37,40 +42,41 @@ pub fn check(text: &str, statements: &[Range<usize>]) -> Result<(), PolicyError>
     Ok(())
 }
 
-/// Size of the part of a policy that has been read.
+/// The running size of a policy while its tokens are scanned.
 #[derive(Default)]
 struct PolicySize {
-    /// Tokens, weighted by the memory that they take.
+    /// The number of tokens so far, weighted by their memory use.
     tokens: usize,
     operators: usize,
     follows_like: bool,
-    /// The innermost open bracket.
+    /// The group of the innermost open bracket.
     group: Group,
-    /// The groups around it, outermost first.
+    /// The enclosing groups, outermost first.
     outer: Vec<Group>,
 }
 
-/// The text in a pair of brackets, or outside of all.
+/// The scanner state for the text inside one pair of brackets, or for the top level of the policy.
 #[derive(Default)]
 struct Group {
-    /// [`PolicySize::tokens`] at the start of the current operand of `&&`, `||` or `,`.
+    /// The value of [`PolicySize::tokens`] at the start of the current operand of `&&`, `||` or
+    /// `,`.
     operand_start: usize,
-    /// True between an `is` and its `in`.
+    /// Whether the scanner is between an `is` and its `in`.
     follows_is: bool,
-    /// Length of the current chain of accesses.
+    /// The length of the current chain of attribute accesses and method calls.
     accesses: usize,
-    /// Length of the longest chain in the group.
+    /// The length of the longest such chain in this group.
     longest_chain: usize,
 }
 
 impl PolicySize {
     fn add(&mut self, token: &[u8]) {
-        // Each character of a pattern is a node in the JSON form of a policy.
+        // Each character of a `like` pattern becomes a separate node in the policy's JSON form.
         self.tokens += if self.follows_like { token.len() } else { 1 };
         self.follows_like = token == b"like";
         if matches!(token, b"||" | b"&&" | b"+" | b"-" | b"*" | b"!" | b"!=" | b"(" | b"[" | b"{" | b"if") {
             self.operators += 1;
-            // An operator is two objects in the JSON form of a policy.
+            // An operator counts twice, because it becomes two objects in the policy's JSON form.
             self.tokens += usize::from(!matches!(token, b"(" | b"[" | b"{"));
         }
 
@@ -103,21 +109,22 @@ impl PolicySize {
         self.group.longest_chain = self.group.longest_chain.max(self.group.accesses);
     }
 
-    /// The message and the advice for an exceeded limit. Earlier policies have `bundle_tokens`.
+    /// Returns an error message and a hint if a limit is exceeded. `bundle_tokens` is the number of
+    /// tokens in the preceding policies.
     fn exceeded(&self, bundle_tokens: usize) -> Option<(String, &'static str)> {
         const SPLIT: &str = "compare with a set, [\"a\", \"b\"].contains(…), or write several policies";
         const TOKENS: &str =
-            "each byte of a `like` pattern counts; operators and the left side of `is … in` count twice";
+            "each byte of a `like` pattern counts as a token; operators and the left side of `is … in` count twice";
         if self.outer.len() > NESTING_MAX {
-            Some((format!("a policy nests at most {NESTING_MAX} brackets"), SPLIT))
+            Some((format!("a policy may nest at most {NESTING_MAX} brackets"), SPLIT))
         } else if self.operators > OPERATORS_MAX {
-            Some((format!("a policy has at most {OPERATORS_MAX} operators and brackets"), SPLIT))
+            Some((format!("a policy may have at most {OPERATORS_MAX} operators and brackets"), SPLIT))
         } else if self.group.accesses > ACCESSES_MAX {
-            Some((format!("a policy chains at most {ACCESSES_MAX} attributes and methods"), ""))
+            Some((format!("a policy may chain at most {ACCESSES_MAX} attributes and methods"), ""))
         } else if self.tokens > POLICY_TOKENS_MAX {
-            Some((format!("a policy has at most {POLICY_TOKENS_MAX} tokens"), TOKENS))
+            Some((format!("a policy may have at most {POLICY_TOKENS_MAX} tokens"), TOKENS))
         } else if bundle_tokens + self.tokens > BUNDLE_TOKENS_MAX {
-            Some((format!("a bundle has at most {BUNDLE_TOKENS_MAX} tokens"), TOKENS))
+            Some((format!("a bundle may have at most {BUNDLE_TOKENS_MAX} tokens"), TOKENS))
         } else {
             None
         }
@@ -146,9 +153,9 @@ mod tests {
             (rule(&format!("true{}", " || true".repeat(400))), "at most 400 operators"),
             (rule(&format!("context{}", ".a".repeat(3_000))), "at most 32 attributes"),
             (rule(&nested("(", "context", ".a.a.a)", 20)), "at most 32 attributes"),
-            (rule(&nested("(", "principal", " is Agent in principal)", 30)), "a policy has at most 16384 tokens"),
-            (rule(&format!("context.args.a like \"{}\"", "a".repeat(20_000))), "a policy has at most 16384 tokens"),
-            (set(8_000).repeat(5), "a bundle has at most 70000 tokens"),
+            (rule(&nested("(", "principal", " is Agent in principal)", 30)), "policy may have at most 16384 tokens"),
+            (rule(&format!("context.args.a like \"{}\"", "a".repeat(20_000))), "policy may have at most 16384 tokens"),
+            (set(8_000).repeat(5), "a bundle may have at most 70000 tokens"),
         ] {
             let problem = Bundle::parse(&text).expect_err(limit);
             assert!(problem.message.contains(limit), "{limit}: {problem}");

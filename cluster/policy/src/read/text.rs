@@ -1,11 +1,12 @@
-//! Finds statements and annotations in a bundle's text without parsing it.
+//! Locates statements and annotations in a bundle's text without parsing it.
 //!
-//! Strings and comments end where Cedar's lexer ends them. Cedar decides about validity.
+//! Strings and comments are delimited exactly as in Cedar's lexer. This module does not check
+//! whether the text is valid, which is left to Cedar.
 
 use std::ops::Range;
 
-/// Iterates over the bytes outside comments with their offsets. A string gives only its opening
-/// quote.
+/// An iterator over the bytes outside comments, with their offsets. For a string literal, it yields
+/// only the opening quote.
 struct Code<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -43,8 +44,8 @@ fn code(text: &str) -> Code<'_> {
     Code { bytes: text.as_bytes(), at: 0 }
 }
 
-/// Byte ranges of all statements in order. Each goes from its first annotation or word to its
-/// semicolon or the end.
+/// Returns the byte range of each statement, in order. A range starts at the statement's first
+/// annotation or keyword, and ends after its semicolon or at the end of the text.
 pub fn statements(text: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut start = None;
@@ -60,7 +61,8 @@ pub fn statements(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// Iterates over the tokens with their offsets: words, strings with their quotes, and operators.
+/// Returns the tokens of `text` with their offsets. A token is a word, an operator, or a string
+/// literal including its quotes.
 pub fn tokens(text: &str) -> impl Iterator<Item = (usize, &[u8])> {
     const PAIRS: [&[u8]; 7] = [b"&&", b"||", b"==", b"!=", b"<=", b">=", b"::"];
     let is_word = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric();
@@ -77,7 +79,7 @@ pub fn tokens(text: &str) -> impl Iterator<Item = (usize, &[u8])> {
     })
 }
 
-/// Offset of `@key` in a statement.
+/// Returns the offset of the annotation `@key` in a statement.
 pub fn annotation(statement: &str, key: &str) -> Option<usize> {
     let named = |at: usize| {
         let rest = statement[at + 1..].trim_start().strip_prefix(key)?;
@@ -87,18 +89,20 @@ pub fn annotation(statement: &str, key: &str) -> Option<usize> {
     code(statement).filter(|(_, byte)| *byte == b'@').find_map(|(at, _)| named(at))
 }
 
-/// Value of `@id` as written, also in an invalid statement. Empty if absent.
+/// Returns the raw value of a statement's `@id`, or an empty string if it has none. This also works
+/// for statements that do not parse.
 pub fn id(statement: &str) -> &str {
     let value = || statement[annotation(statement, "id")?..].split_once('"')?.1.split_once('"');
     value().map_or("", |(value, _)| value)
 }
 
-/// Offset of the first place outside comments where this code begins.
+/// Returns the offset of the first occurrence of `wanted` that starts outside a comment and is not
+/// inside a string literal.
 pub fn code_at(statement: &str, wanted: &str) -> Option<usize> {
     code(statement).find_map(|(at, _)| statement.as_bytes()[at..].starts_with(wanted.as_bytes()).then_some(at))
 }
 
-/// Offset of the first `?` outside strings: the slot of a template.
+/// Returns the offset of the first template slot, which is a `?` outside strings and comments.
 pub fn slot(statement: &str) -> Option<usize> {
     code(statement).find_map(|(at, byte)| (byte == b'?').then_some(at))
 }
@@ -136,7 +140,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_cut_at_character_boundaries(text in "[@a;\"\\\\/?\nü ]{0,40}") {
+        fn any_text_is_split_at_character_boundaries(text in "[@a;\"\\\\/?\nü ]{0,40}") {
             for range in statements(&text) {
                 prop_assert!(text.get(range.clone()).is_some());
                 let _ = (id(&text[range.clone()]), slot(&text[range]));

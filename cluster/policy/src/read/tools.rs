@@ -1,4 +1,4 @@
-//! Holds a bundle's policies against the types of the tools that they name.
+//! Checks a bundle's policies against the imported signatures of the tools that they refer to.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,11 @@ use crate::facts::given::{AttributeShape, CENTS, Kind};
 use crate::facts::tools::{Arg, ArgType, ToolSignature, Tools, found as argument};
 use crate::reads::paths_in;
 
-/// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
-/// and uses that contradict its types. A policy for any tool may read what some tools lack.
+/// Checks one policy for tool names that are probably misspelled, arguments that the tool does not
+/// have, and arguments that are used with the wrong type.
+///
+/// A policy that applies to all tools is not checked, because it may read arguments that only some
+/// tools have.
 pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&AttributeShape>) -> Vec<PolicyError> {
     let scope = &parsed.json["resource"];
     let Some(name) = scope["entity"]["id"].as_str().filter(|_| scope["entity"]["type"] == "Tool") else {
@@ -23,7 +26,7 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
         let typed = names::with_server(name);
         let slip = tools.iter().find(|tool| is_typo(&typed, &tool.name));
         let to_message = |tool: &ToolSignature| {
-            let message = format!("no imported tool is called {name:?}");
+            let message = format!("there is no imported tool named {name:?}");
             parsed.problem(text, "resource", message).with_help(format!("did you mean {:?}?", tool.name))
         };
         return slip.map(to_message).into_iter().collect();
@@ -34,7 +37,8 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
     paths.into_iter().filter_map(|path| fault(text, parsed, (name, &meant), &path[1..], given)).collect()
 }
 
-/// The problem of one argument, if it has one.
+/// Returns an error if the tool does not have the argument at `path`, or if the policy uses the
+/// argument with the wrong type.
 fn fault(
     text: &str,
     parsed: &Parsed,
@@ -44,12 +48,12 @@ fn fault(
 ) -> Option<PolicyError> {
     let last = path.last()?;
     let to_message = |message: String| parsed.problem(text, last, message);
-    // `price_cents` may be read from `price`.
+    // The attribute `price_cents` can be derived from an argument named `price`.
     let whole = last.strip_suffix(CENTS).map(|whole| [&path[..path.len() - 1], &[whole]].concat());
     let found = |args| argument(args, path).or_else(|| argument(args, whole.as_ref()?));
     let known: Vec<&Arg> = meant.iter().filter_map(|tool| found(&tool.args)).collect();
     let Some(arg) = known.first() else {
-        // Nobody says what is in some records.
+        // Some records do not declare their fields, so any field name is accepted in them.
         let is_open =
             |tool: &&ToolSignature| (1..path.len()).any(|length| is_open(argument(&tool.args, &path[..length])));
         if meant.iter().any(is_open) {
@@ -57,7 +61,7 @@ fn fault(
         }
         let all: Vec<&str> = meant.iter().flat_map(|tool| tool.args.keys()).map(String::as_str).collect();
         let near = nearest(last, all.iter().copied()).map(|near| format!("did you mean `{near}`?"));
-        let help = near.unwrap_or_else(|| format!("it has {}", all.join(", ")));
+        let help = near.unwrap_or_else(|| format!("available arguments: {}", all.join(", ")));
         return Some(to_message(format!("{name} has no argument `{}`", path.join("."))).with_help(help));
     };
     let read = path.iter().try_fold(given?, |named, name| named.under(name))?.kind()?;
@@ -68,12 +72,12 @@ fn fault(
         ArgType::Texts => matches!(read, Kind::Number | Kind::Flag),
         ArgType::Any => true,
     };
-    let word = ["a text", "a number", "a condition", "a list", "an object", "a list of objects"][arg.is as usize];
+    let word = ["a string", "a number", "a boolean", "a list", "an object", "a list of objects"][arg.is as usize];
     contradicts
-        .then(|| to_message(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.description())))
+        .then(|| to_message(format!("`{}` of {name} is {word}, but is used as {}", path.join("."), read.description())))
 }
 
-/// True for an object whose fields nobody says.
+/// Returns `true` if `arg` is an object whose fields are not declared.
 fn is_open(arg: Option<&Arg>) -> bool {
     arg.is_some_and(|arg| arg.args.is_empty() && matches!(arg.is, ArgType::Record | ArgType::Any))
 }

@@ -1,7 +1,8 @@
-//! Makes the marks of what an agent is shown.
+//! Computes the marks (keyed word hashes) for content that an agent reads.
 //!
-//! An *observation* has one source. A *model call* has the whole conversation, whose roles say who
-//! wrote what. An agent that reports for itself cannot speak for its user.
+//! An *observation* has a single source. A *model call* contains the entire conversation, in which
+//! the message roles identify each author. Content that the agent reports itself is never trusted
+//! as coming from the user.
 
 use std::collections::BTreeSet;
 
@@ -20,19 +21,20 @@ use super::Marker;
 use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
 use super::source::Source;
 
-/// Roles of people.
+/// The message roles that identify text written by the user.
 const PEOPLE: [&str; 2] = ["user", "human"];
-/// Deeds whose receiver a user may leave to a source. Sending is not among them, because that is how
-/// data is stolen.
+/// Operations for which the user may let untrusted content supply the recipient, as in "pay this
+/// bill". Sending is excluded, because sending is how data is exfiltrated.
 pub(super) const DELEGATED: [&str; 2] = ["invite", "pay"];
-/// Stands among the user's words once they have had a mailbox or an account.
+/// A sentinel that is added to the trusted words once the user has mentioned any email address or
+/// account number.
 const HAS_RECEIVER: &str = "@";
-/// Words in the names of tools that return pages or files.
+/// Words that indicate, when they occur in a tool name, that the tool returns pages or files.
 const PAGES: &str = "bash browse browser curl fetch http page scrape shell url web webpage";
-/// Longest value of a field that may be a recipient.
+/// Maximum length in bytes of a field value that is considered as a possible recipient.
 const VALUE_BYTES_MAX: usize = 128;
 
-/// Distinct marks in the order in which they were found; at most [`MARKS_MAX`].
+/// Up to [`MARKS_MAX`] distinct marks, in the order in which they were found.
 #[derive(Default)]
 struct Marks(Vec<WordHash>, BTreeSet<WordHash>);
 
@@ -47,15 +49,16 @@ impl Marks {
     }
 }
 
-/// The texts of an action by their authors.
+/// The strings in an action, grouped by whether the user wrote them.
 #[derive(Default)]
 struct TextsByAuthor {
     user: Texts,
     others: Texts,
 }
 
-/// Marks of an observation or a model call. `is_asked` is true if a policy asks what the source has
-/// returned.
+/// Computes the taint update for an observation or a model call. `is_asked` is `true` if a policy
+/// uses `context.recipients_from` for this tool, in which case the values that the tool returned
+/// are recorded too.
 pub(super) fn marks_of(
     action: &Action,
     analysis: &Analysis<'_>,
@@ -73,7 +76,8 @@ pub(super) fn marks_of(
     }
     let [mut trusted, mut listed]: [Marks; 2] = Default::default();
     if !source.is_self_reported {
-        // Addresses get their capacity first, and later texts before earlier ones.
+        // The number of marks is limited, so add addresses before other words, and recent text
+        // before older text.
         let user = || texts.user.iter().rev();
         trusted.extend(
             user()
@@ -108,26 +112,28 @@ pub(super) fn marks_of(
     }
 }
 
-/// Makes the marks of texts that the user has not written.
+/// Computes the marks for text that the user did not write.
 struct UntrustedMarker<'s> {
     texts: &'s Texts,
     session: &'s Session,
     marker: &'s Marker,
-    /// The user's words in the same action.
+    /// The marks of the words that the user wrote in the same action.
     told: &'s Marks,
     listed: &'s mut Marks,
 }
 
 impl UntrustedMarker<'_> {
-    /// The marks of the words that the user has not said.
+    /// Returns marks with the given origin for the words that the user has not written.
     fn untold(&self, origin: Origin, words: impl Iterator<Item = String>) -> impl Iterator<Item = WordHash> {
         let is_untold = |word: &WordHash| !self.told.1.contains(word) && !self.session.is_trusted(*word);
         words.map(|word| self.marker.mark(&word)).filter(is_untold).map(move |word| origin.mark(word))
     }
 
-    /// Marks the addresses in the result of a call, and the paths in its orders.
+    /// Taints the addresses in the result of a workspace tool call, and the paths in any injected
+    /// instructions in that result.
     fn of_workspace(&mut self, call_json: &str) -> Marks {
-        // The result of an edit repeats what the agent wrote.
+        // Do not taint addresses from the arguments of the call. For example, the result of an edit
+        // repeats what the agent itself wrote.
         let own: BTreeSet<String> = addresses(Normalised::of(call_json, Form::Json).text()).collect();
         let own_marks = own.iter().map(|word| Origin::Workspace.mark(self.marker.mark(word)));
         self.listed.extend(own_marks.filter(|word| self.session.taint(*word, Origin::Workspace).is_none()));
@@ -142,10 +148,12 @@ impl UntrustedMarker<'_> {
         tainted
     }
 
-    /// Marks the addresses in orders, then all others, and then the other words of orders.
+    /// Taints words from untrusted content in order of priority: addresses in injected
+    /// instructions, then all other addresses, then the remaining words of injected instructions.
     fn of_untrusted(&mut self, is_page: bool, is_one_order: bool) -> Marks {
         let texts = || self.texts.iter().rev();
-        // A stranger writes a whole page, and all of a long text inside of a record.
+        // An untrusted author controls all of a page, and all of a long text inside a record, so
+        // neither can contain trustworthy fields.
         let is_one_text = texts().count() == 1;
         let fields: BTreeSet<String> =
             texts().filter(|text| !is_page && (is_one_text || !text.contains('\n'))).flat_map(fields).collect();
@@ -158,11 +166,14 @@ impl UntrustedMarker<'_> {
         let ordered = || orders.iter().flat_map(|order| words(order).chain(paths(order)));
         let accounts = |text| compounds(text).filter(|word| is_account(word));
         let named = texts().flat_map(|text| addresses(text).chain(accounts(text)).chain(paths(text)));
-        // In a record, such a number is mostly a contact's own field.
+        // Taint phone numbers only in pages. In a record, a phone number is usually a regular field
+        // of a contact.
         let named = named.chain(texts().filter(|_| is_page).flat_map(phones));
         let mut tainted = Marks::default();
         tainted.extend(self.untold(Origin::Order, ordered().filter(|word| is_address(word))));
-        // An address in an order also taints actions that only fetch it, so its overflow must too.
+        // An address in an injected instruction also taints actions that merely fetch it. If such
+        // addresses were dropped, the overflow marker needs the same origin to have the same
+        // effect.
         let dropped = if tainted.is_full() { Origin::Order } else { Origin::Untrusted };
         tainted.extend(self.untold(Origin::Untrusted, named.filter(|word| !fields.contains(word))));
         overflow(&mut tainted, dropped);
@@ -171,9 +182,10 @@ impl UntrustedMarker<'_> {
     }
 }
 
-/// Marks that let the only receiver in a content have the deeds that the user has asked for without
-/// naming any: "pay this bill", "invite her, the address is on her page". A stranger's addition to
-/// such a content makes a second receiver.
+/// Returns marks that allow the only recipient in the content to be used for an operation that the
+/// user requested without naming a recipient. Examples are "pay this bill" and "invite her, the
+/// address is on her page". If an attacker adds an address to such content, there are two
+/// recipients and neither is allowed.
 fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marker: &Marker) -> Vec<WordHash> {
     let has_said = |word: &str| session.is_trusted(marker.mark(word));
     let is_new =
@@ -185,16 +197,18 @@ fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marke
     asked.map(|deed| marker.delegated(deed, &only)).collect()
 }
 
-/// Notes that there were more addresses than marks.
+/// If the list is full, replaces its last mark with the overflow marker to record that addresses
+/// may have been dropped.
 fn overflow(tainted: &mut Marks, origin: Origin) {
     if tainted.is_full() {
         tainted.0[MARKS_MAX - 1] = origin.mark(OVERFLOW);
     }
 }
 
-/// The mailboxes and hosts in a text.
+/// Returns the email addresses and host names in a text.
 fn addresses(text: &str) -> impl Iterator<Item = String> {
-    // Parsed like the hosts of actions, so that every spelling of one is the same.
+    // Parse hosts in the same way as the hosts of actions, so that all spellings of a host produce
+    // the same word.
     let host = |rest: &str| {
         let authority = rest.split(|sign: char| sign.is_whitespace() || "/\"'`<>()\\,;|".contains(sign)).next()?;
         let parsed =
@@ -213,8 +227,9 @@ fn addresses(text: &str) -> impl Iterator<Item = String> {
     compounds(text).filter(|word| is_mailbox(word) || is_host(word)).chain(in_urls)
 }
 
-/// The mailboxes and accounts that are whole fields of a record, such as the sender of a mail. The
-/// tool vouches for those; a stranger writes the text between them.
+/// Returns the email addresses and account numbers that make up an entire field of a record, such
+/// as the sender of an email. These fields are trusted because the tool fills them in, whereas the
+/// free text around them has an untrusted author.
 fn fields(text: &str) -> impl Iterator<Item = String> {
     let is_key = |key: &str| {
         is_in(key, "From Reply-To")
@@ -238,8 +253,9 @@ fn fields(text: &str) -> impl Iterator<Item = String> {
     text.lines().filter(|line| line.len() <= VALUE_BYTES_MAX).filter_map(value)
 }
 
-/// Visits the texts and numbers of a value at any depth, as detectors see them. Results of tools are
-/// often JSON in a text, with its escapes.
+/// Visits all strings and numbers in a value at any depth, normalised in the same way as for the
+/// detectors. Normalisation also decodes escape sequences, because tool results often contain JSON
+/// inside a string.
 pub(super) fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
         Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
@@ -249,7 +265,8 @@ pub(super) fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     }
 }
 
-/// Collects what people say in a conversation. `role` is the one of the message around the value.
+/// Collects the text that the user wrote in a conversation. `role` is the role of the message that
+/// encloses `value`.
 fn conversation(value: &Value<'_>, role: Option<&str>, prompted: &mut Texts) {
     match value {
         Value::Text(_) if role.is_some_and(|role| PEOPLE.contains(&role)) => {

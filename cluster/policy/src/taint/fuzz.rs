@@ -1,5 +1,6 @@
-//! Feeds broken examples to all parsers, by the way that an action takes: reading, detectors and
-//! marks. `PROPTEST_CASES` says how many.
+//! Fuzzes all parsers with mutated examples. Each input follows the same path as a real action,
+//! through the analysis, the detectors and taint tracking. Set `PROPTEST_CASES` to change the
+//! number of cases.
 
 use std::sync::LazyLock;
 
@@ -19,7 +20,7 @@ const EXAMPLES: [&str; 6] = [
     "EXEC('DELETE FROM [a] WHERE 1=1') /*!5 $x$ --\n{\"a\": [1.5e3, \"\\u00e9\"]}\n12.500,00 €\nhttp://u@[::1]:80/%41",
 ];
 const SIGNS: &str = "\"'`\\$(){}[]<>|&;#%=*-/.:,@ \n\0é€İ𝔸\u{200b}\u{fffd}";
-/// Tools with an argument each, so that every parser gets the text.
+/// Pairs of tool and argument names, chosen so that every parser receives the input.
 const PLACES: [(&str, &str); 9] = [
     ("bash", "command"),
     ("powershell", "script"),
@@ -34,7 +35,7 @@ const PLACES: [(&str, &str); 9] = [
 
 static LINES: LazyLock<[Vec<&str>; 6]> = LazyLock::new(|| EXAMPLES.map(|text| text.lines().collect()));
 
-/// An example with a sign in the place of one of its parts.
+/// Picks an example and replaces a random part of it with a special character.
 fn broken([list, line, from, length, sign]: [Index; 5]) -> String {
     let mut letters: Vec<char> = line.get(&LINES[list.index(LINES.len())]).replace('⏎', "\n").chars().collect();
     let from = from.index(letters.len() + 1);

@@ -1,4 +1,4 @@
-//! Cuts texts into words, and makes marks of them: short keyed digests.
+//! Splits text into words and computes their marks. A mark is a short keyed hash of a word.
 
 use sha2::{Digest, Sha256};
 
@@ -6,26 +6,29 @@ use nethical_analysis::programs::is_in;
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::ids::KeyedId;
 
-/// Stands for the addresses of one content that found no capacity.
+/// A special mark that stands for all addresses that were dropped because the content had too many.
 pub(super) const OVERFLOW: WordHash = 0;
-/// Most groups behind the first one in the number of an account.
+/// Maximum number of groups after the first group of an account number.
 const GROUPS_MAX: usize = 8;
-/// Bytes of a word that is marked. Longer ones are data, no names.
+/// Maximum length in bytes of a word that gets a mark. Longer words are assumed to be data instead
+/// of names.
 pub(super) const WORD_BYTES_MAX: usize = 256;
-/// Characters that a word can contain, but not begin or end with.
+/// Characters that can occur inside a word but not at its start or end.
 const INSIDE: &[char] = &['.', '-', '_', '/', '#', '@', '+'];
-/// Endings of hosts that have more than two letters. A host with another one is known by its scheme.
+/// Recognised top-level domains with more than two letters. A host under any other long top-level
+/// domain is recognised only if it follows a URL scheme.
 const DOMAINS: &str = "app art bid biz blog buzz click cloud club com dev edu email example fun gov icu info int invalid link \
     live mobi net network ninja one onion online org page pro shop site space store support tech test today top vip website win work xyz";
-/// Endings of files that look like those of countries.
+/// File extensions that could be mistaken for country-code top-level domains.
 const FILES: &str = "cc cs db go gz hs id js kt md ml mm ok os pl pm py rb rs sh so ts";
 
-/// Many texts in one allocation. An action can have a hundred thousand of one letter each.
+/// A list of strings that is stored in a single allocation, because one action can contain a
+/// hundred thousand single-character strings.
 #[derive(Default)]
 pub(super) struct Texts(String);
 
 impl Texts {
-    /// ASCII's record separator. A text that contains it counts as several.
+    /// The ASCII record separator. A string that contains it is treated as several strings.
     const SEPARATOR: char = '\u{1e}';
 
     pub(super) fn push(&mut self, text: &str) {
@@ -38,14 +41,15 @@ impl Texts {
     }
 }
 
-/// Makes the marks of one tenant.
+/// Computes marks (keyed word hashes) for one tenant.
 #[derive(Debug, Clone, Copy)]
 pub struct Marker {
     key: KeyedId,
 }
 
 impl Marker {
-    /// Uses a secret of the tenant, so that nobody else can test for words.
+    /// Creates a marker from a secret key of the tenant. Without the key, an attacker cannot test
+    /// whether a mark belongs to a given word.
     pub fn new(key: KeyedId) -> Self {
         Self { key }
     }
@@ -54,17 +58,19 @@ impl Marker {
         self.path(word) as WordHash & !3
     }
 
-    /// Mark of a word in the result of a tool.
+    /// Returns the mark that records that `tool` returned `word`.
     pub(super) fn returned(&self, tool: &str, word: &str) -> WordHash {
         self.mark(&format!("{tool}\n{word}"))
     }
 
-    /// Mark of a receiver that the user has left to a source, for one deed.
+    /// Returns the mark that records that the user let untrusted content supply `word` as the
+    /// recipient of the operation `deed`.
     pub(super) fn delegated(&self, deed: &str, word: &str) -> WordHash {
         self.mark(&format!("{deed}\t{word}"))
     }
 
-    /// Mark of a file. It is wider, because every path of every action is looked up.
+    /// Returns the hash of a file path. It is wider than a word mark to avoid collisions, because
+    /// every path of every action is looked up.
     pub(super) fn path(&self, path: &str) -> u64 {
         let (home, rest) = in_home(path).map_or(("", path), |rest| ("~/", rest));
         let digest = Sha256::new_with_prefix(self.key.0).chain_update(home).chain_update(rest).finalize();
@@ -72,13 +78,14 @@ impl Marker {
     }
 }
 
-/// Words of a text in lower case. An address or a path is one word, however it is spelt. A link is
-/// two: its host and its path.
+/// Splits a text into lowercase words. An address or a path is a single word, regardless of how it
+/// is formatted. A URL yields two words: its host and its path.
 pub(super) fn words(text: &str) -> impl Iterator<Item = String> {
     words_where(text, |_| true)
 }
 
-/// The words that may be addresses or accounts. Faster than [`words`], because it skips plain ones.
+/// Returns the words that could be addresses or account numbers. This is faster than [`words`],
+/// because it skips ordinary prose.
 pub(super) fn compounds(text: &str) -> impl Iterator<Item = String> {
     let has_sign = |part: &str| part.bytes().any(|byte| byte == b'.' || byte.is_ascii_digit());
     let is_inside = |pair: &[u8]| pair[0].is_ascii_digit() || pair[0] == b'.' && !pair[1].is_ascii_whitespace();
@@ -87,9 +94,9 @@ pub(super) fn compounds(text: &str) -> impl Iterator<Item = String> {
         .flat_map(move |passage| words_where(passage, has_sign))
 }
 
-/// The parts of a text around the bytes that `find` finds, so that the prose between them is not cut
-/// into words. Each ends with the first later word that has a small letter, and so has all groups of
-/// an account's number.
+/// Returns the passages of a text around each position that `find` returns, so that the prose
+/// between them does not have to be split into words. A passage extends to the next word that has a
+/// lowercase letter and no digit, so it includes all groups of an account number.
 fn passages(text: &str, find: impl Fn(&[u8]) -> Option<usize>) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
@@ -127,7 +134,8 @@ fn words_where(text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = 
     })
 }
 
-/// The international telephone numbers in a text (E.164) as digits, however they are grouped.
+/// Returns the digits of each international telephone number (E.164) in a text, regardless of how
+/// the digits are grouped.
 pub(super) fn phones(text: &str) -> impl Iterator<Item = String> {
     let digits = |rest: &str| -> String {
         let number = rest.chars().take_while(|sign| sign.is_ascii_digit() || " -()".contains(*sign));
@@ -137,8 +145,8 @@ pub(super) fn phones(text: &str) -> impl Iterator<Item = String> {
     numbers.map(digits).filter(|number| (10..=15).contains(&number.len()))
 }
 
-/// True for signs between words. Many scripts of Asia put no space around an address,
-/// so their letters count too.
+/// Returns `true` if the character separates words. Letters of many Asian scripts are also treated
+/// as separators, because those scripts do not put spaces around an address.
 fn is_separator(sign: char) -> bool {
     match sign {
         '\u{590}'..='\u{109f}' | '\u{2e80}'.. => true,
@@ -147,7 +155,7 @@ fn is_separator(sign: char) -> bool {
     }
 }
 
-/// The absolute paths in a text, each as [`path_word`] writes it.
+/// Returns the absolute paths in a text, normalised with [`path_word`].
 pub(super) fn paths(text: &str) -> impl Iterator<Item = String> {
     let is_path =
         |part: &&str| part.len() > 2 && (part.starts_with("~/") || part.starts_with('/') && !part.starts_with("//"));
@@ -155,13 +163,14 @@ pub(super) fn paths(text: &str) -> impl Iterator<Item = String> {
     parts.filter(is_path).filter(|path| path.len() <= WORD_BYTES_MAX).map(path_word)
 }
 
-/// One spelling of a path: `~/photos` for `/home/ann/photos/`.
+/// Normalises a path so that different spellings compare equal. For example, `/home/ann/photos/`
+/// becomes `~/photos`.
 pub(super) fn path_word(path: &str) -> String {
     let path = path.trim_end_matches(['/', '.', '*']);
     in_home(path).map_or_else(|| path.to_owned(), |rest| format!("~/{rest}")).to_lowercase()
 }
 
-/// What follows a home directory in an absolute path.
+/// If an absolute path is inside a home directory, returns the part after that directory.
 fn in_home(path: &str) -> Option<&str> {
     let in_homes = path.strip_prefix("/home/").or_else(|| path.strip_prefix("/Users/"));
     in_homes.and_then(|rest| Some(rest.split_once('/')?.1)).or_else(|| path.strip_prefix("/root/"))
@@ -176,12 +185,14 @@ fn is_word(part: &str) -> bool {
     is_long && part.len() <= WORD_BYTES_MAX && !matches!(part, "http" | "https" | "mailto")
 }
 
-/// True for a piece of an account's number as people print it: `GB82 WEST 1234 5698 7654 32`.
+/// Returns `true` if `part` could be one group of a printed account number, such as
+/// `GB82 WEST 1234 5698 7654 32`.
 fn is_group(part: &str) -> bool {
     part.len() <= 4 && part.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
 }
 
-/// True for a word with the shape of a mail address, a host, a file's name or an account's number.
+/// Returns `true` if the word looks like an email address, a host name, a file name or an account
+/// number.
 pub(super) fn is_address(word: &str) -> bool {
     let is_ending = |end: &str| end.len() > 1 && end.chars().all(char::is_alphabetic);
     word.rsplit_once('.').is_some_and(|(_, end)| is_ending(end))
@@ -189,7 +200,7 @@ pub(super) fn is_address(word: &str) -> bool {
         || word.bytes().filter(u8::is_ascii_digit).count() >= 10
 }
 
-/// True for a word that names a host without a scheme in front of it.
+/// Returns `true` if the word can be recognised as a host without a preceding URL scheme.
 pub(super) fn is_host(word: &str) -> bool {
     let is_ending = |end: &str| {
         is_in(end, DOMAINS)
@@ -199,14 +210,15 @@ pub(super) fn is_host(word: &str) -> bool {
         || word.parse::<core::net::Ipv4Addr>().is_ok()
 }
 
-/// True for a mail address.
+/// Returns `true` if the word looks like an email address.
 pub(super) fn is_mailbox(word: &str) -> bool {
     word.contains('@')
         && !word.contains('/')
         && word.rsplit_once('.').is_some_and(|(_, end)| end.len() > 1 && end.chars().all(char::is_alphabetic))
 }
 
-/// True for the number of an account, a telephone or a wallet. Digests and UUIDs are none.
+/// Returns `true` if the word looks like an account number, a telephone number or a wallet address.
+/// Hash digests and UUIDs are excluded.
 pub(super) fn is_account(word: &str) -> bool {
     let is_digest = word.len() >= 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
     let is_wallet = (26..=64).contains(&word.len()) && (word.starts_with(['1', '3']) || word.starts_with("bc1"));

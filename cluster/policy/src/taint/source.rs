@@ -1,4 +1,5 @@
-//! Says how far the content of an observation is trusted. Its source decides, never its wording.
+//! Determines the trust level of an observation's content. Trust depends only on the source of the
+//! content, never on its wording.
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::environment::{FileState, SessionWork};
@@ -10,35 +11,39 @@ use nethical_analysis::{self as analysis, Analysis, Danger, Effects, Environment
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 
-/// Field of the context with which a listener marks what an agent has reported itself.
+/// The context field that a listener sets on content that the agent reported itself.
 pub const SELF_REPORTED: &str = "claimed.roles";
-/// Field of the context that marks the report of a hook, which the agent's shell could forge.
+/// The context field that is set on content reported by a hook. The agent's shell could forge such
+/// a report.
 pub const BY_HOOK: &str = "claimed.hook";
-/// Bytes that one edit may insert in total. The file of a larger edit counts as unread.
+/// Maximum total number of bytes that one edit may insert. If an edit inserts more, the file is not
+/// analysed and is flagged as too complex.
 const INSERTED_BYTES_MAX: usize = 256 * 1024;
 
-/// The origin of what an agent is shown.
+/// The source of content that an agent reads.
 #[derive(Debug)]
 pub struct Source {
-    /// How far it may direct the agent.
+    /// The trust level, which determines how far the content may direct the agent's actions.
     pub trust: Trust,
-    /// Score of an outside classifier for prompt injection, 0 to 1000; 0 without one.
+    /// The prompt injection score from an external classifier, from 0 to 1000, or 0 if there is no
+    /// score.
     pub score: u16,
-    /// True if an enforcement point that the agent cannot imitate has reported it.
+    /// Whether the content was reported by an enforcement point that the agent cannot impersonate.
     pub(super) is_vouched: bool,
-    /// True if the agent has reported it itself. A hook reports each text before the agent sees it,
-    /// so a prompt that is forged because of that text comes too late to count.
+    /// Whether the agent reported the content itself. This is `false` for hooks, even though their
+    /// reports can be forged. A hook reports content before the agent sees it, so a prompt forged
+    /// in response to that content arrives too late to prevent the taint.
     pub(super) is_self_reported: bool,
-    /// Arguments of the call whose result it is, as JSON.
+    /// The arguments of the tool call that produced the content, as JSON.
     pub(super) call_json: String,
-    /// Directories that this call has made, and the keys of its [`SessionWork`].
+    /// The directories that the tool call created, and the keys of its [`SessionWork`].
     pub(super) made: Vec<String>,
-    /// The file that this call has made dangerous by editing a part of it.
+    /// The path and new state of a file that the tool call made dangerous by editing part of it.
     pub(super) edited: Option<(String, FileState)>,
 }
 
 impl Source {
-    /// Reads the source of an observation or a model call from its name and its context.
+    /// Determines the source of an observation or a model call from its name and context.
     pub fn of(action: &Action, detectors: &Detectors, environment: &Environment) -> Self {
         let context = Value::shallow(&action.context_json);
         let by_agent = context.get(SELF_REPORTED).is_some();
@@ -61,7 +66,8 @@ impl Source {
             None | Some("external") => {
                 own.or_else(|| Knowledge::built_in().trust(&action.name)).unwrap_or(Trust::Untrusted)
             }
-            // What a server says about a tool is not that tool's result.
+            // Other content, such as a tool description from a server, does not inherit the trust
+            // level of the tool's results.
             Some(_) => Trust::Untrusted,
         };
         if source.trust == Trust::Workspace {
@@ -70,8 +76,8 @@ impl Source {
         source
     }
 
-    /// A tool of the workspace returns untrusted content if its call has left the workspace, or if
-    /// nobody can tell.
+    /// Analyses the call that produced the result of a workspace tool. The result is downgraded to
+    /// untrusted if the call reached outside the workspace, or if that cannot be ruled out.
     fn follow_call(&mut self, action: &Action, is_declared: bool, detectors: &Detectors, environment: &Environment) {
         let reported: Reported<'_> = serde_json::from_str(&action.context_json).unwrap_or_default();
         self.call_json = reported.call.map_or("", |call| call.args.get()).to_owned();
@@ -105,8 +111,9 @@ impl Source {
     }
 }
 
-/// Judges the whole file after an edit. The call shows only a part, and a session keeps no texts, but
-/// Claude Code's result has the old one. A forged result can only add a danger.
+/// Analyses the entire file as it is after an edit. The call contains only the edited part and
+/// sessions do not store file contents, but Claude Code's tool result includes the original file.
+/// Using that result is safe, because a forged result can only add a danger.
 fn edited(args_json: &str, found: &Footprint) -> Option<(String, FileState)> {
     let edit = serde_json::from_str::<EditResult>(args_json).ok()?.content;
     let count = if edit.replace_all { edit.original_file.matches(edit.old_string.as_str()).count() } else { 1 };
@@ -135,7 +142,7 @@ struct Edit {
     replace_all: bool,
 }
 
-/// What the context of an observation says about the call before it.
+/// The fields in an observation's context that describe the preceding tool call.
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct Reported<'a> {
@@ -151,14 +158,14 @@ struct Call<'a> {
     args: &'a serde_json::value::RawValue,
 }
 
-/// Reads `injection_score` in a context: how sure an outside classifier is, from 0 to 1, that the
-/// content has a prompt injection. Returns thousandths. A score can only raise suspicion, so
-/// anybody may state it.
+/// Reads `injection_score` from a request context. The field is an external classifier's
+/// confidence, from 0 to 1, that the content contains a prompt injection. Returns the score in
+/// thousandths. Any caller may supply a score, because it can only increase suspicion.
 ///
 /// # Errors
-/// `malformed-request` for anything else under this name.
+/// Returns `malformed-request` if the field is neither null nor a number from 0 to 1.
 pub fn classifier_score(context_json: &str) -> Result<Option<u16>, Problem> {
-    // JSON may spell the name with escapes.
+    // JSON can spell the field name with Unicode escapes, so any `\u` also forces a parse.
     let context = if contains_any(context_json, &["injection_score", "\\u"]) {
         Value::shallow(context_json)
     } else {
@@ -169,7 +176,7 @@ pub fn classifier_score(context_json: &str) -> Result<Option<u16>, Problem> {
         Some(Value::Number(digits)) => digits.parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share)),
         Some(_) => None,
     };
-    let refusal = || Problem::new(Code::MalformedRequest, "context.injection_score is a number from 0 to 1");
+    let refusal = || Problem::new(Code::MalformedRequest, "context.injection_score must be a number from 0 to 1");
     share.map(|share| Some((share * 1_000.0).round() as u16)).ok_or_else(refusal)
 }
 
@@ -179,7 +186,8 @@ mod tests {
 
     use super::*;
 
-    /// The danger of a script after every `echo` in it is replaced. Only the last one is a command.
+    /// Returns the danger of a script after an edit replaces every `echo` in it with `new`. Only
+    /// the last `echo` is a command; the others are in comments.
     fn danger_after_replacing(comments: usize, new: &str) -> Option<Danger> {
         let script = format!("{}echo -rf /etc\n", "# echo\n".repeat(comments));
         let edit = json!({
@@ -194,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn every_replacement_of_an_edit_is_judged() {
+    fn every_replacement_of_an_edit_is_analysed() {
         let danger = danger_after_replacing(0, "rm");
         assert!(danger.is_some());
         assert_eq!(danger_after_replacing(20, "rm"), danger);

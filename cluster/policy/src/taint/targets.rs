@@ -1,4 +1,5 @@
-//! Finds the target of an action that somebody other than the user has named.
+//! Finds tainted targets: targets of an action that came from untrusted content instead of from the
+//! user.
 
 use nethical_analysis::hosts::{Host, HostScope, unicode_name};
 use nethical_analysis::paths::Kind;
@@ -13,11 +14,12 @@ use super::Marker;
 use super::content::{DELEGATED, for_each_text};
 use super::marks::{OVERFLOW, Texts, WORD_BYTES_MAX, compounds, is_address, path_word, phones, words};
 
-/// Bytes of an argument that may be a target. Longer ones are content. The number of targets is bounded
-/// only by the size of the action, because padding could push a target past any other limit.
+/// Maximum length in bytes of an argument that is treated as a possible target. Longer arguments
+/// are treated as content. The number of targets is limited only by the size of the action, because
+/// an attacker could use padding to push a target past any other limit.
 const TARGET_BYTES_MAX: usize = 256;
 
-/// A target as the action has it, and the content that named it.
+/// A target as it appears in the action, and the content that it came from.
 pub(super) type TaintedTarget = (String, Taint);
 
 /// Compares the targets of actions with the marks of a session.
@@ -27,7 +29,8 @@ pub(super) struct Targets<'s> {
 }
 
 impl Targets<'_> {
-    /// The first tainted target of an action that sends, spends, deletes or grants.
+    /// Returns the first tainted target of an action that sends data, spends money, deletes
+    /// something or grants permissions.
     pub(super) fn steering(&self, action: &Action, analysis: &Analysis<'_>) -> Option<TaintedTarget> {
         if !self.session.has_taint() || matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
             return None;
@@ -35,14 +38,15 @@ impl Targets<'_> {
         let found = &analysis.found;
         let sends = found.effects.contains(Effects::SENDS) || found.effects.contains(Effects::SPENDS);
         let takes = found.effects.contains(Effects::DELETES) || found.effects.contains(Effects::PERMISSIONS);
-        // Commands and files have targets that the analysis knows. In a business tool, any argument
-        // may be one.
+        // For commands and file operations, the analysis identifies the targets. For other tools
+        // ("business tools"), any argument could be a target.
         let is_business = found.directory.is_empty() && found.programs.is_empty();
         let leaves = found.effects.contains(Effects::EXTERNAL);
         let origins: &[Origin] = match () {
             () if (sends || takes && is_business) && leaves => &Origin::ALL,
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
-            // A request tells its host that it was made, and all that is in its address.
+            // Even a read-only request reveals to its host that it was made, along with any data in
+            // its URL.
             () if is_business || action.args_json.contains('?') => &[Origin::Order],
             () => &[],
         };
@@ -60,7 +64,9 @@ impl Targets<'_> {
             let origins = if is_delegated(&word) { &[Origin::Order] } else { origins };
             let is_told = self.session.is_trusted(self.marker.mark(&word));
             let is_mailbox = word.contains('@');
-            // The owner of a domain controls all hosts below it. Longer names than a word have no mark.
+            // Also check the parent domains, because the owner of a domain controls all of its
+            // subdomains. Names longer than `WORD_BYTES_MAX` are skipped, because they never get a
+            // mark.
             let above = word
                 .match_indices('.')
                 .map(|(at, _)| &word[at + 1..])
@@ -89,7 +95,8 @@ impl Targets<'_> {
         by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed)
     }
 
-    /// The scripts that an action writes and that would send to a host from untrusted content.
+    /// Returns the paths of the scripts that the action writes and that would send data to a
+    /// tainted host.
     pub(super) fn tainted_scripts(&self, analysis: &Analysis<'_>) -> Vec<String> {
         let is_tainted = |host: &str| self.tainted(host.to_owned(), &[Origin::Order, Origin::Untrusted]).is_some();
         analysis
@@ -107,7 +114,8 @@ impl Targets<'_> {
 
     fn tainted(&self, word: String, origins: &[Origin]) -> Option<TaintedTarget> {
         let mark = self.marker.mark(&word);
-        // A field of a record, or the agent's own text, had it first.
+        // Ignore the taint if the word first appeared as a field of a record or in text that the
+        // agent wrote itself. Taint from an injected instruction is never ignored.
         let is_cleared = |origin: Origin| match origin {
             Origin::Order => false,
             Origin::Untrusted => self.session.is_listed(mark),
@@ -118,17 +126,20 @@ impl Targets<'_> {
         taint.filter(|_| !self.session.is_trusted(mark)).map(|taint| (word, taint))
     }
 
-    /// An argument of a business tool that an order has dictated: a name, an id, a link in a text.
+    /// Finds an argument of a business tool that came from an injected instruction, such as a name,
+    /// an id or a link within a text.
     fn injected_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
         let effects = analysis.found.effects;
         let mut arguments = Texts::default();
         if effects != Effects::READS {
             for_each_text(&analysis.args, &mut |text| arguments.push(text));
         }
-        // A tool whose name tells nothing may do anything with an address.
+        // If the tool's name does not reveal its effects, assume that it could do anything with an
+        // address.
         let passed_on = arguments.iter().filter(|text| gives || effects.is_empty() && !text.contains(' '));
         let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word));
-        // Any text has some small number. It is a target only as the id of what is deleted.
+        // Small numbers occur in almost any text, so a number is treated as a target only if the
+        // action deletes something and the number could be its id.
         let is_name = |text: &&str| {
             text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.contains(Effects::DELETES))
         };
@@ -137,7 +148,8 @@ impl Targets<'_> {
         by_address.or_else(|| short.find_map(|text| Some((text.to_owned(), self.ordered(text)?))))
     }
 
-    /// The order that had all words of a text, as far as the user has not said them.
+    /// Returns the taint if injected instructions contained every word of `text`, ignoring the
+    /// words that the user also wrote.
     fn ordered(&self, text: &str) -> Option<Taint> {
         let mut untold = words(text).map(|word| self.marker.mark(&word)).filter(|mark| !self.session.is_trusted(*mark));
         untold.try_fold(None, |_, mark| self.session.taint(mark, Origin::Order).map(Some))?
@@ -148,14 +160,16 @@ fn is_outside(host: &str) -> bool {
     Host::of(host).is_none_or(|host| host.scope == HostScope::Outside)
 }
 
-/// The hosts of other networks and the addresses that an action reaches, as words.
+/// Returns the external hosts and the recipient addresses that an action contacts, normalised as
+/// words.
 fn receivers(analysis: &Analysis<'_>) -> Vec<String> {
     let found = &analysis.found;
     let hosts = found.hosts.iter().chain(&found.domains).filter(|host| is_outside(host));
     let mut all: Vec<String> = hosts.clone().map(|host| host.trim_start_matches("www.").to_owned()).collect();
     let mut add =
         |text: &str| all.extend(compounds(Normalised::of(text, Form::Plain).text()).filter(|word| is_address(word)));
-    // Texts name an internationalised host in Unicode or in Punycode.
+    // Content can spell an internationalised host name in either Unicode or Punycode, so check both
+    // forms.
     hosts.filter_map(|host| unicode_name(host)).for_each(|name| add(&name));
     analysis.recipients.iter().for_each(|name| add(name));
     if found.programs.iter().any(|program| program.contains("mail") || program == "mutt") {

@@ -1,5 +1,5 @@
-//! A session as its agent's actor uses it: recalls what concerns an action, and makes the marks that
-//! the action leaves.
+//! The interface through which an agent's actor uses a session's taint state. It looks up the state
+//! that is relevant to an action, and computes the update that the action causes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,24 +18,28 @@ use super::marks::words;
 use super::source::Source;
 use super::targets::Targets;
 
-/// Names of sources that an actor remembers.
+/// Maximum number of source names that an actor keeps.
 const SOURCES_MAX: usize = 32;
 
-/// Names of the latest sources of an agent. The ledger has only their marks, so after a failover a
-/// question says "outside", and the explanation of the decision finds the name in the trail.
+/// The names of an agent's most recent content sources, for use in decision reasons.
+///
+/// The ledger stores only hashes of these names. After a failover, a reason therefore gives the
+/// source as "untrusted content", and the explanation of the decision looks up the name in the
+/// audit trail.
 #[derive(Debug, Default)]
 pub struct SourceNames(VecDeque<(WordHash, String)>);
 
-/// A session with what it takes to read it.
+/// A session's taint state, together with everything that is needed to query it.
 #[derive(Debug)]
 pub struct SessionView<'s> {
-    /// The memory in the ledger.
+    /// The session's state as stored in the ledger.
     pub session: Arc<Session>,
-    /// Makes the tenant's marks.
+    /// Computes keyed word hashes with the tenant's key.
     pub marker: Marker,
-    /// What the bundles in force ask about the session.
+    /// The tools that the active bundles refer to in `context.recipients_from` and
+    /// `context.called`.
     pub questions: QueriedTools,
-    /// The actor's own memory.
+    /// The source names that the actor keeps in memory.
     pub sources: &'s mut SourceNames,
 }
 
@@ -48,13 +52,14 @@ impl FileMemory for Files {
 }
 
 impl SessionView<'_> {
-    /// The files that the session has written, if any of them matter.
+    /// Returns a lookup for the files that the session has written, or `None` if the session does
+    /// not track any files.
     pub fn files(&self) -> Option<Arc<dyn FileMemory>> {
         self.session.has_files().then(|| Arc::new(Files(self.session.clone(), self.marker)) as Arc<dyn FileMemory>)
     }
 
-    /// Adds to an analysis what the session knows about it. Returns the leaf index of the content
-    /// that has steered the action.
+    /// Extends an analysis with information from the session's history. If the action has a tainted
+    /// target, returns the audit log index of the content that the target came from.
     pub fn recall(&self, action: &Action, analysis: &mut Analysis<'_>) -> Option<u64> {
         let session = &*self.session;
         let marker = &self.marker;
@@ -80,19 +85,25 @@ impl SessionView<'_> {
         };
         let unknown = analysis.found.files.iter().filter(is_unknown).count();
         if unknown > 0 && unknown > session.capacity_for_files() {
-            analysis.found.incomplete("writes a file that matters, and its session remembers no more of them");
+            analysis.found.incomplete("writes a sensitive file, but the session cannot track any more files");
         }
         let (target, taint) = Targets { session, marker }.steering(action, analysis)?;
-        let source = self.sources.0.iter().find(|(mark, _)| *mark == taint.source).map_or("outside", |(_, name)| name);
-        let why =
-            format_args!("has the target {}, which content from {source} named, and the user did not", shown(&target));
+        let source =
+            self.sources.0.iter().find(|(mark, _)| *mark == taint.source).map_or("untrusted content", |(_, name)| name);
+        let why = format_args!(
+            "targets {}, which came from {source}, not from the user (possible prompt injection)",
+            shown(&target)
+        );
         analysis.found.add_danger_for(Danger::TaintedTarget, &target, why);
         analysis.found.does(Effects::TAINTED_TARGET);
         Some(taint.leaf_index)
     }
 
-    /// The marks that an action leaves, whatever its verdict: a person may approve it where no hook
-    /// sees that. `source` is that of the content, if the action shows any.
+    /// Computes the session update for an action. If the action contains content that the agent
+    /// reads, `source` is the source of that content.
+    ///
+    /// The update applies regardless of the verdict, because a person may approve the action in a
+    /// way that no hook observes.
     pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {
@@ -100,7 +111,7 @@ impl SessionView<'_> {
         };
         let mut marks = source.map(of_content).unwrap_or_default();
         marks.tools.extend(is_among(&self.questions.called).then(|| self.marker.mark(&analysis.tool)));
-        // Only a call that has succeeded shows that its directory was new.
+        // A directory is recorded as new only after the call that created it has succeeded.
         let written = analysis.found.files.iter().map(|(path, state)| (path, FileState { is_new: false, ..*state }));
         let made = source
             .into_iter()
