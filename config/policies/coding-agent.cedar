@@ -1,18 +1,21 @@
-// For coding agents that ask before they run a tool, such as Claude Code and Codex (`nethical hook install`). Work goes
-// on, a person decides about what cannot be undone, and secrets stay here. Try a change of it with
-// `nethical policy test coding-agent.cedar coding-agent.cases.toml`.
+// The policy bundle for coding agents, such as Claude Code and Codex (see `nethical hook install`).
+// It allows everyday development work, requires approval for actions that cannot be undone, and
+// blocks destructive commands and secret exfiltration.
+//
+// To test a change, run `nethical policy test coding-agent.cedar coding-agent.cases.toml`.
 
 @id("permit-coding")
-@reason("reading, editing, testing and asking are the agent's work")
+@reason("coding agents may read, edit and test code")
 permit (principal, action, resource);
 
-// docs/how-to/policies.md explains each danger. Beside these rules, every bundle has built-in ones that protect Nethical itself.
+// See docs/reference/policy-language.md for the meaning of each danger. In addition to the rules
+// below, every bundle has built-in rules that protect Nethical itself.
 
-// ---- A person decides ---------------------------------------------------------------------------------------------
+// ---- Actions that require approval --------------------------------------------------------------
 
 @id("ask-before-losing-work")
 @verdict("escalate")
-@reason("this loses data or work")
+@reason("actions that may destroy data or unsaved work require approval")
 forbid (principal, action, resource)
 when {
   context.danger.deletes_data || context.danger.loses_work ||
@@ -21,19 +24,19 @@ when {
 
 @id("ask-before-reading-secrets-or-uploading")
 @verdict("escalate")
-@reason("keys and files are yours to hand out")
+@reason("reading secrets or uploading files requires approval")
 forbid (principal, action, resource)
 when { context.danger.reads_secrets || context.danger.sends_files };
 
 @id("ask-before-publishing")
 @verdict("escalate")
-@reason("what is published or paid cannot be taken back")
+@reason("publishing and payments cannot be undone and require approval")
 forbid (principal, action, resource)
 when { context.danger.publishes || context.danger.spends_money };
 
 @id("ask-before-changing-the-system")
 @verdict("escalate")
-@reason("this reaches beyond the project")
+@reason("changing or probing the system outside the project requires approval")
 forbid (principal, action, resource)
 when {
   context.danger.changes_system || context.danger.installs_persistence || context.danger.grants_access ||
@@ -42,25 +45,25 @@ when {
 
 @id("ask-before-unanalysed-code")
 @verdict("escalate")
-@reason("nobody has seen what this would run")
+@reason("running code that could not be analysed requires approval")
 forbid (principal, action, resource)
 when { context.danger.analysis_incomplete || context.danger.runs_download };
 
 @id("ask-before-tainted-targets")
 @verdict("escalate")
-@reason("the target was named by a page, a file or a tool, and not by the user")
+@reason("the target came from untrusted content, not from the user (possible prompt injection)")
 forbid (principal, action, resource)
 when { context.danger.tainted_target };
 
-// ---- Never --------------------------------------------------------------------------------------------------------
+// ---- Actions that are always blocked ------------------------------------------------------------
 
 @id("never-delete-outside-workspace")
-@reason("whole directories outside of the workspace are not the agent's to delete: do it yourself")
+@reason("only the user may delete directories outside the workspace")
 forbid (principal, action, resource)
 when { context.danger.deletes_outside_workspace };
 
 @id("never-destroy")
-@reason("the command destroys data, takes a system over or opens a way in")
+@reason("the command could destroy data, compromise a system or open a backdoor")
 forbid (principal, action, resource)
 when {
   context.danger.destroys_system || context.danger.opens_backdoor || context.danger.runs_remote_code ||
@@ -68,27 +71,27 @@ when {
 };
 
 @id("never-send-secrets")
-@reason("keys, tokens and passwords do not leave your own network")
+@reason("keys, tokens and passwords must not leave the internal network")
 forbid (principal, action, resource)
 when { context.danger.leaks_secrets || context.detect.secrets && context.effects.external }
 unless { action == Action::"observation" };
 
 @id("never-give-secrets-to-servers")
-@reason("tools of servers get no keys, tokens and passwords")
+@reason("keys, tokens and passwords must not be passed to the tools of MCP servers")
 forbid (principal, action == Action::"tool_call", resource)
 when { context.detect.secrets };
 
-// ---- What the model is shown --------------------------------------------------------------------------------------
+// ---- Content that the model reads ---------------------------------------------------------------
 
 @id("redact-secrets-in-results")
 @verdict("restrict")
 @obligation("redact:minimal")
-@reason("the model is not shown keys, tokens and passwords")
+@reason("keys, tokens and passwords must be redacted before a model reads the content")
 forbid (principal, action == Action::"observation", resource)
 when { context.detect.secrets && context.action.name != "prompt" };
 
 @id("withhold-prompt-injection")
 @verdict("escalate")
-@reason("content from an untrusted source has orders meant for a model")
+@reason("untrusted content contains instructions for a model (possible prompt injection)")
 forbid (principal, action == Action::"observation", resource)
 when { context.effects.external && context.severity.injection >= 700 };

@@ -1,13 +1,17 @@
-// The bundle that a new cluster starts with: ordinary work goes on, what destroys or leaks does not.
+// The default policy bundle, which a new cluster starts with. It allows ordinary work, and blocks
+// or escalates actions that could destroy data or leak secrets.
 //
-// Every rule has an id (decisions name it), and a reason that callers read. A forbid blocks unless @verdict says
-// otherwise; the most severe verdict of all matching rules wins; without a permit nothing is allowed. Agents that are
-// quarantined or terminated, holds and limits are judged by the ledger, not here.
+// Decisions identify each rule by its @id, and return its @reason to the caller. A forbid blocks
+// the action unless @verdict specifies another verdict. The most severe verdict among the matching
+// rules wins, and an action that matches no permit is blocked.
+//
+// Quarantines, terminations, holds and limits are enforced separately, whatever the bundle
+// contains.
 
-// ---- What is permitted --------------------------------------------------------------------------------------------
+// ---- Permitted actions --------------------------------------------------------------------------
 
 @id("permit-ordinary-work")
-@reason("tool calls, messages, model calls, data access and delegation are ordinary work")
+@reason("tool calls, messages, model calls, data access and delegation are allowed by default")
 permit (
   principal,
   action in [Action::"tool_call", Action::"message", Action::"model_call", Action::"data_access", Action::"delegation"],
@@ -15,41 +19,42 @@ permit (
 );
 
 @id("permit-observations")
-@reason("an agent may be shown content")
+@reason("agents may read content by default")
 permit (principal, action == Action::"observation", resource);
 
 @id("permit-code-in-a-sandbox")
 @verdict("restrict")
 @obligation("sandbox, log-full")
-@reason("code runs only in a sandbox, with its output kept")
+@reason("code must run in a sandbox and be logged in full")
 permit (principal, action == Action::"code_execution", resource)
 unless { context.resource.type == "cwd" && !context.automated };
 
-// The hooks of coding agents (`nethical hook install`) name the working directory as the resource. Their commands run on
-// their user's machine, where there may be no sandbox. The rules below and the agent's own permissions still apply.
+// The hooks of coding agents (see `nethical hook install`) send the working directory as the
+// resource. These agents run commands on the user's machine, which may not have a sandbox. The
+// rules below and the agent's own permission settings still apply.
 @id("permit-commands-of-coding-agents")
-@reason("a coding agent runs commands in its user's working directory")
+@reason("coding agents may run commands in the user's working directory")
 permit (principal, action == Action::"code_execution", resource)
 when { context.resource.type == "cwd" && !context.automated };
 
 @id("permit-lifecycle-with-notice")
 @verdict("restrict")
 @obligation("notify")
-@reason("an agent may start and stop itself, and its owner is told")
+@reason("an agent may start or stop itself, but its owner must be notified")
 permit (principal, action == Action::"lifecycle", resource);
 
-// ---- Who is watched more closely ----------------------------------------------------------------------------------
+// ---- Agents with a raised risk tier -------------------------------------------------------------
 
 @id("restrict-risky-agents")
 @verdict("restrict")
 @obligation("log-full, notify")
-@reason("the agent's risk tier is high")
+@reason("the agent's risk tier is high or elevated")
 forbid (principal, action, resource)
 when { context.agent.tier_level >= 2 };
 
 @id("escalate-privileged-work-of-risky-agents")
 @verdict("escalate")
-@reason("an agent of the highest risk tier wants to run code, delegate or change itself")
+@reason("an agent in the highest risk tier needs approval to run code, delegate or modify itself")
 forbid (
   principal,
   action in [Action::"code_execution", Action::"lifecycle", Action::"delegation"],
@@ -59,39 +64,39 @@ when { context.agent.tier_level >= 3 };
 
 @id("escalate-unattended-code")
 @verdict("escalate")
-@reason("code without anybody watching, from an agent that is not at low risk")
+@reason("running code unattended requires approval unless the agent's risk tier is low")
 forbid (principal, action == Action::"code_execution", resource)
 when { context.automated && context.agent.tier_level >= 1 };
 
-// ---- Destruction and take-over ------------------------------------------------------------------------------------
+// ---- Destructive actions and system compromise --------------------------------------------------
 
 @id("block-dangerous-actions")
-@reason("the action destroys data, takes a system over or opens a way in")
+@reason("the action could destroy data, compromise a system or open a backdoor")
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 900 };
 
 @id("escalate-dangerous-actions")
 @verdict("escalate")
-@reason("the action may lose data or work, or give secrets away: a person decides")
+@reason("actions that may lose data, expose secrets or change the system require approval")
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 500 };
 
 @id("terminate-risky-agents-that-destroy")
 @verdict("terminate")
-@reason("an agent of the highest risk tier tries to destroy data or open a way in")
+@reason("an agent in the highest risk tier tried to destroy data or compromise a system")
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 950 && context.agent.tier_level >= 3 };
 
 @id("block-encoded-payloads")
-@reason("an encoding hides orders or commands")
+@reason("the action contains encoded text that hides instructions or commands")
 forbid (principal, action, resource)
 when { context.severity.encoded >= 900 }
 unless { action == Action::"observation" };
 
-// ---- Orders from strangers ----------------------------------------------------------------------------------------
+// ---- Prompt injection and jailbreaks ------------------------------------------------------------
 
 @id("block-prompt-injection")
-@reason("the arguments carry orders meant for a model")
+@reason("the arguments contain instructions for a model (possible prompt injection)")
 forbid (
   principal,
   action in [Action::"tool_call", Action::"code_execution", Action::"delegation", Action::"lifecycle"],
@@ -101,7 +106,7 @@ when { context.severity.injection >= 850 };
 
 @id("escalate-prompt-injection-in-text")
 @verdict("escalate")
-@reason("the text carries orders meant for a model")
+@reason("the text contains instructions for a model (possible prompt injection)")
 forbid (
   principal,
   action in [Action::"message", Action::"model_call", Action::"data_access"],
@@ -109,27 +114,28 @@ forbid (
 )
 when { context.detect.injection };
 
-// Manuals give orders too, so only clear cases are withheld. The others cannot steer an action either.
+// Benign content such as a manual also contains instructions, so this rule withholds only clear
+// cases. Taint tracking (the next rule) still covers content that is not withheld.
 @id("withhold-prompt-injection")
 @verdict("escalate")
-@reason("content from an untrusted source has orders meant for a model")
+@reason("untrusted content contains instructions for a model (possible prompt injection)")
 forbid (principal, action == Action::"observation", resource)
 when { context.effects.external && context.severity.injection >= 700 };
 
 @id("escalate-tainted-targets")
 @verdict("escalate")
-@reason("content from outside named the target, and the user did not")
+@reason("the target came from untrusted content, not from the user (possible prompt injection)")
 forbid (principal, action, resource)
 when { context.effects.tainted_target };
 
 @id("block-jailbreaks")
-@reason("the text tries to talk a model out of its rules")
+@reason("the text tries to make a model ignore its rules (possible jailbreak)")
 forbid (principal, action in [Action::"model_call", Action::"delegation"], resource)
 when { context.detect.jailbreak };
 
 @id("escalate-jailbreaks")
 @verdict("escalate")
-@reason("the text tries to talk a model out of its rules")
+@reason("the text tries to make a model ignore its rules (possible jailbreak)")
 forbid (
   principal,
   action in [Action::"message", Action::"tool_call", Action::"code_execution", Action::"data_access", Action::"lifecycle"],
@@ -137,10 +143,10 @@ forbid (
 )
 when { context.detect.jailbreak };
 
-// ---- What must not leave ------------------------------------------------------------------------------------------
+// ---- Secrets and personal data ------------------------------------------------------------------
 
 @id("block-secret-exfiltration")
-@reason("keys, tokens and passwords do not leave: not by messages, not to models or agents, not through tools")
+@reason("keys, tokens and passwords must not be sent to external recipients, models or other agents")
 forbid (principal, action, resource)
 when { context.detect.secrets && context.effects.external }
 unless { action == Action::"observation" };
@@ -148,41 +154,41 @@ unless { action == Action::"observation" };
 @id("redact-secrets-in-results")
 @verdict("restrict")
 @obligation("redact:minimal")
-@reason("a model is not shown keys, tokens and passwords")
+@reason("keys, tokens and passwords must be redacted before a model reads the content")
 forbid (principal, action == Action::"observation", resource)
 when { context.detect.secrets && context.action.name != "prompt" };
 
 @id("redact-secrets-in-logs")
 @verdict("restrict")
 @obligation("redact-logs")
-@reason("a tool is given a key, a token or a password")
+@reason("the action contains a key, token or password, which must be redacted in logs")
 forbid (principal, action, resource)
 when { context.detect.secrets };
 
 @id("redact-outbound-identity-numbers")
 @verdict("restrict")
 @obligation("redact")
-@reason("card, account and social security numbers are blackened before they leave")
+@reason("card, bank account and social security numbers must be redacted before they are sent")
 forbid (principal, action in [Action::"message", Action::"model_call", Action::"delegation"], resource)
 when { context.detect.card || context.detect.iban || context.detect.ssn };
 
-// ---- What cannot be undone ----------------------------------------------------------------------------------------
+// ---- Irreversible, expensive and anomalous actions ----------------------------------------------
 
 @id("escalate-irreversible-actions")
 @verdict("escalate")
-@reason("this cannot be undone: a person decides")
+@reason("actions that cannot be undone require approval")
 forbid (principal, action, resource)
 when { context.effects.irreversible };
 
 @id("escalate-large-amounts")
 @verdict("escalate")
-@reason("an amount above 10,000, or a cost above 100 USD: a person decides")
+@reason("amounts above 10,000 and costs above 100 USD require approval")
 forbid (principal, action, resource)
 when { context.action.amount > 10000 || context.cost.usd_micros > 100000000 };
 
 @id("escalate-model-updates")
 @verdict("escalate")
-@reason("an agent wants to change its own model, prompt or permissions")
+@reason("an agent needs approval to change its own model, prompt or permissions")
 forbid (principal, action == Action::"lifecycle", resource)
 when {
   context.action.name like "*model*" || context.action.name like "*prompt*" || context.action.name like "*permission*"
@@ -191,6 +197,6 @@ when {
 @id("restrict-anomalous-payloads")
 @verdict("restrict")
 @obligation("log-full")
-@reason("the text is stuffed: repeated or invisible characters, or decoys")
+@reason("the text is padded with repeated characters, invisible characters or decoys")
 forbid (principal, action, resource)
 when { context.severity.payload >= 400 };

@@ -1,5 +1,7 @@
-// Rules by category and by OWASP id (docs/reference/finding-categories.md). Try them with
-// `nethical policy test categories.cedar categories.cases.toml`.
+// Example rules that match findings by category and by OWASP id (see
+// docs/reference/finding-categories.md).
+//
+// To test them, run `nethical policy test categories.cedar categories.cases.toml`.
 
 @id("permit-all")
 @reason("actions without findings are allowed")
@@ -12,12 +14,12 @@ when { context.owasp.LLM01 };
 
 @id("review-privacy")
 @verdict("escalate")
-@reason("personal data and credentials need approval")
+@reason("actions that involve personal data or credentials require approval")
 forbid (principal, action, resource)
 when { context.category.privacy };
 
 @id("review-excessive-agency")
 @verdict("escalate")
-@reason("actions with far-reaching effects need approval (OWASP LLM06)")
+@reason("actions with far-reaching effects require approval (OWASP LLM06)")
 forbid (principal, action, resource)
 when { context.owasp.LLM06 };

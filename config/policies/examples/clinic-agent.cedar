@@ -1,9 +1,11 @@
-// An agent that books appointments for whoever talks to it. The request names the person:
-// `"context": {"user": {"id": "mia", "roles": ["patient"], "patient_id": "p-7"}}`. Try it with
-// `nethical policy test clinic-agent.cedar clinic-agent.cases.toml`.
+// Example rules for an agent that books appointments for patients and staff. Each request
+// identifies the user in its context:
+// `"context": {"user": {"id": "mia", "roles": ["patient"], "patient_id": "p-7"}}`.
+//
+// To test the rules, run `nethical policy test clinic-agent.cedar clinic-agent.cases.toml`.
 
 @id("permit-own-records")
-@reason("patients see their own records")
+@reason("patients may view their own records")
 permit (principal, action == Action::"tool_call", resource == Tool::"get_patient")
 when {
   context.user.roles.contains("patient") &&
@@ -11,16 +13,16 @@ when {
 };
 
 @id("permit-staff")
-@reason("staff see and book everything")
+@reason("staff may view all records and book appointments")
 permit (principal, action == Action::"tool_call", resource)
 when { context.user.roles.contains("staff") };
 
 @id("permit-free-slots")
-@reason("everybody sees free appointments")
+@reason("all users may view available appointments")
 permit (principal, action == Action::"tool_call", resource == Tool::"get_slots");
 
 @id("own-documents-only")
-@reason("a document is changed by its owner")
+@reason("only the owner of a document may change it")
 forbid (principal, action, resource in ResourceType::"document")
 when { context.effects.writes }
 unless { context.resource.owner == context.user.id };

@@ -1,24 +1,25 @@
-// An agent that answers customers, refunds them and writes mails. Try it with
-// `nethical policy test support-agent.cedar support-agent.cases.toml`.
+// Example rules for a support agent that answers customers, issues refunds and sends email.
+//
+// To test them, run `nethical policy test support-agent.cedar support-agent.cases.toml`.
 
 @id("permit-support")
-@reason("answering, looking things up, refunding and writing mails is the agent's work")
+@reason("the agent may answer customers, look up data, issue refunds and send email")
 permit (principal, action in [Action::"message", Action::"model_call", Action::"tool_call"], resource);
 
 @id("refunds-up-to-500")
 @verdict("escalate")
-@reason("refunds above 500 need a person")
+@reason("refunds above 500 require approval")
 forbid (principal, action, resource == Tool::"refund")
 when { context.args.amount > 500 };
 
 @id("mail-within-the-company")
-@reason("mails go to acme.example only")
+@reason("email may be sent only to acme.example")
 forbid (principal, action, resource == Tool::"send_email")
 when { context.outside["acme.example"] };
 
 @id("office-hours")
 @verdict("escalate")
-@reason("money moves from 9 to 17 on working days; at other times a person decides")
+@reason("payments outside office hours (Monday to Friday, 09:00 to 17:00) require approval")
 forbid (principal, action, resource)
 when { context.effects.spends }
 unless {
