@@ -1,18 +1,20 @@
-# The one binary in a small image: docker build -f deploy/Dockerfile -t nethical .
+# Builds a minimal image with the nethical binary. Run this from the repository root:
+#     docker build -f deploy/Dockerfile -t nethical .
 FROM node:22-bookworm-slim AS node
 
 FROM rust:1.95-bookworm AS build
-# Node.js builds the console, which the image must have.
+# Node.js is needed to build the web console, which the binary embeds.
 COPY --from=node /usr/local /opt/node
 ENV PATH=/opt/node/bin:$PATH NETHICAL_REQUIRE_CONSOLE=1
 WORKDIR /src
 COPY . .
-# The binary embeds the command reference that this generates.
+# Generate the command reference, which the binary also embeds.
 RUN cargo run --locked --package nethical-node --example commands
 RUN cargo build --profile dist --locked --no-default-features && strip target/dist/nethical
 
 FROM debian:bookworm-slim
-# Nodes trust the system's authorities when they call object stores, token issuers and receivers of notifications.
+# Nodes use the system's CA certificates to connect to object stores, identity providers and
+# notification receivers.
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --home-dir /var/lib/nethical --create-home nethical
 COPY --from=build /src/target/dist/nethical /usr/local/bin/nethical

@@ -1,5 +1,8 @@
-# Alerts on the names that every node serves. The latency targets are p95 200 ms, p99 500 ms.
-# Each alert has an entry in docs/operations/runbook.md. `runbook` leads there from the repository's root.
+# Prometheus alert rules for Nethical. The latency thresholds are the default SLO targets: 200 ms
+# for p95 and 500 ms for p99.
+#
+# Each alert has a section in docs/operations/runbook.md. The `runbook` annotation is the path to
+# that section from the repository root.
 groups:
   - name: nethical
     rules:
@@ -8,8 +11,8 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: "Run `nethical status` against another node; one node of three may be missing, two may not."
+          summary: "{{ $labels.instance }} is down or unreachable"
+          action: "Run `nethical status` against another node, and restart this node. A three-node cluster tolerates only one failed node."
           runbook: docs/operations/runbook.md#nethicalnodedown
 
       - alert: NethicalMetricsAbsent
@@ -17,8 +20,8 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "no node reports: all agents wait, or Prometheus cannot reach the nodes"
-          action: "Run `nethical status`. If nobody answers, start the nodes again."
+          summary: "No node is reporting metrics: the cluster is down, or Prometheus cannot reach it"
+          action: "Run `nethical status`. If no node responds, restart the nodes. Otherwise, check the Prometheus targets."
           runbook: docs/operations/runbook.md#nethicalmetricsabsent
 
       - alert: NethicalPartitionsWithoutLeader
@@ -26,8 +29,8 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} partitions have no leader: their agents wait"
-          action: "`nethical status` says in its first line whom this concerns, and names the next command."
+          summary: "{{ $value }} partitions have no leader, so their agents cannot get decisions"
+          action: "Run `nethical status` to see the affected partitions, and restart any unreachable nodes."
           runbook: docs/operations/runbook.md#nethicalpartitionswithoutleader
 
       - alert: NethicalControlGroupUnreachable
@@ -35,18 +38,18 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the control group and decides nothing"
-          action: "Run `nethical status`. If it names other nodes as gone, start them; else look at this node's network."
+          summary: "{{ $labels.instance }} cannot reach the control group and has stopped making decisions"
+          action: "Run `nethical status`. If other nodes are down, restart them. Otherwise, check this node's network."
           runbook: docs/operations/runbook.md#nethicalcontrolgroupunreachable
 
-      # What stops agents has alerts of its own, which page.
+      # This alert only warns, because separate alerts page when agents cannot get decisions.
       - alert: NethicalDegraded
         expr: max(nethical_degradation_level) > 0
         for: 15m
         labels: { severity: warn }
         annotations:
-          summary: "a node is at degradation level {{ $value }} of 4"
-          action: "`nethical status` and GET /readyz?verbose on that node say what is missing."
+          summary: "The cluster is degraded (level {{ $value }} of 4)"
+          action: "Run `nethical status`, and request /readyz?verbose from the affected node to see which check fails."
           runbook: docs/operations/runbook.md#nethicaldegraded
 
       - alert: NethicalUnderReplicated
@@ -54,8 +57,8 @@ groups:
         for: 10m
         labels: { severity: warn }
         annotations:
-          summary: "{{ $value }} partitions lack copies: the loss of another node may stop agents"
-          action: "`nethical status` names the missing nodes. Start them, replace them, or add nodes."
+          summary: "{{ $value }} partitions are under-replicated, so another node failure could make them unavailable"
+          action: "Run `nethical status` to find unreachable nodes, and restart or replace them. If the cluster has fewer than three nodes, add nodes."
           runbook: docs/operations/runbook.md#nethicalunderreplicated
 
       - alert: NethicalReplicaBehind
@@ -63,8 +66,8 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "a replica lacks {{ $value }} entries that its leader on {{ $labels.instance }} has"
-          action: "Find the node that is not ready with `nethical status`. Look at its disk and network."
+          summary: "A replica is {{ $value }} log entries behind its leader on {{ $labels.instance }}"
+          action: "Run `nethical status` to find the node that is not ready, and check its disk and network."
           runbook: docs/operations/runbook.md#nethicalreplicabehind
 
       - alert: NethicalPartitionMoveStalled
@@ -72,8 +75,8 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "partitions have been on their way to other nodes for over an hour"
-          action: "`nethical node list` says what each of them waits for."
+          summary: "Partition moves have been in progress for more than an hour"
+          action: "Run `nethical node list` to see what each move is waiting for."
           runbook: docs/operations/runbook.md#nethicalpartitionmovestalled
 
       - alert: NethicalLatencyP95
@@ -81,8 +84,8 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "p95 is above 200 ms"
-          action: "Look at disk sync times and at what shares the machine."
+          summary: "The p95 decision latency is above 200 ms"
+          action: "Check the disk sync latency and CPU usage of the hosts, and look for other workloads on them."
           runbook: docs/operations/runbook.md#nethicallatencyp95
 
       - alert: NethicalLatencyP99
@@ -90,8 +93,8 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "p99 is above 500 ms"
-          action: "As for p95; elections show as steps of seconds."
+          summary: "The p99 decision latency is above 500 ms"
+          action: "Check the disk sync latency and CPU usage of the hosts. Spikes of several seconds indicate leader elections."
           runbook: docs/operations/runbook.md#nethicallatencyp99
 
       - alert: NethicalErrors
@@ -99,8 +102,8 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "more than one error for a hundred decisions"
-          action: "sum by (code) (rate(nethical_errors_total[5m])) names the codes; docs/reference/errors.md says what each means."
+          summary: "The error rate is above 1% of decisions"
+          action: "Query sum by (code) (rate(nethical_errors_total[5m])), and look up the error codes in docs/reference/errors.md."
           runbook: docs/operations/runbook.md#nethicalerrors
 
       - alert: NethicalNoQuorum
@@ -108,24 +111,24 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} refuses decisions"
-          action: "GET /readyz?verbose on that node names the check that fails."
+          summary: "{{ $labels.instance }} is refusing requests because it has no quorum or an unreliable clock"
+          action: "Request /readyz?verbose from that node to see which check fails."
           runbook: docs/operations/runbook.md#nethicalnoquorum
 
       - alert: NethicalOutcomeUnknown
         expr: sum(increase(nethical_errors_total{code="outcome-unknown"}[10m])) > 0
         labels: { severity: warn }
         annotations:
-          summary: "clients were told that an outcome is unknown"
-          action: "They must ask again with the same request id. One burst after a crash is expected."
+          summary: "Some clients could not be told whether their action was decided"
+          action: "Clients must retry with the same request id. A single burst of these errors is normal after a node crashes."
           runbook: docs/operations/runbook.md#nethicaloutcomeunknown
 
       - alert: NethicalWitnessConflict
         expr: sum(increase(nethical_witness_conflicts_total[10m])) > 0
         labels: { severity: page }
         annotations:
-          summary: "a witness has seen another history of the cluster log"
-          action: "Compare the witness's last checkpoint with /log/cluster/checkpoint; docs/concepts/audit-proofs.md says what it keeps."
+          summary: "A witness has reported a conflicting history of the audit trail"
+          action: "Preserve all disks as evidence. Compare the witness's last checkpoint with /log/cluster/checkpoint (see docs/concepts/audit-proofs.md)."
           runbook: docs/operations/runbook.md#nethicalwitnessconflict
 
       - alert: NethicalAuditCorruption
@@ -133,16 +136,16 @@ groups:
         for: 15m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} has damaged audit entries and cannot repair them"
-          action: "`nethical audit fsck --status` names the entries and why no other replica could repair them."
+          summary: "{{ $labels.instance }} has corrupt audit records that it cannot repair"
+          action: "Run `nethical audit fsck --status` to see the affected records and why the repair failed."
           runbook: docs/operations/runbook.md#nethicalauditcorruption
 
       - alert: NethicalAuditMovesFail
         expr: sum by (instance) (increase(nethical_audit_warm_moves_failed_total[1h]) + increase(nethical_audit_offload_failed_total[1h])) > 3
         labels: { severity: warn }
         annotations:
-          summary: "{{ $labels.instance }} cannot move old audit segments"
-          action: "`nethical audit storage` says why: a full disk, or an object store that is away or has lost a file."
+          summary: "{{ $labels.instance }} cannot move old audit segments to the next storage tier"
+          action: "Run `nethical audit storage` to see the error. The disk may be full, or the object store may be unreachable or missing a file."
           runbook: docs/operations/runbook.md#nethicalauditmovesfail
 
       - alert: NethicalBackupLate
@@ -150,18 +153,18 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "the backup is {{ $value | humanizeDuration }} behind: a restore would lose what came since"
-          action: "Run `nethical backup status`. Look at the object store and the nodes' credentials for it."
+          summary: "The backup is {{ $value | humanizeDuration }} behind, so a restore would lose the data from that period"
+          action: "Run `nethical backup status`. Check the object store and the nodes' credentials for it."
           runbook: docs/operations/runbook.md#nethicalbackuplate
 
-      # A daily verification may fail once.
+      # The threshold of 50 hours tolerates one failed daily verification.
       - alert: NethicalBackupUnverified
         expr: max(nethical_backup_verified_age_seconds) > 50 * 3600
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "the backup has not been verified for {{ $value | humanizeDuration }}"
-          action: "Read the log of the daily job, or run `nethical backup verify --config CONFIG`."
+          summary: "The backup has not been verified for {{ $value | humanizeDuration }}"
+          action: "Read the log of the daily verification job, or run `nethical backup verify --config CONFIG`."
           runbook: docs/operations/runbook.md#nethicalbackupunverified
 
       - alert: NethicalStorageGrows
@@ -169,8 +172,8 @@ groups:
         for: 1h
         labels: { severity: warn }
         annotations:
-          summary: "{{ $labels.instance }} will have twice its bytes within a week"
-          action: "Plan the disk. audit.warm_after_s, audit.cold_after_s and tenants' retention say what becomes of old segments; docs/operations/audit-storage.md."
+          summary: "The data on {{ $labels.instance }} is expected to double within a week"
+          action: "Plan for a larger disk, lower audit.warm_after_s or audit.cold_after_s, or shorten retention periods (see docs/operations/audit-storage.md)."
           runbook: docs/operations/runbook.md#nethicalstoragegrows
 
       - alert: NethicalDiskFillingUp
@@ -178,8 +181,8 @@ groups:
         for: 1h
         labels: { severity: warn }
         annotations:
-          summary: "the disk of {{ $labels.instance }} will be full within three days"
-          action: "Give the node a larger disk, or move old records away: docs/operations/audit-storage.md."
+          summary: "The disk of {{ $labels.instance }} is expected to be full within three days"
+          action: "Enlarge the disk, or move old records to the cold tier sooner (see docs/operations/audit-storage.md)."
           runbook: docs/operations/runbook.md#nethicaldiskfillingup
 
       - alert: NethicalDiskFull
@@ -187,16 +190,16 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "the disk of {{ $labels.instance }} is nearly full; a second one like it stops agents"
-          action: "Free space on it now; `df -h` and `nethical audit storage` show what takes it."
+          summary: "The disk of {{ $labels.instance }} is nearly full; decisions stop if this happens on a majority of nodes"
+          action: "Free space or enlarge the disk now. Run `df -h` and `nethical audit storage` to see what is using it. Do not delete files from the data directory."
           runbook: docs/operations/runbook.md#nethicaldiskfull
 
       - alert: NethicalCertificateExpiring
         expr: nethical_certificate_seconds_left < 14 * 86400
         labels: { severity: warn }
         annotations:
-          summary: "a certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          action: "Put a new one in the place of its files; the node takes it over by itself."
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "Renew the certificate and replace its files. The node reloads them automatically."
           runbook: docs/operations/runbook.md#nethicalcertificateexpiring
 
       - alert: NethicalAddressesBanned
@@ -204,8 +207,8 @@ groups:
         for: 1m
         labels: { severity: warn }
         annotations:
-          summary: "{{ $labels.instance }} ignores {{ $value }} addresses after many bad requests"
-          action: "Its log names them. A proxy belongs into listener.proxies; a client with an old key needs a new one."
+          summary: "{{ $labels.instance }} has banned {{ $value }} client addresses for sending many bad requests"
+          action: "Find the addresses in the nodes' logs. Add proxies to listener.proxies, and give your own clients valid credentials."
           runbook: docs/operations/runbook.md#nethicaladdressesbanned
 
       - alert: NethicalSlaBreached
@@ -213,24 +216,24 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "{{ $labels.instance }} breaks what tenants are promised"
-          action: "`nethical stats sla` names the tenants, over all nodes, and whether it is availability or latency."
+          summary: "{{ $labels.instance }} is not meeting a tenant's service level objective"
+          action: "Run `nethical stats sla` to see the affected tenants, and whether availability or latency is breached."
           runbook: docs/operations/runbook.md#nethicalslabreached
 
       - alert: NethicalActorPanics
         expr: increase(nethical_actor_panics_total[10m]) > 0
         labels: { severity: warn }
         annotations:
-          summary: "an agent's actor on {{ $labels.instance }} has panicked"
-          action: "The node's log has the reason. Report it."
+          summary: "An agent's actor has panicked on {{ $labels.instance }}"
+          action: "Find the cause in the node's log, and report it as a bug."
           runbook: docs/operations/runbook.md#nethicalactorpanics
 
       - alert: NethicalTaskPanics
         expr: increase(nethical_task_panics_total[10m]) > 0
         labels: { severity: warn }
         annotations:
-          summary: "a background task of {{ $labels.instance }} has panicked"
-          action: "`nethical node tasks` names the task and the reason. Report it."
+          summary: "A background task has panicked on {{ $labels.instance }}"
+          action: "Run `nethical node tasks` to see the task and the cause, and report it as a bug."
           runbook: docs/operations/runbook.md#nethicaltaskpanics
 
       - alert: NethicalNotificationsDelayed
@@ -238,16 +241,16 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "a notification has waited for more than ten minutes"
-          action: "`nethical channel list` names the channel and the error."
+          summary: "A notification has been undelivered for more than ten minutes"
+          action: "Run `nethical channel list` to see the channel and its last error."
           runbook: docs/operations/runbook.md#nethicalnotificationsdelayed
 
       - alert: NethicalNotificationsDropped
         expr: sum(increase(nethical_deliveries_total{result="failed"}[1h])) > 0
         labels: { severity: warn }
         annotations:
-          summary: "notifications were given up"
-          action: "`nethical channel list` names their audit entries and the errors."
+          summary: "Notifications could not be delivered and were dropped"
+          action: "Run `nethical channel list` to see the dropped notifications and their errors."
           runbook: docs/operations/runbook.md#nethicalnotificationsdropped
 
       - alert: NethicalApprovalsPending
@@ -255,8 +258,8 @@ groups:
         for: 1m
         labels: { severity: warn }
         annotations:
-          summary: "an approval has waited for more than half an hour"
-          action: "`nethical approval list` shows what waits."
+          summary: "An approval has been pending for more than 30 minutes"
+          action: "Run `nethical approval list`, and ask an approver to approve or deny the action."
           runbook: docs/operations/runbook.md#nethicalapprovalspending
 
       - alert: NethicalBudgetExhausted
@@ -264,6 +267,6 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "a budget is used up"
-          action: "`nethical limit usage TENANT` shows the fullest counters."
+          summary: "A budget is exhausted"
+          action: "Run `nethical limit usage TENANT` to see which counters are exhausted."
           runbook: docs/operations/runbook.md#nethicalbudgetexhausted

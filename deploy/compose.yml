@@ -1,7 +1,9 @@
-# Three nodes, each with a region and a home of its own, and Prometheus on one machine:
+# Runs three nodes, each in its own region, and Prometheus on one machine:
 #     docker compose -f deploy/compose.yml up --build
-# For looking around, not for production: `nethical dev` makes certificates and one keyring for all nodes, and its listeners listen
-# on loopback only, which is why the containers share the host's network. Real nodes run `nethical node`, one a machine.
+#
+# Use this setup for evaluation only. `nethical dev` generates the certificates and one keyring for
+# all nodes. It listens only on loopback, so the containers use the host's network. In production,
+# run one `nethical node` process per host.
 services:
   nethical:
     build:

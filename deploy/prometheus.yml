@@ -1,5 +1,6 @@
-# Scrapes the three nodes of `nethical dev`. Real clusters name their nodes' HTTP listeners here,
-# with `scheme: https` and the cluster's ca.pem as `tls_config.ca_file`, or the ports of listen.health.
+# Scrapes the three nodes of `nethical dev`. For a production cluster, list the nodes' HTTP
+# addresses as targets, set `scheme: https`, and set `tls_config.ca_file` to the cluster's ca.pem.
+# Alternatively, scrape the plaintext port that the setting listen.health opens.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -1,8 +1,8 @@
 apiVersion: v2
 name: nethical
-description: Decides about every action of AI agents before it happens.
+description: Authorizes each action of an AI agent before it runs, and records it in an audit trail.
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Pods are numbered from `first`, and know their number by a label.
+# The chart needs StatefulSet start ordinals and the pod index label.
 kubeVersion: ">=1.28.0-0"

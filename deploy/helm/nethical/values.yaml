@@ -1,70 +1,77 @@
-# Every value of the chart with its default. README.md shows how to use them.
+# Default values of the chart. See README.md for instructions.
 
 image:
-  # Required: no image is published yet. Build one with deploy/Dockerfile.
+  # Required. No image is published yet, so build one with deploy/Dockerfile.
   repository: ""
-  # The chart's appVersion if empty.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# This release runs the nodes first, first + 1, …: as many as `nodes` says. Pod NAME-4 is node 4.
+# The id of the first node in this release, and the number of nodes. Ids are consecutive, and the
+# pod NAME-4 runs node 4.
 first: 1
 nodes: 3
 
-# For a further release of a cluster: the name of its first release in this namespace. That one has
-# the service for clients and the disruption budget, which then cover this release's pods too.
+# Set this only when you add another release to an existing cluster. It is the name of the cluster's
+# first release, which must be in the same namespace. That release owns the client service and the
+# PodDisruptionBudget, and both then include this release's pods.
 partOf: ""
 
-# True only until a new cluster answers. Later, a cluster that has lost all its disks must not be
-# bootstrapped again without notice.
+# Set this to true for the first installation, and back to false once the cluster is running.
+# Otherwise, nodes that have lost all their disks could silently create a new, empty cluster.
 bootstrap: false
 
-# True if the nodes serve HTTP with TLS. False only behind a service mesh that encrypts the traffic.
+# Whether the nodes serve HTTP over TLS. Disable this only if a service mesh encrypts the traffic.
 tls: true
 
-# Secret with the files of all nodes; if empty, the name of the cluster's first release.
+# Name of the secret that contains the files of all nodes. Defaults to the name of the cluster's
+# first release.
 secret: ""
 
-# Settings of config/reference.toml for all nodes, by path, such as `raft.heartbeat_ms: 500`.
+# Settings for all nodes, such as `raft.heartbeat_ms: 500`. See config/reference.toml.
 settings:
   log.format: json
 
-# More environment variables of the nodes, such as credentials of the backup's object store.
+# Extra environment variables for the nodes, such as credentials for the backup's object store.
 env: []
 
-# More volumes of the pods, such as a store that is a directory, or a file with credentials.
+# Extra volumes for the pods, such as a backup directory or a credentials file.
 volumes: []
 volumeMounts: []
 
-# The pods' identity towards object stores (README.md, "Object stores").
+# The identity that the pods use to access object stores. See "Object stores" in README.md.
 serviceAccount:
-  # An account of your own. If empty, the cluster's first release makes one of its name.
+  # Name of an existing service account. If empty, the cluster's first release creates an account
+  # with the name of that release.
   existing: ""
   annotations: {}
 podLabels: {}
 
-# Each node's own disk.
+# The persistent volume of each node.
 storage:
-  # Lasts six weeks at 100 actions a second. README.md, "Disks", shows how to size and to enlarge it.
+  # Without a backup, the default lasts about one month at 100 actions per second. See "Disks" in
+  # README.md for sizing and resizing.
   size: 200Gi
-  # The cluster's default class if empty.
+  # Storage class. If empty, the Kubernetes cluster's default class is used.
   className: ""
-  # Instead, a class for each zone, in the order of `nethical init --zone`. The nodes of this release
-  # get them in turns, which keeps each pod in its node's zone.
+  # One storage class per zone, in the same order as `nethical init --zone`. Use this instead of
+  # className. The classes are assigned to this release's nodes round-robin, which keeps each pod in
+  # its node's zone.
   zoneClassNames: []
 
-# Memory grows with load (docs/operations/administration.md, "Measured"). A limit of CPU would delay heartbeats.
+# Memory usage grows with load. See "Performance" in docs/operations/administration.md. There is no
+# CPU limit, because CPU throttling would delay Raft heartbeats.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
 
-# A stopping node hands its partitions to others for at most this long. Then it has 30 seconds
-# to end.
+# Maximum time for a stopping node to transfer leadership to other nodes. The node then has another
+# 30 seconds to shut down.
 drainSeconds: 30
 
-# Nodes are spread over zones and machines. DoNotSchedule rather leaves a pod pending than have two
-# nodes in one.
+# The whenUnsatisfiable policy for spreading pods across zones and hosts. With DoNotSchedule, a pod
+# stays pending if it cannot be spread evenly.
 spread:
   zones: ScheduleAnyway
   machines: ScheduleAnyway
@@ -78,22 +85,24 @@ service:
 
 networkPolicy:
   enabled: true
-  # Who reaches the listeners for clients, as a list of `from` entries; everybody if empty.
+  # Sources that may connect to the client ports, as NetworkPolicy `from` entries. If empty, all
+  # sources are allowed.
   clients: []
-  # Nodes outside of this namespace, as a list of `from` entries.
+  # Nethical nodes outside this namespace, as NetworkPolicy `from` entries.
   peers: []
 
-# A CronJob that replays the backup (README.md, "Backups"). Enable it if the cluster has one.
+# A CronJob that verifies the backup. Enable it if the cluster has a backup. See "Backups" in
+# README.md.
 backupVerify:
   enabled: false
   schedule: "17 3 * * *"
-  # Limit of the replay's temporary directory, which is on the machine's own disk.
+  # Size limit of the job's temporary directory, which is an emptyDir volume on the host's disk.
   scratchSize: 20Gi
   resources:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { memory: 2Gi }
 
-# For the Prometheus operator.
+# A ServiceMonitor for the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 15s

@@ -1,8 +1,8 @@
-{{/* What the specs of all pods have. */}}
+{{/* Pod spec fields that all pods share. */}}
 {{- define "nethical.pod" -}}
 serviceAccountName: {{ include "nethical.account" . }}
 automountServiceAccountToken: false
-# Kubernetes would add variables such as NETHICAL_PORT, which look like settings.
+# Service links would add variables such as NETHICAL_PORT, which a node would mistake for settings.
 enableServiceLinks: false
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
@@ -39,7 +39,7 @@ capabilities:
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
-{{/* The value `settings` as environment variables. */}}
+{{/* Converts the `settings` value to environment variables. */}}
 {{- define "nethical.settings" -}}
 {{- range $path, $value := .Values.settings }}
 - { name: NETHICAL_{{ $path | replace "." "_" | upper }}, value: {{ include "nethical.text" $value }} }

@@ -1,5 +1,5 @@
 {{- if not (or .Values.partOf .Values.serviceAccount.existing) }}
-# The cluster's identity towards object stores. It has no rights in Kubernetes.
+# The identity that the pods use to access object stores. It has no Kubernetes permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

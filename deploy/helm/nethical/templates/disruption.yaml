@@ -1,5 +1,5 @@
 {{- if not .Values.partOf }}
-# Kubernetes drains machines one node of the cluster after the other.
+# Allows only one of the cluster's pods to be evicted at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -9,7 +9,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # deploy/alerts.yml knows the job as `nethical`.
+  # The rules in deploy/alerts.yml expect the job name `nethical`.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:

@@ -9,7 +9,8 @@ spec:
     matchLabels: {{- include "nethical.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Nodes of other releases may be of the same cluster. Certificates tell who is.
+    # Allow the pods of all releases, because they may belong to the same cluster. Nodes
+    # authenticate each other with certificates.
     - ports:
         - { port: peer, protocol: UDP }
       from:
@@ -25,7 +26,7 @@ spec:
         - { port: health, protocol: TCP }
       {{- with .Values.networkPolicy.clients }}
       from:
-        # `nethical node drain --wait` also asks other nodes.
+        # `nethical node drain --wait` runs in the pod and also contacts the other nodes.
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: nethical

@@ -7,18 +7,18 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}-peers
   replicas: {{ int .Values.nodes }}
-  # Pods have the numbers of their nodes.
+  # Each pod's ordinal is its node id.
   ordinals:
     start: {{ int .Values.first }}
-  # Nodes wait for each other, so they must start together.
+  # Nodes need each other to become ready, so they must start in parallel.
   podManagementPolicy: Parallel
-  # Time for a restarted node to end its drain, before the next one is drained.
+  # Give a restarted node time to undrain itself before the next node is drained.
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "nethical.selector" . | nindent 6 }}
   template:
     metadata:
-      # No version here: a new chart alone must not restart the nodes.
+      # Omit version labels, so that a new chart version alone does not restart the nodes.
       labels:
         {{- include "nethical.selector" . | nindent 8 }}
         app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
@@ -40,7 +40,7 @@ spec:
           labelSelector:
             matchLabels: {{- include "nethical.clusterSelector" . | nindent 14 }}
       initContainers:
-        # A node rewrites its keyring and overwrites the old file, so it needs a writable copy of its own.
+        # A node overwrites its keyring, so it needs a writable copy of the file from the secret.
         - name: keyring
           image: &image {{ include "nethical.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -76,9 +76,9 @@ spec:
           env:
             - *id
             - { name: NETHICAL_NODE_DATA_DIR, value: /var/lib/nethical/data }
-            # The drain before each stop outlives the process.
+            # The preStop hook drains the node, and that state persists across a restart.
             - { name: NETHICAL_NODE_UNDRAIN_ON_START, value: "true" }
-            # Probes never wait behind clients.
+            # Use a separate port, so that client traffic cannot delay probes.
             - { name: NETHICAL_LISTEN_HEALTH, value: "0.0.0.0:8080" }
             - { name: NETHICAL_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
             - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
@@ -88,7 +88,7 @@ spec:
             - { name: NETHICAL_KEYS_KEK, value: /etc/nethical/node-$(ID).kek }
             - { name: NETHICAL_KEYS_KEYRING, value: /var/lib/nethical/keyring }
             {{- include "nethical.settings" . | trim | nindent 12 }}
-            # For commands in the container, such as the one before a stop.
+            # These variables configure CLI commands in the container, such as the preStop hook.
             - { name: NETHICAL_ENDPOINT, value: "{{ include "nethical.scheme" . }}://127.0.0.1:8000" }
             - { name: NETHICAL_CA, value: /etc/nethical/node-$(ID).ca.pem }
             - name: NETHICAL_TOKEN
@@ -102,7 +102,7 @@ spec:
             - { name: quic, containerPort: 9000, protocol: UDP }
             - { name: health, containerPort: 8080 }
             - { name: peer, containerPort: 9100, protocol: UDP }
-          # A start reads the log, which can take minutes after a crash.
+          # At startup, a node replays its log, which can take minutes after a crash.
           startupProbe:
             httpGet: { path: /livez, port: health }
             periodSeconds: 2

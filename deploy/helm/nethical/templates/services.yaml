@@ -1,5 +1,5 @@
 {{- if not .Values.partOf }}
-# For clients: any node that is ready, of any release of the cluster.
+# The service for clients. It routes to the ready nodes of all releases in the cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,8 +16,8 @@ spec:
     - { name: quic, port: 9000, targetPort: quic, protocol: UDP }
 {{- end }}
 ---
-# For the nodes, and for Prometheus: names of single pods. Nodes must find each other before they
-# are ready.
+# The headless service that gives each pod a DNS name, for other nodes and for Prometheus. It
+# includes pods that are not ready, because nodes must find each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:

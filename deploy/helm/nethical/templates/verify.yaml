@@ -1,6 +1,7 @@
 {{- if and .Values.backupVerify.enabled (not .Values.partOf) }}
 {{- $verify := .Values.backupVerify }}
-# Replays the backup with nothing but the secret, as a restore would. It needs no node and no node's disk.
+# Verifies the backup using only the files in the secret, as a restore would. The job does not need
+# a running node or a node's volume.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -12,11 +13,12 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 1
-      # A run that hangs must not hold up the next one.
+      # Stop a hung run so that it does not block the next one.
       activeDeadlineSeconds: 43200
       template:
         metadata:
-          # Another name than the nodes have, so that no service or disruption budget takes this pod for one.
+          # Use a different name label, so that services and the disruption budget do not treat this
+          # pod as a node.
           labels:
             app.kubernetes.io/name: nethical-backup-verify
             app.kubernetes.io/instance: {{ .Release.Name }}
@@ -46,7 +48,7 @@ spec:
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
           volumes:
-            # The directory of this release's first node.
+            # The configuration and keys of this release's first node.
             - name: files
               secret:
                 secretName: {{ include "nethical.secret" . }}

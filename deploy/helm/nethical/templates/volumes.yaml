@@ -1,6 +1,6 @@
 {{/*
-A node's zone is in its files and never changes, so its pod must stay there. The StatefulSet takes
-these claims by their names, and each pod follows its disk.
+A node's zone is fixed in its configuration, so its pod must stay in that zone. The StatefulSet
+adopts these claims by name, and Kubernetes schedules each pod in the zone of its volume.
 */}}
 {{- $classes := .Values.storage.zoneClassNames }}
 {{- $first := int .Values.first }}
@@ -13,7 +13,7 @@ metadata:
   name: data-{{ $.Release.Name }}-{{ add $first $at }}
   labels: {{- include "nethical.selector" $ | nindent 4 }}
   annotations:
-    # Like the claims of a StatefulSet, a disk outlives its pod and the release.
+    # Keep the volume when the release is uninstalled, as a StatefulSet does with its own claims.
     helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
