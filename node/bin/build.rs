@@ -1,7 +1,8 @@
-//! Builds the console in `node/console` with npm, and writes the table of its files that the binary embeds.
+//! Builds the web console in `node/console` with npm, and generates the table of console files that
+//! the binary embeds.
 //!
-//! All of it happens in `OUT_DIR`. If it cannot be done, the table is empty and the build warns, or
-//! fails where `NETHICAL_REQUIRE_CONSOLE` is set.
+//! The build writes only to `OUT_DIR`. If the console cannot be built, the script prints a warning
+//! and generates an empty table. Set `NETHICAL_REQUIRE_CONSOLE` to fail the build instead.
 #![allow(clippy::disallowed_methods, reason = "a build script reads files and the environment")]
 
 use std::error::Error;
@@ -16,7 +17,7 @@ use flate2::write::GzEncoder;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// What the build reads, from the root of the repository.
+/// Inputs of the console build, relative to the repository root.
 const SOURCES: [&str; 12] = [
     "node/console/package.json",
     "node/console/package-lock.json",
@@ -41,16 +42,16 @@ fn main() -> Result<()> {
         Ok(dist) => list(&dist, "", &mut table)?,
         Err(why) if env::var_os("NETHICAL_REQUIRE_CONSOLE").is_some() => return Err(why),
         Err(why) => {
-            // Try again once the machine may have Node.js.
+            // Run again when `PATH` changes, because Node.js may have been installed.
             println!("cargo::rerun-if-env-changed=PATH");
             let why = why.to_string().replace('\n', " ");
-            println!("cargo::warning=this binary has no console, which needs Node.js 20.19 or later: {why}");
+            println!("cargo::warning=skipping the web console, which needs Node.js 20.19 or later: {why}");
         }
     }
     Ok(fs::write(out.join("console.rs"), format!("&[{table}]"))?)
 }
 
-/// Copies the sources into `tree` and builds them. Returns the directory of the result.
+/// Copies the sources into `tree` and builds them. Returns the output directory.
 fn build(tree: &Path) -> Result<PathBuf> {
     let console = tree.join("node/console");
     for source in SOURCES {
@@ -66,10 +67,10 @@ fn build(tree: &Path) -> Result<PathBuf> {
     Ok(console.join("dist"))
 }
 
-/// Replaces `to` by a copy of a file or directory.
+/// Replaces `to` with a copy of the file or directory `from`.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     if from.is_file() {
-        fs::create_dir_all(to.parent().ok_or("a file has a directory")?)?;
+        fs::create_dir_all(to.parent().ok_or("the destination has no parent directory")?)?;
         return Ok(fs::copy(from, to).map(drop)?);
     }
     if to.exists() {
@@ -81,14 +82,15 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 fn npm(directory: &Path, args: &[&str]) -> Result<()> {
     let output = Command::new("npm").args(args).current_dir(directory).output();
-    let output = output.map_err(|error| format!("npm does not start: {error}"))?;
+    let output = output.map_err(|error| format!("cannot start npm: {error}"))?;
     match output.status.success() {
         true => Ok(()),
         false => Err(format!("`npm {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr)).into()),
     }
 }
 
-/// Compresses the files below a directory in place, and adds a row for each: its path in URLs, and its bytes.
+/// Compresses every file under `directory` in place with gzip, and appends a row with its URL path
+/// and contents to `table`.
 fn list(directory: &Path, prefix: &str, table: &mut String) -> Result<()> {
     let mut entries = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);

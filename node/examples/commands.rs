@@ -1,6 +1,7 @@
-//! Generates `docs/reference/commands.md` from the definition of the command line. `just commands` runs it.
+//! Generates `docs/reference/commands.md` from the clap definitions. Run it with `just commands`.
 //!
-//! The page is not committed. The next build of the binary embeds it with the other pages.
+//! The page is not committed. The next build of the binary embeds it with the rest of the
+//! documentation.
 #![allow(clippy::disallowed_methods, reason = "writes one of this repository's own documents")]
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use clap::{Arg, Command};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 
-/// Number of commands from which on an option is described once, at the top of the page.
+/// An option that at least this many commands share is described only once, at the top of the page.
 const COMMON_FROM: usize = 10;
 
 const HEAD: &str = "# Commands
@@ -21,7 +22,7 @@ This page is generated from the same definitions as `nethical COMMAND --help`.
 
 fn main() -> anyhow::Result<()> {
     let page = render();
-    // Writing an unchanged page would make Cargo build the documentation again.
+    // Rewriting an unchanged page would make Cargo rebuild the embedded documentation.
     if std::fs::read_to_string(PATH).is_ok_and(|old| old == page) {
         return Ok(());
     }
@@ -41,13 +42,13 @@ fn render() -> String {
 
     let list: Vec<Vec<String>> = leaves.iter().map(|command| vec![link(command), about(command)]).collect();
     let mut page = format!("{HEAD}\n{}", table(&["Command", "What it does"], &list));
-    page += "## Common options\n\nMany commands take these. Each command below names those that it takes.\n\n";
+    page += "## Common options\n\nMany commands share these options. Each command lists the ones it accepts.\n\n";
     page += &table(&["Option", "Meaning"], &common);
     page.extend(leaves.iter().map(|command| section(command, &common)));
     format!("{}\n", page.trim_end())
 }
 
-/// Collects the commands that do something by themselves.
+/// Collects the runnable commands under `command`, skipping groups that require a subcommand.
 fn collect<'a>(command: &'a Command, leaves: &mut Vec<&'a Command>) {
     for one in command.get_subcommands().filter(|one| one.get_name() != "help" && !one.is_hide_set()) {
         let is_group = one.get_subcommands().any(|inner| inner.get_name() != "help");
@@ -89,7 +90,8 @@ fn section(command: &Command, common: &[Vec<String>]) -> String {
     )
 }
 
-/// Returns the text after the options: prose as it is, and indented lines as code.
+/// Converts a command's `after_help` text to Markdown. Indented lines become code blocks, and prose
+/// is left unchanged.
 fn remarks(text: &str) -> String {
     let paragraphs = text.split("\n\n").map(|paragraph| match paragraph.split_once("\n  ") {
         Some((title, rest)) => {
@@ -138,7 +140,7 @@ fn meaning(argument: &Arg) -> String {
     text
 }
 
-/// Returns a table with these columns, or nothing if it has no rows.
+/// Renders a Markdown table. Returns an empty string if there are no rows.
 fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
     if rows.is_empty() {
         return String::new();
@@ -150,8 +152,8 @@ fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
     format!("{head}{rule}{}\n", body.collect::<String>())
 }
 
-/// Returns a text for a cell of a table. There, a bar would end the cell, and `<x>` outside of code
-/// would be a tag.
+/// Escapes text for a Markdown table cell, where `|` would end the cell and `<x>` outside a code
+/// span would be parsed as an HTML tag.
 fn escaped(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
     let parts = line.split('`').enumerate();
@@ -159,7 +161,7 @@ fn escaped(text: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-/// Returns a text as a sentence with a full stop.
+/// Trims `text` and appends a full stop unless it is empty or already ends with punctuation.
 fn sentence(text: &str) -> String {
     let text = text.trim();
     if text.is_empty() || text.ends_with(['.', '!', '?', ':']) { text.to_owned() } else { format!("{text}.") }

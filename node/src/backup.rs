@@ -1,4 +1,4 @@
-//! Opens the stores of a backup, for a node and for the commands that work without one.
+//! Opens the object stores of a backup, both for a running node and for offline commands.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use nethical_os::objects::{RealObjectStorage, StoreLocation};
 use crate::config::environment;
 use crate::output::{Exit, stop};
 
-/// Opens all stores. Their credentials come from the environment variables of their own tools.
+/// Opens the main store, the key store and the per-home stores of a backup. Credentials are read
+/// from each provider's standard environment variables, such as `AWS_ACCESS_KEY_ID`.
 pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow::Result<BackupStores> {
     let open = |setting: &'static str, url: &str| -> anyhow::Result<Arc<dyn ObjectStorage>> {
         let store =
@@ -32,11 +33,11 @@ pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow:
     })
 }
 
-/// Prepares work on a backup, with a directory for [`Offline::disk`].
+/// Opens a backup for use without a running node. `dir` becomes the root of [`Offline::disk`].
 pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow::Result<Offline> {
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let mut seed = [0; 32];
-    SystemRandom::new().fill(&mut seed).ok().context("the system gives no random numbers")?;
+    SystemRandom::new().fill(&mut seed).ok().context("the system random number generator failed")?;
     let scope = Scope::new(seed);
     let pool = Arc::new(RealBlockingPool::default());
     let repository =
@@ -45,7 +46,8 @@ pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow
     Ok(Offline { repository, keyring, clock, scope, pool, disk })
 }
 
-/// Converts an error to that of a command. Only a store that does not answer is worth another try.
+/// Converts a backup error to a command error. An unavailable store exits with 1, because a retry
+/// may succeed. All other errors exit with 3.
 pub fn failure(error: BackupError) -> anyhow::Error {
     let exit = if matches!(error, BackupError::Unavailable(_)) { Exit::Failed } else { Exit::Refused };
     stop(exit, error.to_string())

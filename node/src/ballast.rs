@@ -1,9 +1,12 @@
-//! Keeps space on the data disk: measures what is free, and holds a file of zeros in reserve.
+//! Monitors free space on the data disk and reserves space in a ballast file of zeros.
 //!
-//! Whenever a write finds the disk full, the file becomes smaller by a part
-//! ([`nethical_os::disk::RealDisk::with_reserve`]). A node can therefore take orders, start and
-//! delete old records on a full disk. Below four times the file's size, the cluster records no new
-//! decisions; what is left is for everything else. The file comes back once there is space for it.
+//! When a write fails because the disk is full, the ballast file is shrunk to make room
+//! ([`nethical_os::disk::RealDisk::with_reserve`]). A node with a full disk can therefore still
+//! start, accept administrative operations and delete old records.
+//!
+//! When free space drops below four times the ballast size, the cluster stops recording new
+//! decisions, which leaves the remaining space for all other work. The file is restored once enough
+//! space is free.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -17,48 +20,51 @@ use nethical_os::disk::shrink_reserve;
 
 use crate::telemetry::metrics::{FREE_BYTES, STORAGE_LOW};
 
-/// Name of the file in the data directory.
+/// Name of the ballast file in the data directory.
 pub const FILE: &str = "ballast.bin";
 
-/// The file in reserve, and the last look at the disk.
+/// The ballast file and the result of the latest free-space check.
 #[derive(Debug)]
 pub struct Ballast {
     path: PathBuf,
     bytes: u64,
     is_short: bool,
     is_full: bool,
-    /// True if the file system does not reserve space.
+    /// Whether the file system has refused to preallocate space, which disables the ballast.
     is_refused: bool,
 }
 
 impl Ballast {
-    /// Creates the ballast of a data directory, without its file. With 0 bytes there is none, and
-    /// the disk is never short of disk space.
+    /// Creates a handle for the ballast of a data directory, without creating the file. A size of 0
+    /// disables both the ballast and the low-space check.
     pub fn new(directory: &Path, bytes: u64) -> Self {
         Self { path: directory.join(FILE), bytes, is_short: false, is_full: false, is_refused: false }
     }
 
-    /// True if nothing is left of the file, and little of the disk.
+    /// Returns `true` if the ballast is used up and less than a quarter of its size is free on the
+    /// disk.
     pub fn is_exhausted(&self) -> bool {
         self.is_full
     }
 
-    /// Makes space for what a start writes past the disk's own listener, such as the local index.
+    /// Shrinks the ballast on a full disk so that the node can start. This is needed because some
+    /// startup writes, such as those of the local index, bypass the disk layer that shrinks the
+    /// ballast on demand.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// Returns any I/O error from measuring the disk or shrinking the file.
     pub fn make_space(&self) -> io::Result<()> {
         while self.left() > 0 && self.free()? < self.bytes / 4 && shrink_reserve(&self.path)? {
-            tracing::error!("the disk is full: the node starts on a part of its reserve");
+            tracing::error!("the disk is full; shrinking the ballast file so that the node can start");
         }
         Ok(())
     }
 
-    /// Measures the free space, and puts the file back if there is space. Returns true if the disk
-    /// is nearly full.
+    /// Measures the free space, and restores the ballast file if there is enough room. Returns
+    /// `true` if the disk is nearly full.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// Returns any I/O error from measuring the disk or restoring the file.
     pub fn refresh(&mut self) -> io::Result<bool> {
         let free = self.free()?;
         let left = self.left();
@@ -77,7 +83,7 @@ impl Ballast {
         Ok(disk.f_bavail * disk.f_frsize)
     }
 
-    /// Bytes that are left of the file.
+    /// Returns the current size of the ballast file in bytes.
     fn left(&self) -> u64 {
         std::fs::metadata(&self.path).map_or(0, |file| file.len())
     }
@@ -85,20 +91,20 @@ impl Ballast {
     fn restore(&mut self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
         if let Err(error) = fallocate(&file, FallocateFlags::empty(), 0, self.bytes) {
-            // Somebody else has taken the space since. The next look tries again.
+            // Another writer has used the space since it was measured. The next check tries again.
             if error == rustix::io::Errno::NOSPC {
                 return Err(error.into());
             }
             self.is_refused = true;
-            tracing::warn!(%error, "the file system reserves no space: there is no ballast");
+            tracing::warn!(%error, "the file system cannot preallocate space; running without a ballast file");
             std::fs::remove_file(&self.path)?;
         }
         Ok(())
     }
 }
 
-/// True if the disk has less than four times the ballast free. It has space again from five times
-/// on, so that the answer does not flicker.
+/// Returns `true` if the free space is less than four times the ballast size. To avoid flapping, a
+/// disk that was low on space recovers only at five times the ballast size.
 fn is_short(free: u64, ballast: u64, was_short: bool) -> bool {
     free < ballast.saturating_mul(if was_short { 5 } else { 4 })
 }
@@ -108,13 +114,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_short_before_it_is_full_and_has_capacity_with_some_to_spare() {
+    fn low_space_begins_below_four_times_the_ballast_and_ends_at_five_times() {
         assert!(!is_short(400, 100, false) && is_short(399, 100, false));
         assert!(is_short(499, 100, true) && !is_short(500, 100, true) && !is_short(0, 0, true));
     }
 
     #[test]
-    fn a_disk_with_capacity_gets_the_file_and_a_full_one_takes_it() {
+    fn the_ballast_is_created_when_there_is_space_and_released_on_a_full_disk() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ballast = Ballast::new(directory.path(), 4_096);
         ballast.make_space().expect("a disk");

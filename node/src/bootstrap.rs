@@ -1,12 +1,12 @@
-//! Makes the directories of nodes: those of a new cluster, and that of a node that joins one.
+//! Creates node directories, either for a new cluster or for a node that joins an existing cluster.
 //!
-//! Only this part of the program creates authorities, certificates and keyrings. `nethical init`,
-//! `nethical dev` and `nethical node invite` use it.
+//! This is the only module that creates certificate authorities (CAs), certificates and keyrings.
+//! It is used by `nethical init`, `nethical dev` and `nethical node invite`.
 //!
 //! ```text
-//! DIR/ca/{ca.pem,ca-key.pem}    the authority; its key never has to be on a node's machine
-//! DIR/ca/aliases                names that the certificates of all nodes have, if any
-//! DIR/node-<k>/                 everything that node k needs, to be copied to its machine
+//! DIR/ca/{ca.pem,ca-key.pem}    the CA; its private key is never needed on a node's host
+//! DIR/ca/aliases                optional extra names for every node certificate
+//! DIR/node-<k>/                 everything that node k needs, to be copied to its host
 //! DIR/node-<k>/config.toml, ca.pem, cert.pem, key.pem, keyring, kek, data/
 //! ```
 
@@ -29,15 +29,15 @@ pub mod settings;
 
 use settings::Settings;
 
-/// The number of replicas of a partition in clusters that are bootstrapped here. With fewer nodes,
-/// partitions have fewer replicas until others join.
+/// Replication factor of the clusters that this module bootstraps. A cluster with fewer nodes has
+/// fewer replicas per partition until more nodes join.
 pub const REPLICAS: u32 = 3;
-/// File in the data directory of a node that has left its cluster. Such a node has no keys any
-/// more.
+/// Name of the marker file in the data directory of a node that has left its cluster. The keys of
+/// such a node have been deleted.
 pub const LEFT: &str = "left";
 
-/// Creates or completes the directories of all nodes of a new cluster. Keys and certificates are
-/// made once and kept; configuration files are rewritten.
+/// Creates the directories of all nodes of a new cluster, or adds missing files to them. Existing
+/// keys and certificates are kept, and configuration files are rewritten.
 pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]) -> anyhow::Result<()> {
     let authority = keys::authority(&dir.join("ca"))?;
     let first = home::nodes(dir)?.into_iter().find(|own| own.join("keyring").exists());
@@ -48,7 +48,7 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
     provision_with(dir, head, shared, nodes, (&authority, &cluster_keys))
 }
 
-/// Like [`provision`], with this authority and these keys.
+/// Like [`provision`], but uses the given CA and cluster keys.
 fn provision_with(
     dir: &Path,
     head: &str,

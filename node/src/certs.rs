@@ -1,9 +1,9 @@
-//! Makes authorities, issues certificates for nodes, and reads PEM files for rustls.
+//! Creates certificate authorities (CAs), issues node certificates, and reads PEM files for rustls.
 //!
-//! Every key is generated on demand; none is part of the program or the repository. Operators may
-//! use an authority of their own. The cluster requires three things of a node's certificate:
-//! exactly one name of the form `node-<id>.nethical`, both extended key usages, and a signature of
-//! the common authority.
+//! All keys are generated on demand. No key is embedded in the program or stored in the repository.
+//! Operators may use their own CA instead. A node certificate must have exactly one name of the
+//! form `node-<id>.nethical`, allow both server and client authentication, and be signed by the CA
+//! that all nodes share.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,36 +16,38 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Validity of an authority and of all certificates. People renew them, and all of a cluster end on
-/// the same day. A node is locked out by leaving the cluster.
+/// Validity period of the CA and of all certificates. Renewal is manual, and all certificates of a
+/// cluster expire on the same day. A node loses access by leaving the cluster, not through
+/// certificate expiry.
 const VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// Certificates start this long in the past, so that a node whose clock is slow accepts a new one.
+/// Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued
+/// certificate.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
-/// An authority as stored in files.
+/// A certificate authority (CA), as stored on disk.
 #[derive(Clone)]
 pub struct CaFiles {
-    /// The public certificate.
+    /// The CA certificate in PEM format.
     pub cert_pem: String,
-    /// The private key. Whoever holds it can issue certificates for nodes.
+    /// The CA's private key in PEM format. Anyone who has it can issue node certificates.
     pub key_pem: String,
-    /// Names that the certificates of all nodes have, such as that of a load balancer.
+    /// Extra names to include in every node certificate, such as the name of a load balancer.
     pub aliases: Vec<String>,
 }
 
-/// A certificate with its key, as a TLS server shows it.
+/// A TLS identity: a certificate chain, its private key and the trusted CAs.
 pub struct Identity {
-    /// The certificate, followed by those up to the authority.
+    /// The leaf certificate, followed by the certificates that link it to the CA.
     pub chain: Vec<CertificateDer<'static>>,
     /// The certificate's private key.
     pub key: PrivateKeyDer<'static>,
-    /// Authorities that are accepted for the other side's certificates.
+    /// The CAs that are trusted when verifying the other side's certificate.
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
 impl Identity {
-    /// Time at which the first of the certificates ends, in seconds since 1970. `None` if one does
-    /// not read.
+    /// Returns the earliest expiry time of any certificate in the chain or among the CAs, in
+    /// seconds since the Unix epoch. Returns `None` if a certificate cannot be parsed.
     pub fn ends_s(&self) -> Option<i64> {
         let all = self.chain.iter().chain(&self.authorities);
         let ends = all.map(|one| Some(X509Certificate::from_der(one).ok()?.1.validity().not_after.timestamp()));
@@ -53,40 +55,42 @@ impl Identity {
     }
 }
 
-/// Creates an authority.
+/// Creates a self-signed CA.
 pub fn make_ca() -> anyhow::Result<CaFiles> {
-    let key = KeyPair::generate().context("making the authority's key")?;
-    let mut params = CertificateParams::new(Vec::new()).context("describing the authority")?;
+    let key = KeyPair::generate().context("generating the CA key")?;
+    let mut params = CertificateParams::new(Vec::new()).context("preparing the CA certificate")?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     name_and_date(&mut params, "nethical authority");
-    let certificate = params.self_signed(&key).context("signing the authority's certificate")?;
+    let certificate = params.self_signed(&key).context("signing the CA certificate")?;
     Ok(CaFiles { cert_pem: certificate.pem(), key_pem: key.serialize_pem(), aliases: Vec::new() })
 }
 
-/// Issues a certificate for a node, and returns it with its key, both PEM. It names the node,
-/// `localhost`, 127.0.0.1, the authority's aliases and `extra_names` (DNS names or addresses under
-/// which clients reach the node).
+/// Issues a node certificate, and returns the certificate and its private key in PEM format.
+///
+/// The certificate is valid for `node-<id>.nethical`, `localhost`, 127.0.0.1, the CA's aliases and
+/// `extra_names`, which are DNS names or IP addresses that clients use to reach the node. Fails if
+/// one of these names identifies a different node.
 pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow::Result<(String, String)> {
     let own = format!("node-{node_id}.nethical");
     let taken = |name: &&String| name.starts_with("node-") && name.ends_with(".nethical");
     let clash = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own);
-    ensure!(clash.is_none(), "{clash:?} would make the certificate one of two nodes");
+    ensure!(clash.is_none(), "the name {clash:?} identifies another node; remove it from the hosts and aliases");
     let mut names = vec![own.clone(), "localhost".to_owned(), "127.0.0.1".to_owned()];
     for name in extra_names.iter().chain(&ca.aliases) {
         if !names.contains(name) {
             names.push(name.clone());
         }
     }
-    let ca_key = KeyPair::from_pem(&ca.key_pem).context("reading the authority's key")?;
-    let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, ca_key).context("reading the authority's certificate")?;
-    let key = KeyPair::generate().with_context(|| format!("making a key for {own}"))?;
-    let mut params = CertificateParams::new(names).with_context(|| format!("names of {own}"))?;
+    let ca_key = KeyPair::from_pem(&ca.key_pem).context("reading the CA key")?;
+    let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, ca_key).context("reading the CA certificate")?;
+    let key = KeyPair::generate().with_context(|| format!("generating a key for {own}"))?;
+    let mut params = CertificateParams::new(names).with_context(|| format!("invalid names for {own}"))?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
     name_and_date(&mut params, &own);
-    let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing for {own}"))?;
+    let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing the certificate of {own}"))?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
@@ -99,7 +103,7 @@ fn name_and_date(params: &mut CertificateParams, common_name: &str) {
     params.not_after = (now + VALID).into();
 }
 
-/// Returns the first private key in a PEM text.
+/// Returns the first private key in a PEM string.
 pub fn load_key(pem: &str) -> anyhow::Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| anyhow!("reading a private key: {error}"))
 }
@@ -126,7 +130,7 @@ mod tests {
         Arc::new(roots)
     }
 
-    /// Issues a certificate that names no node.
+    /// Issues a client certificate, which does not identify a node.
     fn issue_client(ca: &CaFiles, name: &str) -> anyhow::Result<(String, String)> {
         let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem)?)?;
         let key = KeyPair::generate()?;
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_certificate_is_good_on_both_sides_and_under_all_its_names() {
+    fn a_node_certificate_is_valid_as_client_and_as_server_under_all_its_names() {
         let ca = make_ca().expect("an authority");
         let (cert, key) = issue_node(&ca, 3, &["edge.example".to_owned(), "10.0.0.3".to_owned()]).expect("issued");
         for name in ["node-3.nethical", "localhost", "127.0.0.1", "edge.example", "10.0.0.3"] {
@@ -167,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_aliases_of_an_authority_are_in_every_nodes_certificate() {
+    fn every_node_certificate_includes_the_aliases_of_the_ca() {
         let ca = CaFiles { aliases: vec!["zoo.default.svc".to_owned()], ..make_ca().expect("an authority") };
         let (cert, _key) = issue_node(&ca, 2, &[]).expect("issued");
         assert_eq!(verify_server(&ca, &cert, "zoo.default.svc"), Ok(()));
@@ -176,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_certificate_is_no_nodes_and_no_servers() {
+    fn a_client_certificate_is_not_valid_for_a_node_or_a_server() {
         let ca = make_ca().expect("an authority");
         let (cert, _key) = issue_client(&ca, "billing").expect("issued");
         assert_eq!(verify_client(&ca, &cert), Ok(()));
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn another_authority_is_not_trusted_and_no_key_is_made_twice() {
+    fn another_ca_is_not_trusted_and_every_certificate_gets_a_new_key() {
         let ca = make_ca().expect("an authority");
         let other = make_ca().expect("an authority");
         let (cert, key) = issue_node(&ca, 1, &[]).expect("issued");

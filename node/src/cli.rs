@@ -1,7 +1,7 @@
-//! The command line: commands, shared flags and dispatch.
+//! The command-line interface: commands, global flags and dispatch.
 //!
-//! Exit codes: 0 ok, 1 failed, 2 usage, 3 refused by a safety check, 4 outcome unknown, 5 hold
-//! matches nobody, 10 unhealthy.
+//! Exit codes: 0 success, 1 failure, 2 usage error, 3 refused by a safety check, 4 outcome unknown,
+//! 5 hold target not found, 10 unhealthy.
 
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -32,7 +32,8 @@ const HELP_GROUPS: [(&str, &[&str]); 3] = [
 #[command(name = "nethical", version, arg_required_else_help = true)]
 pub struct Cli {
     /// Output format: table or json.
-    // Listed values switch `--help` to clap's long layout, with several lines per option.
+    // Listing the possible values would switch `--help` to clap's long layout, which uses several
+    // lines per option.
     #[arg(short = 'o', long = "format", global = true, value_enum, default_value_t, value_name = "FORMAT")]
     #[arg(hide_possible_values = true)]
     pub format: Format,
@@ -42,29 +43,29 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one node, or list, add, drain and remove nodes of a cluster.
+    /// Run a node, or list, add, drain and remove cluster nodes.
     Node(node::NodeCommandArgs),
-    /// Create keys, certificates and node directories for a real cluster.
+    /// Create keys, certificates and node directories for a new cluster.
     Init(init::InitArgs),
-    /// Run a cluster of several nodes on this machine.
+    /// Run a multi-node development cluster on this machine.
     Dev(dev::DevCommandArgs),
-    /// Watch agents being allowed, blocked and stopped, while a node dies.
+    /// Run a short demo of decisions, approvals, budgets and failover.
     Demo(demo::DemoArgs),
-    /// Let a coding agent, such as Claude Code, ask before it runs a tool.
+    /// Authorize the tool calls of a coding agent, such as Claude Code.
     #[command(subcommand)]
     Hook(hook::HookCommand),
     #[command(flatten)]
     Client(nethical_cli::Command),
-    /// Show and verify the backup, and save a stopped node to it.
+    /// Show or verify the backup, or back up a stopped node.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Check and print configuration; generate shell completions.
+    /// Check or print configuration, or generate shell completions.
     #[command(subcommand)]
     Config(config::ConfigCommand),
 }
 
-/// Returns the definition of the command line, with a help text that partitions commands by task.
-/// Clap itself has headings only for options.
+/// Returns the clap definition of the command line. A custom help template groups the commands by
+/// task, because clap supports headings only for options.
 pub fn definition() -> clap::Command {
     let root = Cli::command();
     let header = *root.get_styles().get_header();
@@ -81,7 +82,7 @@ pub fn definition() -> clap::Command {
 }
 
 impl Cli {
-    /// Runs the command. Commands that talk to a cluster share one runtime; a node makes its own.
+    /// Runs the command. Client commands share one Tokio runtime, whereas a node creates its own.
     pub fn run(self) -> anyhow::Result<()> {
         let format = self.format;
         match self.command {
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flag_conflicts_with_what_the_environment_says() {
+    fn no_flag_conflicts_with_a_flag_that_can_be_set_from_the_environment() {
         fn walk(command: &clap::Command) {
             for flag in command.get_arguments() {
                 let others = command.get_arg_conflicts_with(flag).into_iter().filter(|other| other.get_env().is_some());

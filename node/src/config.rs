@@ -1,9 +1,10 @@
 //! Builds a node's configuration from a TOML file, the environment and flags.
 //!
-//! Later layers win: built-in default < `--config` file < `--env-file` < `NETHICAL_*` environment <
-//! flags. All problems of all layers are reported at once, with their lines. A missing or
-//! misspelt residency prevents the start; it never becomes a permissive default. `run` starts the
-//! node from the result.
+//! The layers, in increasing order of precedence, are the built-in defaults, the `--config` file,
+//! the `--env-file`, `NETHICAL_*` environment variables and flags. Problems in all layers are
+//! reported together, with their line numbers. A missing or misspelt residency prevents the node
+//! from starting and never falls back to a permissive default. The `run` module starts a node from
+//! the resulting configuration.
 #![allow(clippy::disallowed_methods, reason = "the node's outermost layer reads files and the environment")]
 
 use nethical_protocol::ids::NodeId;
@@ -19,7 +20,7 @@ pub mod variables;
 pub use keys::NodeConfig;
 pub use load::{Layers, UNREAD};
 
-/// Returns the variables of the process environment that are UTF-8.
+/// Returns the process's environment variables, skipping any that are not valid UTF-8.
 pub fn environment() -> Vec<(String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -35,16 +36,16 @@ pub struct PeerConfig {
     pub region: String,
     /// Availability zone of the member. Empty if unknown.
     pub zone: String,
-    /// `host:port` of the HTTP listener, as clients reach it.
+    /// `host:port` at which clients reach the HTTP listener.
     pub http: String,
-    /// `host:port` of the QUIC listener, as clients reach it.
+    /// `host:port` at which clients reach the QUIC listener.
     pub quic: String,
-    /// `host:port` of the peer endpoint. A name is looked up for each new connection.
+    /// `host:port` of the peer endpoint. A host name is resolved again for each new connection.
     pub peer: String,
 }
 
 impl PeerConfig {
-    /// Returns the member without its addresses.
+    /// Returns the member's id, region and zone, without its addresses.
     pub fn ring_node(&self) -> RingNode {
         RingNode { node: self.id, region: self.region.clone(), zone: self.zone.clone() }
     }
@@ -53,9 +54,9 @@ impl PeerConfig {
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -67,24 +68,26 @@ pub enum Severity {
     Warning,
     /// The node does not start until the setting is corrected.
     Error,
-    /// The node refuses to start for safety: data could end up where it must not be. Exit code 3.
+    /// The node refuses to start, with exit code 3, because data could be stored outside its
+    /// residency.
     Refusal,
 }
 
-/// One problem of a configuration.
+/// A problem found in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct ConfigProblem {
     /// Severity of the problem.
     pub severity: Severity,
-    /// Cause of the problem. Its place is empty if no layer causes it.
+    /// The source of the offending value. Its `place` is empty if the problem is not tied to a
+    /// layer, as with a missing setting.
     #[serde(flatten)]
     pub origin: Origin,
-    /// Description of the problem, and advice.
+    /// Description of the problem and how to fix it.
     pub message: String,
 }
 
 impl ConfigProblem {
-    /// Creates a problem at the place of an origin.
+    /// Creates a problem that is attributed to `origin`.
     pub fn at(severity: Severity, origin: &Origin, message: impl Into<String>) -> Self {
         Self { severity, origin: origin.clone(), message: message.into() }
     }
@@ -103,20 +106,20 @@ impl std::fmt::Display for ConfigProblem {
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Origin {
-    /// A file as the operator typed it, a `$VARIABLE`, a flag, or `default`.
+    /// A file path as the operator typed it, a `$VARIABLE`, a flag, or `default`.
     pub place: String,
-    /// Line in the file, from 1.
+    /// Line number in the file, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<usize>,
 }
 
 impl Origin {
-    /// Returns a source without a line.
+    /// Returns an origin without a line number.
     pub fn named(place: impl Into<String>) -> Self {
         Self { place: place.into(), line: None }
     }
 
-    /// Returns the source of built-in values.
+    /// Returns the origin of built-in defaults.
     pub fn built_in() -> Self {
         Self::named("default")
     }

@@ -1,7 +1,7 @@
 //! The `nethical` executable.
 //!
-//! It is a package of its own so that a change to the console or the documentation, which it embeds,
-//! does not recompile the node's library.
+//! The executable embeds the console and the documentation. It is a separate package so that
+//! changing them does not recompile the node library.
 
 use nethical_node::Build;
 

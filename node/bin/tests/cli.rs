@@ -1,5 +1,5 @@
-//! Tests the command line without a node: help, mistakes and exit codes. `tests/` has those with
-//! nodes.
+//! Tests of the command line that need no running node: help, usage errors and exit codes. The
+//! tests that start nodes are in the top-level `tests/` directory.
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
 use std::io::{Read, Write};
@@ -18,7 +18,8 @@ fn help(path: &[&str]) -> (String, Vec<String>) {
     let heading = if path.is_empty() { "\nGet started:\n" } else { "\nCommands:\n" };
     let below = text.split_once(heading).map_or("", |(_, rest)| rest);
     let lines = below.lines().take_while(|line| if path.is_empty() { *line != "Options:" } else { !line.is_empty() });
-    // A command is indented by two blanks, and the next line of its text by more.
+    // A command name is indented by two spaces. Continuation lines of its description are indented
+    // further.
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help");
     let names = names.map(str::to_owned).collect();
@@ -49,7 +50,7 @@ fn every_command_has_help_with_an_example_of_itself() {
 }
 
 #[test]
-fn completions_know_nested_commands_in_every_shell() {
+fn completions_include_nested_commands_in_every_shell() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let output = nethical(&["config", "completions", shell]);
         let script = String::from_utf8_lossy(&output.stdout);
@@ -57,7 +58,8 @@ fn completions_know_nested_commands_in_every_shell() {
     }
 }
 
-/// Returns the address of a server that answers one request and is not a node.
+/// Starts an HTTP server that is not a Nethical node and responds to one request with 404. Returns
+/// its address.
 fn no_node() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -70,7 +72,7 @@ fn no_node() -> String {
 }
 
 #[test]
-fn a_flag_wins_over_the_environment() {
+fn a_flag_overrides_the_environment() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nethical"));
     command.args(["audit", "verify", "--data", "/nonexistent"]).env("NETHICAL_ENDPOINT", "http://127.0.0.1:1");
     let output = command.output().expect("it runs");
@@ -81,7 +83,7 @@ fn a_flag_wins_over_the_environment() {
 }
 
 #[test]
-fn mistakes_end_with_their_code_and_say_what_is_wrong() {
+fn invalid_invocations_fail_with_the_right_exit_code_and_an_explanation() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let file = |name: &str, bytes: &[u8]| {
         let path = dir.path().join(name);
@@ -96,7 +98,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["staus"], 2, "'status'"),
         (&["agent", "show", "airline"], 2, "<AGENT>"),
         (&["submit", "/nonexistent"], 2, "correct the path"),
-        (&["submit", "/"], 2, "name a file in this directory"),
+        (&["submit", "/"], 2, "specify a file instead of a directory"),
         (&["submit", binary], 2, "UTF-8"),
         (&["submit", empty], 2, "has no actions"),
         (&["audit", "compare", "/nonexistent"], 2, "correct the path"),
@@ -104,8 +106,8 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["agent", "quarantine", "t", "a", "--ttl", "soon"], 2, "12h"),
         (&["status", "--endpoint", "quic://127.0.0.1:1"], 2, "http://host:port"),
         (&["status", "--wait", "--watch"], 2, "cannot be used with"),
-        (&["status", "--endpoint", stranger], 1, "name the HTTP listener"),
-        (&["status", "--endpoint", "127.0.0.1:1,127.0.0.1:2"], 1, "answers at 127.0.0.1:1 or at 127.0.0.1:2"),
+        (&["status", "--endpoint", stranger], 1, "set --endpoint to the HTTP listener"),
+        (&["status", "--endpoint", "127.0.0.1:1,127.0.0.1:2"], 1, "no response at 127.0.0.1:1 or at 127.0.0.1:2"),
         (&["audit", "query", "--endpoint", "127.0.0.1:1"], 1, "nethical dev"),
         (&["audit", "verify", "--data", "/nonexistent"], 1, "/nonexistent"),
         (&["limit", "set", "tenant"], 2, "--help"),

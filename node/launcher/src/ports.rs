@@ -14,12 +14,12 @@ use anyhow::{bail, ensure};
 const FIRST_PORT: u16 = 20_000;
 /// Number of ports in a block, including the one that locks it.
 const BLOCK_PORTS: u16 = 130;
-/// Number of blocks. They end below Linux's ephemeral ports (32,768 and above), so that an outgoing
-/// connection cannot take the port of a stopped node.
+/// Number of blocks. The last block ends below Linux's ephemeral port range (32,768 and above), so
+/// that an outgoing connection cannot take the port of a stopped node.
 const BLOCKS: u32 = 90;
 
-/// The ports of one cluster. They stay reserved until this value is dropped, and none is handed out
-/// twice.
+/// The ports reserved for one cluster. The reservation lasts until this value is dropped, and no
+/// port is handed out twice.
 #[derive(Debug, Default)]
 pub struct Ports {
     locks: Vec<UdpSocket>,
@@ -97,7 +97,8 @@ mod tests {
         let mut ports = Ports::default();
         ports.reserve(1).expect("a free port");
         let next = ports.unused.start;
-        // If this fails, another program already uses the port.
+        // If binding fails, another program already uses the port, which serves the test equally
+        // well.
         let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, next));
 
         assert_ne!(ports.reserve(1).expect("a free port"), next);

@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// How often an asynchronous wait checks whether the process has exited. Polling lets the same type
 /// serve synchronous tests, which have no Tokio runtime.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum length of the result of [`log_tail`].
+/// Maximum number of bytes that [`log_tail`] reads.
 const LOG_TAIL_BYTES: u64 = 2_000;
 
 /// A child process. Dropping it kills the process and blocks until it has exited.
@@ -29,8 +29,8 @@ pub struct Process {
 impl Process {
     /// Starts a command.
     ///
-    /// By default, the child stays in this process group. It therefore also receives Ctrl-C, and the
-    /// signal with which a test runner ends a test that has timed out.
+    /// By default, the child stays in the parent's process group. It therefore also receives
+    /// Ctrl-C, and the signal that a test runner sends to a test that has timed out.
     pub fn spawn(command: &mut Command) -> anyhow::Result<Self> {
         let child = command.spawn().with_context(|| format!("starting {}", command.get_program().display()))?;
         Ok(Self { child, is_reaped: false })
@@ -48,8 +48,8 @@ impl Process {
         Self::spawn(command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0))
     }
 
-    /// Returns the id that the process was started with. To act on the process, use
-    /// [`Process::pid`] instead.
+    /// Returns the process id for display. The id may have been reused if the process has exited,
+    /// so use [`Process::pid`] for system calls.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -80,7 +80,7 @@ impl Process {
         Ok(status)
     }
 
-    /// Returns true until the process has exited.
+    /// Returns `true` if the process has not exited yet.
     pub fn is_running(&mut self) -> bool {
         matches!(self.try_wait(), Ok(None))
     }
@@ -92,12 +92,13 @@ impl Process {
         Ok(status)
     }
 
-    /// Waits until the process has exited. Returns `None` if it still runs after `timeout`.
+    /// Waits for the process to exit. Returns `None` if it is still running after `timeout`.
     pub async fn wait_timeout(&mut self, timeout: Duration) -> Option<ExitStatus> {
         tokio::time::timeout(timeout, self.wait()).await.ok()?.ok()
     }
 
-    /// Gives the process `timeout` to exit, and then kills it. Returns true if it had to be killed.
+    /// Waits up to `timeout` for the process to exit, and then kills it. Returns `true` if it had
+    /// to be killed.
     pub async fn wait_or_kill(mut self, timeout: Duration) -> anyhow::Result<bool> {
         if self.wait_timeout(timeout).await.is_some() {
             return Ok(false);
@@ -132,8 +133,9 @@ impl Drop for Process {
     }
 }
 
-/// Keeps a command from inheriting `NETHICAL_*` variables, which would override a node's
-/// configuration file or send a client to another cluster. Call this before setting any of them.
+/// Prevents a command from inheriting `NETHICAL_*` environment variables, which would override a
+/// node's configuration file or point a client at another cluster. Call this before setting any
+/// `NETHICAL_*` variable on the command.
 pub fn clear_inherited_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("NETHICAL_") {

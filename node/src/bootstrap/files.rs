@@ -1,4 +1,4 @@
-//! Writes files that only their owner can read, and refuses directories that are in use.
+//! File helpers for bootstrapping. Files and directories are created with owner-only permissions.
 #![allow(clippy::disallowed_methods, reason = "these directories are made before a node runs in them")]
 
 use std::io::{self, ErrorKind, Write};
@@ -11,19 +11,19 @@ use ring::rand::{SecureRandom, SystemRandom};
 use nethical_cli::files::replace_durably;
 use nethical_cli::output::{Exit, stop};
 
-/// Returns random bytes for a key.
+/// Returns cryptographically secure random bytes.
 pub fn random<const BYTES: usize>() -> anyhow::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow::anyhow!("the system random number generator failed"))?;
     Ok(bytes)
 }
 
-/// Replaces a file atomically. Only the owner can read it.
+/// Replaces a file atomically. The new file is readable only by its owner.
 pub fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     replace_durably(path, bytes, 0o600).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Overwrites a file with zeros, and removes it.
+/// Overwrites a file with zeros and then deletes it.
 pub fn shred(path: &Path) -> io::Result<()> {
     let mut file = std::fs::OpenOptions::new().write(true).open(path)?;
     file.write_all(&vec![0; file.metadata()?.len() as usize])?;
@@ -31,16 +31,17 @@ pub fn shred(path: &Path) -> io::Result<()> {
     std::fs::remove_file(path)
 }
 
-/// Creates a directory with its parents, if it is missing. Only the owner can open it.
+/// Creates a directory and any missing parents, accessible only to their owner.
 pub fn make(dir: impl AsRef<Path>) -> anyhow::Result<()> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-    made.with_context(|| format!("making {}", dir.as_ref().display()))
+    made.with_context(|| format!("creating {}", dir.as_ref().display()))
 }
 
-/// Creates a directory, or takes an empty one. Returns its absolute path.
+/// Creates a directory, or accepts an existing empty directory. Returns its absolute path.
 ///
 /// # Errors
-/// Refuses a directory that has anything in it. `instead` says what may have been meant.
+/// Fails with exit code 3 if the directory is not empty. `instead` is appended to the message to
+/// suggest what the user should do.
 pub fn take_empty(dir: &Path, instead: &str) -> anyhow::Result<PathBuf> {
     let found = match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_some(),
@@ -50,7 +51,7 @@ pub fn take_empty(dir: &Path, instead: &str) -> anyhow::Result<PathBuf> {
     if found {
         return Err(stop(
             Exit::Refused,
-            format!("{} is not empty, and nothing in it was changed; {instead}", dir.display()),
+            format!("{} is not empty, so nothing was written to it; {instead}", dir.display()),
         ));
     }
     make(dir)?;
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_with_anything_in_it_is_refused_and_left_alone() {
+    fn a_non_empty_directory_is_refused_and_left_unchanged() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let new = dir.path().join("a/b");
         take_empty(&new, "").expect("it is made");

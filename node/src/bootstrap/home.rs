@@ -1,5 +1,5 @@
-//! Reads the directory of a cluster: its authority, the cluster's keys, and the settings that all
-//! nodes have in common.
+//! Reads a cluster directory, which contains the certificate authority (CA), the cluster keys and
+//! the settings that all nodes share.
 
 use std::path::{Path, PathBuf};
 
@@ -15,51 +15,52 @@ use crate::config::file::Setting;
 use crate::config::keys::Kind;
 use crate::config::{Layers, Origin, PeerConfig};
 
-/// Settings of a node's file that do not hold for another node: it learns the number of partitions
-/// from the cluster, and never bootstraps one. A key opens only its own node's keyring.
+/// Settings that are not copied from an existing node to a new node. A new node learns the number
+/// of partitions from the cluster and never bootstraps it. The output of `keys.kek_command`
+/// decrypts only the keyring of the node that it was configured for.
 const OWN: [&str; 5] =
     ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
-/// Advice for somebody whose directory is none of a cluster.
-const HINT: &str = "name the directory that `nethical init` or `nethical dev` has made with --cluster";
+/// Hint for errors about a directory that is not a cluster directory.
+const HINT: &str = "use --cluster to specify the directory created by `nethical init` or `nethical dev`";
 
-/// Directory with the host of each invited node, as `node-ID/host`. Renewed certificates go there
-/// too.
+/// Subdirectory that records the host of each invited node, in the file `node-ID/host`. Renewed
+/// certificates for invited nodes are also written there.
 pub const INVITED: &str = "invited";
 
-/// The directory of a cluster.
+/// A cluster directory created by `nethical init` or `nethical dev`.
 pub struct ClusterDirectory {
-    /// The directory.
+    /// Path of the directory.
     pub dir: PathBuf,
-    /// Issues the nodes' certificates.
+    /// The CA that issues node certificates.
     pub authority: CaFiles,
-    /// The cluster's keys, as one node has them.
+    /// The cluster keys, read from the keyring of one node.
     pub cluster_keys: Keyring,
-    /// Settings that a new node takes over.
+    /// Settings that a new node inherits.
     pub shared: Settings,
 }
 
 impl ClusterDirectory {
-    /// Opens all directories of clusters in the present directory.
+    /// Opens every cluster directory that is directly under the current directory.
     ///
     /// # Errors
-    /// Fails with exit code 2 if there is none.
+    /// Fails with exit code 2 if there is no such directory.
     pub fn nearby() -> anyhow::Result<Vec<Self>> {
         let dirs = std::fs::read_dir(".")?.filter_map(|entry| Some(entry.ok()?.path()));
         let homes: Vec<Self> = dirs.filter_map(|dir| Self::open(&dir).ok()).collect();
         if homes.is_empty() {
-            Err(stop(Exit::Usage, format!("this is not a cluster's directory; {HINT}")))
+            Err(stop(Exit::Usage, format!("no cluster directory was found here; {HINT}")))
         } else {
             Ok(homes)
         }
     }
 
-    /// Opens a directory that `nethical init` or `nethical dev` has made.
+    /// Opens a directory created by `nethical init` or `nethical dev`.
     ///
     /// # Errors
-    /// Fails with exit code 2 if the authority's key or every keyring is missing.
+    /// Fails with exit code 2 if the CA key is missing or no node directory contains a keyring.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let lacks = |what: &str| stop(Exit::Usage, format!("{} has no {what}; {HINT}", dir.display()));
-        let authority = keys::read_ca_files(&dir.join("ca")).ok_or_else(|| lacks("authority (ca/ca-key.pem)"))?;
+        let authority = keys::read_ca_files(&dir.join("ca")).ok_or_else(|| lacks("CA key (ca/ca-key.pem)"))?;
         for node in nodes(dir)? {
             if let Some(cluster_keys) = keys::read_keyring(&node)? {
                 let shared = shared(&node.join("config.toml"));
@@ -67,17 +68,18 @@ impl ClusterDirectory {
                 return Ok(Self { dir: dir.to_owned(), authority, cluster_keys, shared });
             }
         }
-        Err(lacks("node's directory with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))
+        Err(lacks("node directory with a keyring (copy a member's config.toml, keyring and kek to node-ID/)"))
     }
 
-    /// Returns the members that the nodes' files list, some of them several times.
+    /// Returns the members listed in the configuration files of all nodes. The result may contain
+    /// duplicates.
     pub fn peers(&self) -> anyhow::Result<Vec<PeerConfig>> {
         let load = |node: PathBuf| Layers { config: Some(node.join("config.toml")), ..Layers::default() }.load().config;
         Ok(nodes(&self.dir)?.into_iter().filter_map(load).flat_map(|config| config.peers).collect())
     }
 }
 
-/// Returns the directories of nodes, in the order of their names.
+/// Returns the `node-*` directories in `dir`, sorted by name.
 pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
@@ -87,8 +89,9 @@ pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(nodes)
 }
 
-/// Returns the settings of a node's file that hold for every node. Leaves out paths, which another
-/// machine may not have, and the home's settings, which the cluster knows better.
+/// Returns the settings in a node's configuration file that apply to every node. Paths are omitted
+/// because they may not exist on another host. Home settings are omitted because the cluster stores
+/// their current values.
 fn shared(config: &Path) -> Settings {
     let is_own = |setting: &&Setting| {
         let path = setting.key.path;

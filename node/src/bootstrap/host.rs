@@ -1,24 +1,26 @@
-//! Names of machines and of their places, and the addresses on which a node listens for them.
+//! Parses host, region and zone names, and derives a node's listen addresses from its advertised
+//! addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use nethical_protocol::topology::home::check_place_name;
 
-/// Checks the name or the IP address of a machine, for flags.
+/// Validates a host name or IP address given on the command line.
 pub fn parse(text: &str) -> Result<String, String> {
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
     if text.parse::<IpAddr>().is_ok() || (!text.is_empty() && text.chars().all(is_name)) {
         return Ok(text.to_owned());
     }
-    Err("write a name or an IP address without a port, as in n1.example.org or 10.0.0.1".to_owned())
+    Err("expected a host name or IP address without a port, such as n1.example.org or 10.0.0.1".to_owned())
 }
 
-/// Checks the name of a region, for flags.
+/// Validates a region name given on the command line.
 pub fn region(text: &str) -> Result<String, String> {
     check_place_name("region", text).map(|()| text.to_owned())
 }
 
-/// Checks the name of an availability zone, for flags. An empty one stands for an unknown zone.
+/// Validates an availability zone name given on the command line. An empty name means that the zone
+/// is unknown.
 pub fn zone(text: &str) -> Result<String, String> {
     if !text.is_empty() {
         check_place_name("zone", text)?;
@@ -31,19 +33,19 @@ pub fn with_port(host: &str, port: u16) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Splits `host:port`. `None` if the text has another form.
+/// Splits `host:port` into its parts. Returns `None` if the address is malformed.
 pub fn split(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port.parse().ok()?))
 }
 
-/// Returns true if only programs of the same machine reach this host.
+/// Returns `true` if `host` is `localhost` or a loopback IP address.
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the address on which a node listens that others reach as `address`: loopback stays
-/// loopback, and any other host means all addresses of the machine.
+/// Returns the listen address of a node that is advertised as `address`. A loopback host listens on
+/// loopback, and any other host listens on all interfaces.
 pub fn listen(address: &str) -> String {
     let (host, port) = split(address).unwrap_or((address, 0));
     let ip = match host.parse::<IpAddr>() {
@@ -70,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_stays_on_the_machine_and_others_listen_everywhere() {
+    fn loopback_hosts_listen_on_loopback_and_other_hosts_on_all_interfaces() {
         for (address, expected) in [
             ("127.0.0.1:8001", "127.0.0.1:8001"),
             ("localhost:8001", "127.0.0.1:8001"),

@@ -1,5 +1,5 @@
-//! The file with which one new node joins a cluster. It holds secrets: the node's private key and
-//! the cluster's keys.
+//! The invitation file that allows one new node to join a cluster. The file is secret, because it
+//! contains the node's private key and the cluster keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,45 +17,45 @@ use crate::config::PeerConfig;
 /// The ports of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ports {
-    /// HTTP listener (TCP).
+    /// Port of the HTTP listener (TCP).
     pub http: u16,
-    /// QUIC listener for clients (UDP).
+    /// Port of the QUIC listener for clients (UDP).
     pub quic: u16,
-    /// QUIC endpoint for other nodes (UDP).
+    /// Port of the QUIC endpoint for other nodes (UDP).
     pub peer: u16,
 }
 
-/// The invitation of one node.
+/// The contents of an invitation file, which is valid for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinFile {
     /// Id of the new node.
     pub id: NodeId,
-    /// Its region.
+    /// Region of the new node.
     pub region: String,
-    /// Its availability zone. Empty if unknown.
+    /// Availability zone of the new node. Empty if unknown.
     pub zone: String,
-    /// Name or IP address by which others reach it.
+    /// Host name or IP address at which the other nodes reach the new node.
     pub host: String,
-    /// Its ports.
+    /// Ports of the new node.
     pub ports: Ports,
-    /// Members by which it finds the others.
+    /// Existing members that the new node contacts to discover the cluster.
     pub members: Vec<Member>,
-    /// Settings that all nodes of the cluster have in common, and those of its region's home.
+    /// The settings that all nodes share, plus the home settings for the new node's region.
     pub settings: Settings,
-    /// The authority's certificate, PEM.
+    /// The CA certificate in PEM format.
     pub ca: String,
-    /// The node's certificate, PEM.
+    /// The node's certificate in PEM format.
     pub cert: String,
-    /// The node's private key, PEM.
+    /// The node's private key in PEM format.
     pub key: String,
-    /// The sealed keyring, in hex.
+    /// The encrypted keyring, hex-encoded.
     pub keyring: String,
-    /// The key that opens the keyring, in hex.
+    /// The key that decrypts the keyring, hex-encoded.
     pub kek: String,
 }
 
 impl JoinFile {
-    /// Makes certificate and keyring for an invited node.
+    /// Builds an invitation, with a new certificate and an encrypted keyring for the invited node.
     pub fn new(home: &ClusterDirectory, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
         let node = peer_config(invited.node, (&invited.region, &invited.zone), &host, ports);
         let (cert, key) = keys::issue(&home.authority, &node)?;
@@ -76,7 +76,7 @@ impl JoinFile {
         })
     }
 
-    /// Returns the new node as a member.
+    /// Returns the `[[peers]]` entry of the new node.
     pub fn node(&self) -> PeerConfig {
         peer_config(self.id, (&self.region, &self.zone), &self.host, self.ports)
     }
@@ -103,11 +103,12 @@ fn peer_config(id: NodeId, (region, zone): (&str, &str), host: &str, ports: Port
     PeerConfig { id, region: region.to_owned(), zone: zone.to_owned(), peer, http, quic }
 }
 
-/// Chooses the ports of a new node: those of the others if it is alone on its host, else numbers
-/// above theirs. Each id has its own, so that several invitations do not collide.
+/// Chooses the ports of a new node. A node on a new host uses the lowest ports that existing
+/// members use. A node that shares a host gets ports above the highest ports in use there. The
+/// offset depends on the node id, so that pending invitations do not collide.
 ///
 /// # Errors
-/// Fails with exit code 2 if there is no port above.
+/// Fails with exit code 2 if no port can be derived, for example because it would exceed 65,535.
 pub fn ports(id: NodeId, host: &str, members: &[Member]) -> anyhow::Result<Ports> {
     let last = members.iter().map(|member| member.node.0).max().unwrap_or(0);
     let further = id.0.saturating_sub(last).max(1);
@@ -118,7 +119,7 @@ pub fn ports(id: NodeId, host: &str, members: &[Member]) -> anyhow::Result<Ports
             Some(highest) => u16::try_from(u64::from(highest).saturating_add(further)).ok(),
             None => known().map(|(_, port)| port).min(),
         };
-        free.ok_or_else(|| stop(Exit::Usage, format!("no {what} port can be derived: choose one with --{what}-port")))
+        free.ok_or_else(|| stop(Exit::Usage, format!("cannot derive the {what} port; set it with --{what}-port")))
     };
     Ok(Ports {
         http: choose("http", |addresses| &addresses.http)?,
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_the_next_free_ones_on_the_same_host_and_the_usual_ones_on_another() {
+    fn a_new_node_gets_the_next_free_ports_on_a_shared_host_and_the_lowest_ports_on_a_new_host() {
         let members = [
             member(1, "127.0.0.1", [8001, 9001, 9101]),
             member(2, "127.0.0.1", [8002, 9002, 9102]),

@@ -11,24 +11,24 @@ use super::invitation::JoinFile;
 use super::keys::{self, EncryptedKeyring};
 use super::settings;
 
-/// The first line of the configuration file.
+/// Header comment of the generated configuration file.
 const HEAD: &str =
-    "Written by `nethical node join`. The node finds the cluster by these members, and learns of others.";
+    "Written by `nethical node join`. The node contacts the peers below to discover the rest of the cluster.";
 
-/// Writes everything that the node needs into an empty directory. Returns the path of its
-/// configuration.
+/// Writes the node's configuration, certificates and keys into an empty directory. Returns the path
+/// of the configuration file.
 ///
 /// # Errors
-/// Refuses a directory with anything in it, with exit code 3.
+/// Fails with exit code 3 if the directory is not empty.
 pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
     let config = dir.join("config.toml");
     let instead = match config.exists() {
-        true => format!("start the node in it with: nethical node --config {}", config.display()),
-        false => "name another directory with --data".to_owned(),
+        true => format!("to start the existing node, run: nethical node --config {}", config.display()),
+        false => "choose another directory with --data".to_owned(),
     };
-    let keyring = hex::decode(&invitation.keyring).context("the invitation's keyring is damaged")?;
+    let keyring = hex::decode(&invitation.keyring).context("the invitation's keyring is corrupt")?;
     let sealed =
-        EncryptedKeyring { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is damaged")? };
+        EncryptedKeyring { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is corrupt")? };
     let dir = take_empty(dir, &instead)?;
     make(dir.join("data"))?;
     keys::write(&dir, &sealed)?;
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invited_node_gets_a_directory_that_passes_its_own_check() {
+    fn an_invited_node_gets_a_directory_with_a_valid_configuration() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let aliases = vec!["zoo.example.org".into()];
         let plan = Plan { partitions: Some(24), aliases, ..Plan::sample(&["n1.example.org"], 2) };
@@ -73,7 +73,8 @@ mod tests {
         let mut home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
         home.cluster_keys.cosigning_seed = Some([1; 32]);
         let members: Vec<Member> = initial_members.iter().map(member).collect();
-        // The residency in the other nodes' files would keep this node from starting.
+        // The region is outside the existing nodes' residency, so the new node could not start if
+        // it inherited that setting.
         let region = "virginia".to_owned();
         let zone = "a".to_owned();
         let abroad = HomeSpec::of_region("virginia");

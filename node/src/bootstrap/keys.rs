@@ -1,7 +1,8 @@
-//! Makes authorities, certificates and keyrings, and keeps those that are there.
+//! Creates certificate authorities (CAs), certificates and keyrings. Existing files are reused.
 //!
-//! The cluster's key-encryption key is stored only in the nodes' keyrings, each of which is sealed
-//! under a key of its own. No signing seed is made here: running nodes make them.
+//! The cluster's key-encryption key (KEK) is stored only in the nodes' keyrings, and each keyring
+//! is encrypted with a separate per-node key. This module does not generate signing seeds, which
+//! nodes create at run time.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
 use std::collections::BTreeMap;
@@ -19,17 +20,18 @@ use crate::config::PeerConfig;
 
 /// The id of the first key-encryption key.
 const FIRST_KEK_ID: u32 = 1;
-/// File beside the authority with the names that all nodes' certificates have, one a line.
+/// Name of the file in the CA directory that lists extra names for every node certificate, one per
+/// line.
 pub const ALIASES: &str = "aliases";
 
-/// Reads the authority in a directory. `None` if there is none.
+/// Reads the CA from a directory. Returns `None` if its certificate or key cannot be read.
 pub fn read_ca_files(dir: &Path) -> Option<CaFiles> {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
     let aliases = read(ALIASES).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
     Some(CaFiles { cert_pem: read("ca.pem")?, key_pem: read("ca-key.pem")?, aliases })
 }
 
-/// Returns the authority in a directory, and makes it if there is none.
+/// Reads the CA from a directory, creating the CA first if it does not exist.
 pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     if let Some(found) = read_ca_files(dir) {
         return Ok(found);
@@ -38,11 +40,12 @@ pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     let authority = certs::make_ca()?;
     replace(&dir.join("ca-key.pem"), authority.key_pem.as_bytes())?;
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
-    // The aliases may have been written before the authority.
-    read_ca_files(dir).with_context(|| format!("reading the authority in {}", dir.display()))
+    // Read the files back to pick up an aliases file that was written before the CA was created.
+    read_ca_files(dir).with_context(|| format!("reading the CA in {}", dir.display()))
 }
 
-/// Issues a node's certificate, which also names its host. Returns it with its key, both PEM.
+/// Issues a node certificate that also covers the node's host names. Returns the certificate and
+/// its private key in PEM format.
 pub fn issue(authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<(String, String)> {
     certs::issue_node(authority, node.id.0, &hosts(node))
 }
@@ -55,7 +58,8 @@ pub fn hosts(node: &PeerConfig) -> Vec<String> {
     names
 }
 
-/// Issues a node's certificate if its directory has none yet, and copies the authority's.
+/// Writes the CA certificate to a node directory, and issues a node certificate unless the
+/// directory already contains one.
 pub fn ensure_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<()> {
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
     let cert_path = dir.join("cert.pem");
@@ -68,21 +72,23 @@ pub fn ensure_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) ->
     replace(&cert_path, cert_pem.as_bytes())
 }
 
-/// Reads the keyring in a node's directory. `None` if the directory has none.
+/// Reads and decrypts the keyring in a node directory. Returns `None` if the keyring or its key
+/// file cannot be read.
 ///
 /// # Errors
-/// Fails if a file is damaged.
+/// Fails if either file is corrupt.
 pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
     let keyring_path = dir.join("keyring");
     let kek_path = dir.join("kek");
     let (Ok(sealed), Ok(kek)) = (std::fs::read(&keyring_path), std::fs::read_to_string(&kek_path)) else {
         return Ok(None);
     };
-    let kek = parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?;
+    let kek = parse_kek(&kek).with_context(|| format!("{} is corrupt", kek_path.display()))?;
     Keyring::decode_encrypted(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
 }
 
-/// Returns the cluster's keys from a node's directory, and makes them if it has none.
+/// Reads the cluster keys from the node directory `first`, or generates new keys if that directory
+/// has no keyring.
 pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
@@ -93,26 +99,28 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     Ok(Keyring { cluster, id, ring_keys, cosigning_seed: None, cluster_id: None })
 }
 
-/// A keyring, sealed for one node.
+/// A keyring that is encrypted for one node.
 pub struct EncryptedKeyring {
-    /// The file's bytes.
+    /// Contents of the keyring file.
     pub keyring: Vec<u8>,
-    /// The key that opens it.
+    /// The key that decrypts the keyring.
     pub kek: [u8; KEY_BYTES],
 }
 
-/// Seals the cluster's keys for a node, without the cosigning seed of the node that had them.
+/// Encrypts the cluster keys for a node. The cosigning seed is omitted, because it belongs to the
+/// node that the keys were read from.
 pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<EncryptedKeyring> {
     let own = Keyring { cosigning_seed: None, ..cluster_keys.clone() };
     Ok(EncryptedKeyring { keyring: own.encode_encrypted(&kek, random()?), kek })
 }
 
-/// Writes the keyring, sealed with the node's own key, if the node has none.
+/// Writes a keyring, encrypted with the node's key, unless the node already has one. Fails if an
+/// existing keyring cannot be decrypted.
 pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> {
     let keyring_path = dir.join("keyring");
     let kek_path = dir.join("kek");
     let kek = match std::fs::read_to_string(&kek_path) {
-        Ok(kek) => parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?,
+        Ok(kek) => parse_kek(&kek).with_context(|| format!("{} is corrupt", kek_path.display()))?,
         Err(_) => random()?,
     };
     if let Ok(sealed) = std::fs::read(&keyring_path) {
@@ -122,7 +130,7 @@ pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> 
     write(dir, &seal(cluster_keys, kek)?)
 }
 
-/// Writes a sealed keyring and its key into a node's directory.
+/// Writes an encrypted keyring and its key to a node directory.
 pub fn write(dir: &Path, sealed: &EncryptedKeyring) -> anyhow::Result<()> {
     replace(&dir.join("kek"), hex::encode(sealed.kek).as_bytes())?;
     replace(&dir.join("keyring"), &sealed.keyring)
@@ -133,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_authority_has_the_aliases_of_its_directory() {
+    fn a_new_ca_picks_up_an_existing_aliases_file() {
         let dir = tempfile::tempdir().expect("temporary directory");
         replace(&dir.path().join(ALIASES), b"zoo\nzoo.default.svc\n").expect("written");
         assert_eq!(authority(dir.path()).expect("an authority").aliases, ["zoo", "zoo.default.svc"]);

@@ -1,4 +1,5 @@
-//! Bootstraps a cluster: chooses its nodes' places and addresses, and makes their directories.
+//! Bootstraps a cluster: assigns a location and addresses to each node, and creates the node
+//! directories.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,95 +20,100 @@ use super::settings::{Settings, of_home, settings};
 use super::{REPLICAS, host, keys, provision};
 use crate::config::PeerConfig;
 
-/// The ports of the first node on a host: HTTP, QUIC, peers.
+/// The HTTP, QUIC and peer ports of the first node on a host.
 const PORTS: [u16; 3] = [8000, 9000, 9100];
-/// Maximum number of initial nodes: the QUIC ports of one host end where its peer ports begin.
+/// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
+/// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
-/// Raft's timers in a cluster of several regions. The lease must outlast a lost heartbeat and a
-/// round trip of 330 ms. After a leader's death, its lease and an election timeout pass: 2.4 s at
-/// most, which leaves time for a split vote within 5 s.
+/// Raft timers for a multi-region cluster. The leader lease must outlast one lost heartbeat plus a
+/// round trip of 330 ms. After a leader fails, its lease and one election timeout take at most 2.4
+/// s, which leaves time to recover from a split vote within 5 s.
 const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
     [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
-/// Value of `--admin-token` that asks for a new token.
+/// The value of `--admin-token` that requests a randomly generated token.
 const GENERATED: &str = "generated";
-/// File in the cluster's directory with the administrators' token.
+/// Name of the file in the cluster directory that contains the admin token.
 pub const TOKEN: &str = "admin-token";
-/// The first line of the configuration files.
-pub(super) const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
+/// Header comment of the generated configuration files.
+pub(super) const HEAD: &str = "Written by `nethical init`. Run `nethical config check` after editing this file.";
 
-/// A cluster to be bootstrapped.
+/// The options of `nethical init` that describe the new cluster.
 #[derive(Debug, Args)]
 pub struct Plan {
-    /// Name of the cluster. It is in the origin of every audit log, and never changes.
+    /// Name of the cluster. It is part of the identifier (origin) of every audit log and cannot be
+    /// changed later.
     #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
     pub name: Option<String>,
-    /// Regions of the nodes, separated by commas. Each gets a home of its name.
+    /// Comma-separated regions of the nodes. Each region gets a home (a set of partitions) with the
+    /// same name.
     #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
         value_parser = host::region)]
     pub regions: Vec<String>,
-    /// Availability zones of the nodes, separated by commas.
+    /// Comma-separated availability zones of the nodes.
     #[arg(long = "zone", value_name = "ZONES", value_delimiter = ',', value_parser = host::zone)]
     pub zones: Vec<String>,
-    /// Names or IP addresses by which the nodes reach each other, separated by commas.
+    /// Comma-separated host names or IP addresses at which the nodes reach each other.
     #[arg(long = "host", value_name = "HOSTS", required = true, value_delimiter = ',', value_parser = host::parse)]
     pub hosts: Vec<String>,
-    /// Number of nodes; one for each host if omitted.
+    /// Number of nodes. Defaults to one per host.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
     pub nodes: Option<u64>,
-    /// Number of partitions of all homes together; one for each node if omitted. Each home gets at
-    /// least one, and more as nodes join.
+    /// Total number of partitions across all homes. Defaults to one per node. Each home gets at
+    /// least one partition, and more as nodes join.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: Option<u32>,
-    /// The failure that each home must survive. If omitted, a region, or as much as the nodes can
-    /// give.
+    /// The kind of outage that each home must survive. Defaults to a region outage, or to the
+    /// strongest goal that the nodes can meet.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     pub survive: Option<SurvivalGoal>,
-    /// Regions that records never leave, or presets such as EU_GDPR, separated by commas.
+    /// Comma-separated regions, or presets such as EU_GDPR, that records must stay in (data
+    /// residency).
     #[arg(long, value_name = "REGIONS", default_value = ANYWHERE)]
     pub residency: Residency,
-    /// Bearer token of administrators.
+    /// Bearer token for administrators.
     #[arg(long, value_name = "TOKEN", default_value = GENERATED, value_parser = admin_token)]
     pub admin_token: String,
-    /// Further names by which clients reach any node, such as that of a load balancer, separated by
-    /// commas. Every node's certificate gets them.
+    /// Comma-separated extra host names that clients use to reach any node, such as the name of a
+    /// load balancer. They are added to every node certificate.
     #[arg(long = "alias", value_name = "NAMES", value_delimiter = ',', value_parser = host::parse)]
     pub aliases: Vec<String>,
-    /// Serve HTTP in clear text beyond loopback, for a proxy or service mesh that encrypts it. QUIC
-    /// always has TLS.
+    /// Serve HTTP without TLS even on non-loopback hosts, for use behind a proxy or service mesh
+    /// that encrypts the traffic. QUIC always uses TLS.
     #[arg(long)]
     pub no_tls: bool,
-    /// Object store to which the cluster is backed up all the time: s3://, gs://, az:// or a
-    /// directory that all nodes share.
+    /// Object store for continuous backup: an s3://, gs:// or az:// URL, or a directory that all
+    /// nodes share.
     #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
     pub backup: Option<StoreLocation>,
-    /// Region of that store. Needed with --residency, which must allow it.
+    /// Region of the backup store. Required with --residency, which must allow this region.
     #[arg(long, value_name = "REGION", requires = "backup", value_parser = host::region)]
     pub backup_region: Option<String>,
 }
 
-/// Accepts names that are valid in the origin of a log.
+/// Validates a cluster name, which becomes part of the origin of every audit log.
 fn name(text: &str) -> Result<String, String> {
     let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
     match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
         true => Ok(text.to_owned()),
-        false => Err("take up to 64 letters, digits, '-', '.' and '_'".to_owned()),
+        false => Err("use 1 to 64 characters: letters, digits, '-', '.' and '_'".to_owned()),
     }
 }
 
-/// Returns the given token, or a new one.
+/// Returns the given token, or generates a random token if `text` is [`GENERATED`].
 fn admin_token(text: &str) -> anyhow::Result<String> {
     Ok(if text == GENERATED { hex::encode(random::<32>()?) } else { text.to_owned() })
 }
 
 impl Plan {
-    /// Makes the directories of all nodes. Returns the cluster's directory and its members.
+    /// Creates the directories of all nodes. Returns the path of the cluster directory and the
+    /// initial members.
     ///
     /// # Errors
-    /// Refuses a directory that is not empty, and all that [`Plan::topology`] refuses, with exit
-    /// code 3. Nothing is written then.
+    /// Fails with exit code 3, before writing anything, if the directory is not empty or
+    /// [`Plan::topology`] rejects the plan.
     pub fn bootstrap(&self, dir: &Path) -> anyhow::Result<(PathBuf, Vec<PeerConfig>)> {
         self.topology()?;
-        let dir = take_empty(dir, "name a new directory, or add a node to a cluster with `nethical node invite`")?;
+        let dir = take_empty(dir, "choose a new directory, or use `nethical node invite` to add a node")?;
         let members = self.members();
         if !self.aliases.is_empty() {
             make(dir.join("ca"))?;
@@ -118,28 +124,29 @@ impl Plan {
         Ok((dir, members))
     }
 
-    /// True if the HTTP listeners get TLS, because other machines reach one of them. It holds for
-    /// all nodes, since clients use one scheme for the whole cluster.
+    /// Returns `true` if the HTTP listeners use TLS, which is the case if any host is not loopback
+    /// and `--no-tls` is not set. The result applies to all nodes, because clients use one URL
+    /// scheme for the whole cluster.
     pub fn has_http_tls(&self) -> bool {
         !self.no_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
     }
 
-    /// Returns the first topology. The nodes plan it again when they know their round trips, and
-    /// may then choose other voters that survive as much.
+    /// Returns the initial topology. The nodes plan the topology again after measuring their
+    /// round-trip times, and may then choose other voters that tolerate the same failures.
     ///
     /// # Errors
-    /// Refuses a region without a node or outside the residency, and a survival goal that the nodes
-    /// cannot meet, with exit code 3.
+    /// Fails with exit code 3 if a region has no node, a node region or the backup region is
+    /// outside the residency, or the nodes cannot meet the survival goal.
     pub fn topology(&self) -> anyhow::Result<Topology> {
         let nodes: Vec<RingNode> = self.members().iter().map(PeerConfig::ring_node).collect();
         let home = |region: &str| {
             if !nodes.iter().any(|node| node.region == region) {
-                return Err(format!("region {region} would have no node: name more hosts, or raise --nodes"));
+                return Err(format!("region {region} would have no node; add hosts or increase --nodes"));
             }
             self.residency.check_region(region).map(|()| self.home(region))
         };
         if self.backup.is_some() {
-            let unknown = || "name the region of the backup's store with --backup-region".to_owned();
+            let unknown = || "specify the region of the backup store with --backup-region".to_owned();
             let allowed = self.residency.check_region(self.backup_region.as_deref().unwrap_or("unknown"));
             let why = |why| self.backup_region.as_ref().map_or_else(unknown, |_| format!("the backup's region {why}"));
             allowed.map_err(|refusal| stop(Exit::Refused, why(refusal)))?;
@@ -150,7 +157,7 @@ impl Plan {
         planned.map_err(|why| stop(Exit::Refused, why))
     }
 
-    /// Returns each region once, in the order of its first node.
+    /// Returns the regions without duplicates, in order of first appearance.
     fn distinct_regions(&self) -> Vec<&str> {
         let mut seen = BTreeSet::new();
         self.regions.iter().map(String::as_str).filter(|region| seen.insert(*region)).collect()
@@ -160,7 +167,7 @@ impl Plan {
         HomeSpec { survive: self.survive, residency: self.residency.regions.clone(), ..HomeSpec::of_region(region) }
     }
 
-    /// Returns the nodes. Several on one host have consecutive ports.
+    /// Returns the initial members. Nodes that share a host get consecutive ports.
     pub(super) fn members(&self) -> Vec<PeerConfig> {
         let turns = |list: &[String], turn: u64| list[turn as usize % list.len()].clone();
         let nodes = self.nodes.unwrap_or((self.hosts.len() as u64).min(INITIAL_MEMBERS_MAX));
@@ -176,8 +183,9 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the zone of the node at an index. Zones are used in turns. If regions are named
-    /// once each, every round through them begins one zone later, so that each gets all zones.
+    /// Returns the zone of the node at index `turn`. Zones are assigned round-robin. If each region
+    /// is listed only once, every pass through the regions starts one zone later, so that each
+    /// region gets all zones. For example, regions `a,b` and zones `1,2` yield `a/1 b/2 a/2 b/1`.
     fn zone(&self, turn: usize, nodes: usize) -> String {
         let regions = self.regions.len();
         let is_shifted = self.zones.len() < nodes && self.distinct_regions().len() == regions;
@@ -185,7 +193,7 @@ impl Plan {
         at.checked_rem(self.zones.len()).map(|at| self.zones[at].clone()).unwrap_or_default()
     }
 
-    /// Returns the settings of all nodes.
+    /// Returns the settings that all nodes share.
     pub(super) fn shared(&self) -> Settings {
         let mut shared = settings([
             ("cluster.name", self.name.clone().unwrap_or_default()),
@@ -236,7 +244,8 @@ mod tests {
     use crate::config::Layers;
     use crate::dev::REGIONS;
 
-    /// Returns a plan without a residency. Regions and zones are separated by commas.
+    /// Returns a plan without a residency restriction. `regions` and `zones` are comma-separated
+    /// lists.
     fn spread(regions: &str, zones: &str, nodes: u64) -> Plan {
         let list = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
         let regions = list(regions);
@@ -246,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_must_fit_into_the_origin_of_a_log() {
+    fn a_cluster_name_must_be_valid_in_a_log_origin() {
         assert!(name("zoo-1.eu_west").is_ok());
         for bad in ["", "a b", "a+b", "a/b", &"x".repeat(65)] {
             assert!(name(bad).is_err(), "{bad}");
@@ -254,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_take_hosts_and_regions_in_turns_and_share_no_port() {
+    fn hosts_and_regions_are_assigned_round_robin_without_port_collisions() {
         let regions = vec!["eu-west-1".into(), "eu-central-1".into()];
         let members = Plan { regions, ..Plan::sample(&["a", "b"], 3) }.members();
         let rows: Vec<_> = members.iter().map(|node| (node.http.as_str(), node.region.as_str())).collect();
@@ -313,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bootstrapped_node_passes_its_own_check_with_fewer_members_than_replicas() {
+    fn the_generated_configuration_is_valid_with_fewer_members_than_replicas() {
         let dir = tempfile::tempdir().expect("temporary directory");
         for nodes in [1, 2, 3] {
             let (dir, _) =
@@ -329,7 +338,8 @@ mod tests {
         }
     }
 
-    /// Returns if the first node's HTTP listener has TLS, and the warnings about its configuration.
+    /// Bootstraps the plan. Returns whether the first node's HTTP listener uses TLS, and the
+    /// warnings about that node's configuration.
     fn checked(plan: &Plan) -> (bool, Vec<String>) {
         let dir = tempfile::tempdir().expect("temporary directory");
         let (cluster, _) = plan.bootstrap(&dir.path().join("zoo")).expect("made");
@@ -339,12 +349,12 @@ mod tests {
     }
 
     #[test]
-    fn http_beyond_loopback_has_tls_or_a_warning() {
+    fn a_non_loopback_http_listener_uses_tls_or_causes_a_warning() {
         assert_eq!(checked(&Plan::sample(&["n1.example.org"], 1)), (true, Vec::new()));
         assert_eq!(checked(&Plan::sample(&["127.0.0.1", "10.0.0.2"], 2)), (true, Vec::new()));
         assert_eq!(checked(&Plan::sample(&["localhost", "::1"], 2)), (false, Vec::new()));
         let (has_tls, warnings) = checked(&Plan { no_tls: true, ..Plan::sample(&["10.0.0.1"], 1) });
-        assert!(!has_tls && warnings.len() == 1 && warnings[0].contains("clear text"), "{warnings:?}");
+        assert!(!has_tls && warnings.len() == 1 && warnings[0].contains("plaintext"), "{warnings:?}");
     }
 
     #[test]
@@ -357,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_in_words_before_anything_is_written() {
+    fn an_impossible_plan_is_refused_with_an_explanation_before_anything_is_written() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let region = Some(SurvivalGoal::Region);
         let zone = Some(SurvivalGoal::Zone);

@@ -1,8 +1,8 @@
-//! Makes the directories of a cluster that continues from a backup.
+//! Creates the node directories of a cluster that is restored from a backup.
 //!
-//! The new nodes get the former cluster's keys, authority, admin token and settings, so that its
-//! clients need nothing but their addresses. The directories have no data: nodes load that from the
-//! backup when they first start.
+//! The new nodes inherit the former cluster's keys, certificate authority, admin token and
+//! settings, so existing clients only need the new addresses. The directories contain no data. Each
+//! node loads its state from the backup when it first starts.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
 use std::path::{Path, PathBuf};
@@ -36,50 +36,54 @@ use crate::certs;
 use crate::config::PeerConfig;
 use crate::config::keys::parse_home_stores;
 
-/// File in the new cluster's directory with the report.
+/// Name of the restore report file in the new cluster directory.
 pub const REPORT: &str = "restore-report.json";
-/// Age of a backup from which the operator must confirm the clock.
+/// If the backup is older than this, the operator must confirm that the clock is correct.
 const CLOCK_JUMP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
 
 /// The options of `nethical init` that restore a cluster.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Continue the cluster whose backup is in this store. Its homes, partitions and admin token
-    /// stay as they were.
+    /// Restore a cluster from the backup in this object store. The cluster keeps its homes,
+    /// partitions and admin token.
     #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token", "backup"])]
     pub restore: Option<StoreLocation>,
-    /// The former cluster's directory from `nethical init`, whose keys open the backup.
+    /// Directory that `nethical init` created for the former cluster. Its keys decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
-    /// Give up all records, counters and holds of these partitions, whose backup is lost.
+    /// Comma-separated partitions whose backup is lost. All their records, counters and holds are
+    /// discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
     pub without: Vec<u32>,
-    /// Give up old records whose segments are missing from the backup.
+    /// Accept the loss of old records whose segments are missing from the backup.
     #[arg(long, requires = "restore")]
     pub without_missing_records: bool,
-    /// This machine's clock is right, although the backup ends in the future or more than two days ago.
+    /// Confirm that this machine's clock is correct, although the backup ends in the future or more
+    /// than two days ago.
     #[arg(long, requires = "restore")]
     pub confirm_clock: bool,
 }
 
 /// A restored cluster whose nodes can be started.
 pub struct RestoredCluster {
-    /// Its directory.
+    /// Path of the new cluster directory.
     pub dir: PathBuf,
-    /// Its nodes.
+    /// The nodes of the restored cluster.
     pub members: Vec<PeerConfig>,
-    /// Its first topology.
+    /// The initial topology of the restored cluster.
     pub topology: Topology,
-    /// What was kept and lost.
+    /// Describes which data was restored and which was lost.
     pub report: RestoreReport,
 }
 
-/// Restores the backup at `url` of the cluster in `former` into the new directory `dir`.
+/// Restores the backup at `url` into the new cluster directory `dir`. `former` is the directory of
+/// the cluster that wrote the backup.
 ///
 /// # Errors
-/// Refuses with exit code 3 if a former node is alive, if the backup is damaged or another
-/// cluster's, or if the nodes cannot hold its homes. The backup is as before then.
+/// Fails with exit code 3 if a node of the former cluster is still running, the backup is corrupt
+/// or belongs to another cluster, or the new nodes cannot host the cluster's homes. The backup is
+/// unchanged in these cases.
 pub async fn restore(
     dir: &Path,
     plan: &Plan,
@@ -89,10 +93,10 @@ pub async fn restore(
     let former = ClusterDirectory::open(former)?;
     let name = &former.cluster_keys.cluster;
     if let Some(other) = plan.name.as_ref().filter(|other| *other != name) {
-        return Err(stop(Exit::Usage, format!("the cluster is called {name:?}, and cannot become {other:?}")));
+        return Err(stop(Exit::Usage, format!("a restore cannot rename cluster {name:?} to {other:?}")));
     }
-    let dir = take_empty(dir, "name a new directory for the restored cluster")?;
-    let scratch = tempfile::tempdir().context("making a temporary directory")?;
+    let dir = take_empty(dir, "choose a new directory for the restored cluster")?;
+    let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let offline = open(url, &former, scratch.path()).await?;
     let spinner = output::spinner("replaying the backup");
     let control = offline.replay_control(false).await.map_err(failure)?;
@@ -103,7 +107,8 @@ pub async fn restore(
     let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
     let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
     let prepared = offline.prepare(&control, &nodes, &without).await;
-    // A living cluster may be the reason for a failure, so that is told first.
+    // `prepare` may have failed because the former cluster is still running, so report that cause
+    // first.
     offline.check_stopped(&control).await.map_err(failure)?;
     let mut restored = prepared.map_err(failure)?;
     check_confirmed(&restored.report, args, offline.clock.wall_ns())?;
@@ -114,21 +119,22 @@ pub async fn restore(
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
 }
 
-/// Refuses what only the operator can accept.
+/// Fails if the restore needs a confirmation that the operator has not given, either for missing
+/// records or for a large clock difference.
 fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> anyhow::Result<()> {
     let lacking = report.partitions.iter().find(|gap| gap.records_missing > 0);
     if let Some(Gap { partition, records_missing, .. }) = lacking.filter(|_| !args.without_missing_records) {
         let why = format!(
-            "the backup of partition {partition} lacks segments with {records_missing} old records, which `nethical \
-             backup verify` names; --without-missing-records gives them up"
+            "the backup of partition {partition} is missing segments with {records_missing} old records; run \
+             `nethical backup verify` to list them, or add --without-missing-records to restore without them"
         );
         return Err(stop(Exit::Refused, why));
     }
     if let Some(wrong_ns) = report.rewound_from_ns.filter(|_| !args.confirm_clock) {
         let [now, wrong] = [now_ns, wrong_ns].map(second);
         let why = format!(
-            "this machine's clock says {now}, and the backup's log time is {wrong}. If the clock is right, \
-             --confirm-clock sets log time back"
+            "this machine's clock reads {now}, but the backup's log time is {wrong}. If the clock is correct, \
+             add --confirm-clock to set log time back"
         );
         return Err(stop(Exit::Refused, why));
     }
@@ -136,16 +142,16 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     if now_ns.saturating_sub(ended_ns) > CLOCK_JUMP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(
-            "this machine's clock says {now}, and the backup ends at {ended}. Correct the \
-             clock or, if it is right, add --confirm-clock"
+            "this machine's clock reads {now}, more than two days after the backup ends at {ended}. Fix the \
+             clock, or add --confirm-clock if it is correct"
         );
         return Err(stop(Exit::Refused, why));
     }
     Ok(())
 }
 
-/// Opens the backup. Its other stores are those in the former settings, or else those that it
-/// names itself.
+/// Opens the backup. The locations of the key store and the per-home stores come from the former
+/// cluster's settings if they are set there, and otherwise from the backup's catalog.
 async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) -> anyhow::Result<Offline> {
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let main = BackupLocation { url: url.to_string(), region: String::new(), keys_url: None, home_urls: Vec::new() };
@@ -159,29 +165,28 @@ async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) ->
     offline(location, keyring, scratch)
 }
 
-/// Fails if a former member answers at its address.
+/// Fails if a member of the former cluster still responds at its peer address.
 async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
     let node = member.node;
     let authority = &former.authority;
     let authorities = load_certificates(&authority.cert_pem)?;
     let (cert, key) = certs::issue_node(authority, node.0, &[])?;
-    // A topology has addresses only once it has changed.
+    // The topology contains addresses only after its first change, so also use the addresses in the
+    // former configuration files.
     let listed =
         former.peers()?.into_iter().filter(|peer| peer.ring_node().node == node).map(|peer| peer.peer.to_string());
     let mut addresses: Vec<String> =
         listed.chain([member.addresses.peer.clone()]).filter(|one| !one.is_empty()).collect();
     addresses.dedup();
     if addresses.is_empty() {
-        output::remark(&format!(
-            "warning: the address of former node {node} is not known; make sure that it is stopped"
-        ));
+        output::remark(&format!("warning: the address of former node {node} is unknown; make sure that it is stopped"));
     }
     match find_duplicate(clock, node, &addresses, (load_certificates(&cert)?, certs::load_key(&key)?, authorities))
         .await?
     {
         Some(address) => Err(stop(
             Exit::Refused,
-            format!("node {node} of the former cluster still runs at {address}: stop all its nodes first"),
+            format!("node {node} of the former cluster is still running at {address}; stop all former nodes first"),
         )),
         None => Ok(()),
     }
@@ -215,7 +220,8 @@ fn write_directories(
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
     provision_with(dir, HEAD, &shared, &members, (&authority, &keyring))?;
-    // Each node asks for the home that its region has already, so that none is told of a difference.
+    // Give each node the settings of its region's existing home, so that no node warns about a
+    // mismatch.
     for member in &members {
         let home = topology.homes.iter().find(|home| home.spec.region == member.region);
         let mut own = shared.clone();

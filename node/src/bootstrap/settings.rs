@@ -1,4 +1,4 @@
-//! Writes a node's configuration file from settings by path.
+//! Generates a node's `config.toml` from a map of settings.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,10 +10,10 @@ use super::{files, host};
 use crate::config::PeerConfig;
 use crate::config::keys::{KEYS, Kind};
 
-/// Settings as text, by path.
+/// Setting values as strings, keyed by dotted path, such as `node.id`.
 pub type Settings = BTreeMap<String, String>;
 
-/// Returns settings from paths and values.
+/// Builds [`Settings`] from pairs of path and value.
 pub fn settings<const COUNT: usize>(pairs: [(&str, String); COUNT]) -> Settings {
     pairs.into_iter().map(|(path, value)| (path.to_owned(), value)).collect()
 }
@@ -31,13 +31,14 @@ pub fn write(
     files::replace(&dir.join("config.toml"), text(head, &all, members).as_bytes())
 }
 
-/// Returns the settings of a node that does not bootstrap its cluster.
+/// Adds `cluster.joined = true`, which marks a node that joins an existing cluster instead of
+/// bootstrapping a new one.
 pub fn joined(mut shared: Settings) -> Settings {
     shared.insert("cluster.joined".to_owned(), true.to_string());
     shared
 }
 
-/// Returns the settings with which a node asks for this home in its region.
+/// Returns the `home.*` settings that make a node request this home for its region.
 pub fn of_home(home: &HomeSpec) -> Settings {
     let mut all = settings([
         ("home.residency", residency_text(&home.residency)),
@@ -48,8 +49,7 @@ pub fn of_home(home: &HomeSpec) -> Settings {
     all
 }
 
-/// Returns the settings that no other node of the cluster has. Paths are those inside the node's
-/// directory.
+/// Returns the node-specific settings. File paths are relative to the node directory.
 fn of_node(node: &PeerConfig) -> Settings {
     settings([
         ("node.id", node.id.to_string()),
@@ -67,7 +67,8 @@ fn of_node(node: &PeerConfig) -> Settings {
     ])
 }
 
-/// Returns the TOML file with a comment at the top, these settings and these members.
+/// Renders the TOML file: the header comment `head`, then the settings, then one `[[peers]]` entry
+/// per member.
 fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
     let mut text = format!("# {head}\n");
     let mut section = "";

@@ -1,4 +1,4 @@
-//! `nethical backup`: shows and verifies the backup, and saves a stopped node to it.
+//! `nethical backup`: shows the backup status, verifies the backup, and backs up a stopped node.
 #![allow(clippy::disallowed_methods, reason = "these commands run without a node")]
 
 use std::io::ErrorKind;
@@ -22,31 +22,32 @@ use crate::keyring::EncryptedKeyringFile;
 /// The commands of `nethical backup`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Show how much of each partition the backup has.
+    /// Show how up to date the backup of each partition is.
     Status(StatusArgs),
-    /// Replay the whole backup in a temporary directory, and read every object.
+    /// Verify the backup by replaying it and reading every object.
     #[command(
-        after_help = "Needs no running node. Changes nothing in the backup but the time of its last verification.\n\n\
-        Exits with 10 if a partition could not be restored in full.\n\n\
+        after_help = "The backup is replayed in a temporary directory, so no running node is needed. The only change \
+        to the backup is the recorded time of its last verification.\n\n\
+        Exits with 10 if a partition cannot be fully restored.\n\n\
         Example:\n  nethical backup verify --config zoo/node-1/config.toml"
     )]
     Verify(NodeFile),
-    /// Add what a stopped node has to a backup, before a restore.
+    /// Copy a stopped node's data to the backup, before a restore.
     #[command(
-        after_help = "Run it on every node that has survived. It also works for a cluster that never had a backup.\n\n\
+        after_help = "Run this command on every surviving node. It works even if the cluster never had a backup.\n\n\
         Exits with 10 if a replica could not be saved.\n\n\
         Example:\n  nethical backup save --config node-1/config.toml --to /mnt/shared/zoo"
     )]
     Save {
         #[command(flatten)]
         node: NodeFile,
-        /// The object store; backup.url if omitted.
+        /// Object store to save to. Defaults to the backup.url setting.
         #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
         to: Option<StoreLocation>,
     },
 }
 
-/// The node whose settings and keyring a command uses.
+/// Selects the node whose settings and keyring a backup command uses.
 #[derive(Debug, Args)]
 pub struct NodeFile {
     /// The node's configuration file.
@@ -76,7 +77,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
         BackupCommand::Verify(node) => (verify(&node.load()?).await?, "The backup can be restored."),
         BackupCommand::Save { node, to } => (
             Box::pin(save(&node.load()?, to)).await?,
-            "Save the other nodes that are left, then run `nethical init NEW --restore URL --cluster DIR`.",
+            "Save the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
         ),
     };
     let report = Report { ok: partitions.iter().all(|report| report.ok), partitions };
@@ -95,7 +96,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
 
 async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
     let location = config.backup_location().ok_or_else(|| stop(Exit::Usage, "backup.url is not set"))?;
-    let scratch = tempfile::tempdir().context("making a temporary directory")?;
+    let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
@@ -105,7 +106,7 @@ async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
     if reports.iter().all(|report| report.ok)
         && let Err(error) = offline.repository.put_verified(began_ns).await
     {
-        output::remark(&format!("warning: the cluster will not learn of this verification: {error}"));
+        output::remark(&format!("warning: cannot record this verification in the backup: {error}"));
     }
     Ok(reports)
 }
@@ -113,7 +114,7 @@ async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
 async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<Vec<GroupReport>> {
     let url = to
         .or(config.backup.clone())
-        .ok_or_else(|| stop(Exit::Usage, "backup.url is not set: name a store with --to"))?;
+        .ok_or_else(|| stop(Exit::Usage, "backup.url is not set; specify an object store with --to"))?;
     let keyring = EncryptedKeyringFile::of(config)?.read()?;
     let data = config.data_dir.display();
     let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;

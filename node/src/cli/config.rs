@@ -1,5 +1,5 @@
-//! `nethical config`: reports all problems of a file at once, and prints the effective settings
-//! with their sources. It also generates shell completions.
+//! `nethical config`: checks configuration files, prints the effective settings with their sources,
+//! and generates shell completions.
 
 use std::path::{Path, PathBuf};
 
@@ -15,18 +15,18 @@ use crate::config::{ConfigProblem, Layers, Severity, UNREAD};
 #[allow(clippy::large_enum_variant, reason = "parsed once a process")]
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check TOML and env files, and report all problems at once.
+    /// Check TOML and env files, and report every problem found.
     Check(CheckArgs),
     /// Show the effective settings, and the source of each value.
-    #[command(after_help = "Takes the options of `nethical node`, and starts nothing.\n\n\
+    #[command(after_help = "Accepts the same options as `nethical node`, but does not start a node.\n\n\
         Examples:\n  nethical config print --config /etc/nethical/node.toml\n  nethical config print --config node.toml -o json")]
     Print(NodeArgs),
-    /// Print the script with which a shell completes commands and flags.
+    /// Print a shell completion script.
     #[command(after_help = "Examples:\n  \
         nethical config completions bash > ~/.local/share/bash-completion/completions/nethical\n  \
         nethical config completions fish > ~/.config/fish/completions/nethical.fish")]
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
@@ -35,8 +35,9 @@ pub enum ConfigCommand {
 /// See `nethical config check --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Checks files that end in .env by themselves. All others must be complete node configurations.\n\n\
-        Exits with 0 if there are no errors, 3 if a residency check refuses, 1 for other errors.\n\n\
+    after_help = "A file whose name ends in .env may contain any subset of the settings. Any other file must be a \
+    complete node configuration in TOML.\n\n\
+    Exits with 0 if there are no errors, 3 if a data residency check fails, and 1 for other errors.\n\n\
         Examples:\n  nethical config check /etc/nethical/node.toml\n  nethical config check zoo/node-*/config.toml config/*.env -o json"
 )]
 pub struct CheckArgs {
@@ -51,7 +52,8 @@ pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
         ConfigCommand::Check(args) => check(&args, format),
         ConfigCommand::Print(args) => print(&args, format),
         ConfigCommand::Completions { shell } => {
-            // The generator panics if it cannot write, as to a closed pipe.
+            // Generate into a buffer, because the generator panics on a write error such as a
+            // closed pipe.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut super::definition(), "nethical", &mut script);
             output::print_line(String::from_utf8_lossy(&script).trim_end())
@@ -59,13 +61,14 @@ pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Returns all problems of one file. Ignores the process environment.
+/// Returns all problems in one configuration file. Ignores the process environment.
 fn problems_of(path: &Path) -> Vec<ConfigProblem> {
     if path.extension().is_some_and(|extension| extension == "env") {
         return Layers::check_env_file(path);
     }
     let mut problems = Layers { config: Some(path.to_owned()), ..Layers::default() }.load().problems;
-    // A file that cannot be read has no other problem to report.
+    // If the file is unreadable, report only that, instead of every setting that is missing as a
+    // result.
     let unread = problems.iter().position(|problem| problem.message.starts_with(UNREAD));
     unread.map(|position| vec![problems.swap_remove(position)]).unwrap_or(problems)
 }
@@ -91,11 +94,11 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     require_usable(worst)
 }
 
-/// Fails if a node would not start with a problem of this severity.
+/// Fails if the worst problem is severe enough to prevent a node from starting.
 fn require_usable(worst: Option<Severity>) -> anyhow::Result<()> {
     match worst {
-        Some(Severity::Refusal) => Err(stop(Exit::Refused, "a safety check refuses this configuration")),
-        Some(Severity::Error) => Err(stop(Exit::Failed, "a node would not start from this configuration")),
+        Some(Severity::Refusal) => Err(stop(Exit::Refused, "this configuration fails a safety check")),
+        Some(Severity::Error) => Err(stop(Exit::Failed, "a node would not start with this configuration")),
         _ => Ok(()),
     }
 }
@@ -136,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_region_files_and_the_reference_are_sound() {
+    fn the_region_files_and_the_reference_configuration_are_valid() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config");
         let mut files: Vec<PathBuf> = vec![root.join("reference.toml")];
         for region in crate::dev::REGIONS {

@@ -1,5 +1,5 @@
-//! `nethical dev`: runs a cluster of node processes on this machine, until Ctrl-C. Meanwhile it
-//! takes orders to grow and to shrink.
+//! `nethical dev`: runs a cluster of node processes on this machine until Ctrl-C. While the cluster
+//! is running, the command accepts requests to add and remove nodes.
 #![allow(clippy::disallowed_methods, reason = "waits on the terminal's behalf; there is no node in this process")]
 
 use std::path::PathBuf;
@@ -26,13 +26,13 @@ use nodes::DevCommand;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Node k listens on port --http-base + k for HTTP, --quic-base + k for QUIC, and --quic-base + \
-    100 + k for other nodes. Each node is in a region of its own, with a home of that name, unless \
-    --region puts them together.\n\n\
-    Programs on this machine ask for decisions without a credential. Everything else needs the token in \
-    DIR/admin-token, which your own commands find.\n\n\
-    --sample works in three tenants of its own, and leaves other tenants alone. It gives its models a \
-    price if they have none. Its records stay in the audit trail, so use it with a --data of its own.\n\n\
-    Ctrl-C stops all nodes. Start again with the same --data, and the cluster continues.\n\n\
+    100 + k for other nodes. By default, each node is in a different region, with a home of the same name. Use \
+    --region to put all nodes in one region.\n\n\
+    Programs on this machine can request decisions without a credential. All other requests need the token in \
+    DIR/admin-token, which `nethical` commands run by the same user find automatically.\n\n\
+    --sample creates three tenants and does not touch other tenants. It sets prices for the models that it uses, \
+    unless they already have one. Its records stay in the audit trail, so use a separate --data directory.\n\n\
+    Ctrl-C stops all nodes. To resume the cluster, run the command again with the same --data directory.\n\n\
     Examples:\n  nethical dev\n  nethical dev --nodes 5 --data /tmp/five --http-base 8100 --quic-base 9100\n  \
     nethical dev --sample --data /tmp/sample\n  \
     nethical dev --region eu-west-1 --partitions 6\n  \
@@ -44,12 +44,12 @@ pub struct DevCommandArgs {
     pub command: Option<DevCommand>,
     #[command(flatten)]
     pub run: DevOptions,
-    /// Let a made-up fleet of agents work in the cluster, at about five actions a second.
+    /// Run a fleet of simulated agents that send about five actions per second.
     #[arg(long)]
     pub sample: bool,
 }
 
-/// Interval between two looks at the nodes' processes.
+/// How often to check whether a node process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
@@ -57,7 +57,7 @@ struct Report<'c> {
     data: PathBuf,
     ca: PathBuf,
     endpoint: String,
-    /// A link that logs a browser in, once.
+    /// A single-use login link for the console.
     console: String,
     nodes: Vec<NodeReport<'c>>,
 }
@@ -78,9 +78,9 @@ pub async fn run(args: DevCommandArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Runs a cluster until it is told to stop.
+/// Runs a cluster until the process receives SIGINT or SIGTERM.
 async fn run_cluster(options: DevOptions, with_sample: bool, format: Format) -> anyhow::Result<()> {
-    // The warnings of the nodes go to their logs.
+    // The nodes write this warning only to their log files, so print it here too.
     output::warn_if_unoptimised();
     options.refuse_second_cluster()?;
     let mut cluster = DevCluster::start(options).await?;
@@ -93,8 +93,8 @@ async fn run_cluster(options: DevOptions, with_sample: bool, format: Format) -> 
     ended
 }
 
-/// Waits until the cluster is ready, then takes orders, beside the sample if that is wanted. Runs
-/// until it fails or is cancelled.
+/// Waits until the cluster is ready, and then serves the control socket. Also runs the sample
+/// agents if `with_sample` is set. Runs until it fails or is cancelled.
 async fn supervise(cluster: &mut DevCluster, with_sample: bool, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
     let socket = ControlSocket::open(cluster.data())?;
@@ -109,7 +109,8 @@ async fn supervise(cluster: &mut DevCluster, with_sample: bool, format: Format) 
     tokio::try_join!(serve_control_socket(cluster, &socket), sampling).map(drop)
 }
 
-/// Takes orders, and tells of nodes that end. Runs until it fails or is cancelled.
+/// Serves requests on the control socket and reports nodes that exit. Runs until it fails or is
+/// cancelled.
 async fn serve_control_socket(cluster: &mut DevCluster, socket: &ControlSocket) -> anyhow::Result<()> {
     loop {
         tokio::select! {
@@ -119,8 +120,8 @@ async fn serve_control_socket(cluster: &mut DevCluster, socket: &ControlSocket) 
         for (id, end) in cluster.ended() {
             let log = cluster.place(id)?.log();
             output::remark(&match cluster.forget_left(id).await? {
-                true => format!("node {id} has left, and its process has ended"),
-                false => format!("node {id} ended ({end}); the others go on. Its log: {}", log.display()),
+                true => format!("node {id} has left the cluster and exited"),
+                false => format!("node {id} exited ({end}); the other nodes keep running. See {}", log.display()),
             });
         }
     }
@@ -141,13 +142,16 @@ async fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
     });
     output::print_rows(&["NODE", "REGION", "HTTP", "QUIC", "PID"], rows, "")?;
     let about_console = if crate::server::http::console::is_available() {
-        format!("Console: {console}\nThe link works once, within ten minutes. `nethical console` makes another.")
+        format!(
+            "Console: {console}\nThe link works once and expires in ten minutes. \
+            Run `nethical console` to get a new link."
+        )
     } else {
         "This binary was built without the web console, which needs Node.js 20.19 or later.".to_owned()
     };
     output::print_line(&format!(
         "\nready. CA for QUIC: {}\nLogs: {}/node-*/log\nTry: nethical status --endpoint {endpoint}\n\
-        Ctrl-C stops every node. `nethical dev add-node` adds one.\n\n{about_console}",
+        Press Ctrl-C to stop the cluster. Run `nethical dev add-node` to add a node.\n\n{about_console}",
         cluster.ca_path().display(),
         cluster.data().display()
     ))

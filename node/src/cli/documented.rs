@@ -17,13 +17,14 @@ use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// This page is generated from the definitions, and its usage lines are not commands.
+/// The page that the check skips, because it is generated from the definitions and its usage lines
+/// are not runnable commands.
 const GENERATED: &str = "docs/reference/commands.md";
 
 /// The languages of code blocks that contain shell commands.
 const SHELL_LANGUAGES: [&str; 6] = ["", "bash", "console", "sh", "shell", "text"];
 
-/// Stands for any number of arguments.
+/// A placeholder for any number of arguments.
 const ELLIPSIS: &str = "…";
 
 /// One use of `nethical` in a page.
@@ -31,14 +32,15 @@ const ELLIPSIS: &str = "…";
 struct Invocation {
     /// The line on which the code block or the inline code begins.
     line: usize,
-    /// The words, beginning with the program.
+    /// The shell words, starting with the program name.
     words: Vec<String>,
-    /// False for a mention.
+    /// Whether this is a full command that must parse, as opposed to a mention that may be
+    /// incomplete.
     is_complete: bool,
 }
 
 impl Invocation {
-    /// Checks the invocation against `root`, which must have been built.
+    /// Checks the invocation against `root`, on which `Command::build` must have been called.
     fn check(&self, root: &Command) -> Result<(), String> {
         if self.is_complete { check_command(root, &self.words) } else { check_mention(root, &self.words) }
     }
@@ -122,7 +124,7 @@ fn split_commands(input: &mut Peekable<Chars<'_>>, commands: &mut Vec<Vec<String
             (_, '\\') => word.get_or_insert_default().extend(input.next()),
             (_, '$' | '<') if input.next_if_eq(&'(').is_some() => {
                 split_commands(input, commands);
-                // Without quotes, the output can be any number of words.
+                // An unquoted command substitution can expand to any number of words.
                 word.get_or_insert_default().push_str(if quote.is_some() { "$OUTPUT" } else { ELLIPSIS });
             }
             (None, '\'' | '"') => {
@@ -149,7 +151,8 @@ fn split_commands(input: &mut Peekable<Chars<'_>>, commands: &mut Vec<Vec<String
     commands.push(words);
 }
 
-/// True for a word that the reader or the shell replaces, such as `HOSTS` or `$BACKUP`.
+/// Returns `true` if the reader or the shell is expected to replace `word`, as with `HOSTS` or
+/// `$BACKUP`.
 fn is_placeholder(word: &str) -> bool {
     let is_upper_case = word.starts_with(char::is_uppercase) && !word.contains(char::is_lowercase);
     is_upper_case || word.contains('$') || word.contains(ELLIPSIS)

@@ -1,5 +1,5 @@
-//! `nethical hook`: the client crate's hook commands, plus `preview`, which needs the server's
-//! parser for hook events.
+//! `nethical hook`: the hook commands of the `nethical_cli` crate, plus `preview`. `preview` is
+//! defined here because it needs the server's parser for hook events.
 
 use clap::Subcommand;
 
@@ -12,7 +12,7 @@ use super::preview;
 #[allow(clippy::large_enum_variant, reason = "parsed once per process")]
 #[derive(Debug, Subcommand)]
 pub enum HookCommand {
-    /// Show what a policy would have interrupted in your own transcripts.
+    /// Show which past tool calls a policy would have interrupted.
     Preview(preview::PreviewArgs),
     #[command(flatten)]
     Client(client::HookCommand),

@@ -1,5 +1,5 @@
-//! `nethical init`: bootstraps a cluster for real use, or restores one from its backup. It makes one
-//! directory for each node, and starts nothing.
+//! `nethical init`: bootstraps a production cluster, or restores a cluster from its backup. The
+//! command creates one directory per node, but does not start any nodes.
 
 use std::path::{Path, PathBuf};
 
@@ -21,21 +21,21 @@ use crate::config::check::token_weakness;
 
 /// See `nethical init --help`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Makes an authority, the cluster's keys and a directory for each node: DIR/node-1, DIR/node-2 and so on. Copy \
-    each directory to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
-    One node is enough to begin. Each partition has three replicas as soon as there are three nodes.\n\n\
-    Hosts, regions and zones are used in turns. Regions that are named once each all get every zone. \
-    Each region gets a home (docs/concepts/regions.md).\n\n\
+#[command(after_help = "Creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
+    DIR/node-2 and so on. Copy each node directory to its host and start the node there. Keep DIR, because \
+    `nethical node invite` needs it to add nodes.\n\n\
+    You can start with a single node. Each partition gets three replicas once the cluster has three nodes.\n\n\
+    Hosts, regions and zones are assigned to nodes round-robin. If each region is listed only once, the nodes of \
+    each region are spread across all zones. Each region gets a home, which is a set of partitions \
+    (docs/concepts/regions.md).\n\n\
     Exits with 3 if the nodes cannot meet --survive or --residency.\n\n\
-    The first node on a host has the ports 8000 (HTTP), 9000 \
-    and 9100 (UDP).\n\n\
-    HTTP has TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
+    The first node on a host uses TCP port 8000 for HTTP, UDP port 9000 for QUIC clients, and UDP port 9100 for \
+    other nodes.\n\n\
+    HTTP uses TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
-    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3"
-)]
+    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3")]
 pub struct InitArgs {
     /// New or empty directory for the cluster.
     #[arg(value_name = "DIR")]
@@ -50,15 +50,15 @@ pub struct InitArgs {
 struct Report {
     dir: PathBuf,
     admin_token: PathBuf,
-    /// Certificate of the authority that clients must trust.
+    /// Path of the CA certificate that clients must trust.
     ca: PathBuf,
-    /// True if the HTTP listeners have TLS.
+    /// Whether the HTTP listeners use TLS.
     tls: bool,
     nodes: Vec<NodeReport>,
     homes: Vec<HomeStatus>,
-    /// The failures that all agents will survive, in words.
+    /// Human-readable description of the failures that the cluster survives for all agents.
     survival: String,
-    /// What a restore has kept and lost.
+    /// Describes which data a restore recovered and which was lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     restore: Option<RestoreReport>,
 }
@@ -108,8 +108,9 @@ fn report_of(dir: PathBuf, plan: &Plan, members: Vec<PeerConfig>, topology: &Top
 
 fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     output::print_line(&format!(
-        "\nThe logs continue in era {}. Whatever happened after these times is lost; give those orders again.\n\
-         Rules, keys, erasures and holds on many agents are complete until {}.\n",
+        "\nThe audit logs continue in era {}. Everything after the times below is lost, so repeat any \
+        administrative operations from that period.\n\
+        Configuration, keys, erasures and holds on multiple agents are complete until {}.\n",
         report.era,
         second(report.rules_until_ns)
     ))?;
@@ -130,30 +131,34 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         ["PARTITION", "COMPLETE UNTIL", "LOST FROM", "KNOWN LOST", "APPROVALS EXPIRED", "RESERVATIONS CHARGED"];
     output::print_rows(&header, rows, "")?;
     if !report.limits.is_empty() {
-        output::print_line("\nWhat was charged in these gaps can be spent again:\n")?;
+        output::print_line("\nUsage charged during the lost periods can be spent again:\n")?;
         let rows =
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
     }
     if report.slots_cut > 0 {
         let slots = report.slots_cut;
-        output::print_line(&format!("\nThe agents of {slots} slots were moving, and may lack counters and holds."))?;
+        output::print_line(&format!(
+            "\n{slots} slots were migrating between partitions. Their agents may be missing counters and holds."
+        ))?;
     }
     for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
         output::print_line(&format!("\nPartition {} has lost {} older records.", gap.partition, gap.records_missing))?;
     }
     if let Some(wrong_ns) = report.rewound_from_ns {
         output::print_line(&format!(
-            "\nLog time was set back from {}. Holds and keys that were made since the clocks went wrong end that much \
-             later than intended: review `nethical hold list` and `nethical key list`.",
+            "\nLog time was set back from {}. Holds and API keys created while the clocks were wrong will expire \
+             correspondingly later than intended. Review `nethical hold list` and `nethical key list`.",
             second(wrong_ns)
         ))?;
     }
     for reason in &report.earlier_holds {
-        output::print_line(&format!("\nAll agents were held before. The command below lifts this hold too: {reason}"))?;
+        output::print_line(&format!(
+            "\nA hold on all agents was already active before the restore. The command below also lifts it: {reason}"
+        ))?;
     }
     output::print_line(&format!(
-        "\nThis report is in {}. All agents are held until you run:\n  nethical hold lift --all",
+        "\nThis report is saved in {}. A hold blocks all agents until you run:\n  nethical hold lift --all",
         file.display()
     ))
 }
@@ -173,9 +178,9 @@ fn print(report: &Report) -> anyhow::Result<()> {
         false => format!("http://{http}"),
     };
     output::print_line(&format!(
-        "\nCopy each directory to its node's machine, and start every node there:\n  \
+        "\nCopy each node directory to its host, and start the node there:\n  \
          nethical node --config DIRECTORY/config.toml\n\
-         Then ask the cluster how it is:\n  \
+         Then check the status of the cluster:\n  \
          export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
          Keep {} in a safe place. `nethical node invite` needs it to add nodes.",
         report.admin_token.display(),

@@ -1,7 +1,6 @@
-//! `nethical node`: runs a node, or changes the members of a cluster.
+//! `nethical node`: runs a node, or changes the membership of a cluster.
 //!
-//! To run a node, it reads the layers of configuration, refuses unsafe settings, and starts the
-//! node.
+//! Before it starts a node, the command loads all configuration layers and refuses unsafe settings.
 #![allow(clippy::disallowed_methods, reason = "only the node's outermost layer reads the environment")]
 
 use std::path::PathBuf;
@@ -21,8 +20,9 @@ pub mod invite;
 pub mod join;
 pub mod renew;
 
-const AFTER_HELP: &str = "Without a command, runs a node until it is told to stop. Later layers win: default < --config < \
-    --env-file < NETHICAL_* environment < flags.\n\n\
+const AFTER_HELP: &str = "Without a subcommand, runs a node until it receives SIGINT or SIGTERM.\n\n\
+    Settings are read from these sources, in increasing order of precedence: built-in defaults, --config, \
+    --env-file, NETHICAL_* environment variables, and flags.\n\n\
     Examples:\n  nethical node --config /etc/nethical/node.toml\n  \
     nethical node --config node.toml --env-file config/eu-west-1.env\n  \
     nethical node --config node.toml --log-level debug --set raft.heartbeat_ms=100";
@@ -37,34 +37,35 @@ pub struct NodeCommandArgs {
     pub run: NodeArgs,
 }
 
-/// Change the members of a cluster.
+/// Change the membership of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     #[command(flatten)]
     Member(MemberCommand),
-    /// Let a new node join, and write everything that it needs into a file.
+    /// Invite a new node and write its invitation file.
     Invite(invite::InviteArgs),
-    /// Make the directory of an invited node, and run the node.
+    /// Create a node directory from an invitation and run the node.
     Join(join::JoinArgs),
-    /// Issue new certificates for nodes whose directories are here.
+    /// Issue new certificates for the nodes in a cluster directory.
     RenewCertificate(renew::RenewArgs),
 }
 
-/// The options with which a node runs.
+/// The options for running a node.
 #[derive(Debug, Clone, Default, Args)]
 pub struct NodeArgs {
     /// TOML configuration file; `config/reference.toml` lists every setting.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Env file, which overrides the TOML file.
+    /// File of environment variables (NAME=value) that override the TOML file.
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
     #[command(flatten)]
     pub overrides: OverrideArgs,
-    /// Exit when the parent process ends; `nethical dev` sets this.
+    /// Exit when the parent process exits. Set by `nethical dev`.
     #[arg(long, hide = true)]
     pub die_with_parent: bool,
-    /// Raise an alarm if a hook in this list leaves its settings; `nethical hook install` sets this.
+    /// Raise an alarm if a hook listed in this file is removed from the agent's settings. Set by
+    /// `nethical hook install`.
     #[arg(long, hide = true, value_name = "FILE")]
     pub watch_hooks: Option<PathBuf>,
 }
@@ -99,13 +100,13 @@ pub struct OverrideArgs {
     /// Bootstrap the cluster if the data directory is empty [cluster.bootstrap].
     #[arg(long)]
     pub bootstrap: bool,
-    /// Set any setting by its path, such as raft.heartbeat_ms=100; may be repeated.
+    /// Override any setting by its path, such as raft.heartbeat_ms=100. May be repeated.
     #[arg(long, value_name = "PATH=VALUE", value_parser = path_and_value)]
     pub set: Vec<(String, String)>,
 }
 
 fn path_and_value(text: &str) -> Result<(String, String), String> {
-    let (path, value) = text.split_once('=').ok_or("write PATH=VALUE, as in raft.heartbeat_ms=100")?;
+    let (path, value) = text.split_once('=').ok_or("expected PATH=VALUE, such as raft.heartbeat_ms=100")?;
     Ok((path.to_owned(), value.to_owned()))
 }
 
@@ -130,7 +131,7 @@ impl OverrideArgs {
 }
 
 impl NodeArgs {
-    /// Returns all layers, including the process environment.
+    /// Returns the sources of all configuration layers, including the process environment.
     pub fn layers(&self) -> Layers {
         Layers {
             config: self.config.clone(),
@@ -152,16 +153,16 @@ pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Runs a node whose directory was just made.
+/// Runs a node from the configuration file that `nethical node join` has just written.
 fn run_joined(config: PathBuf) -> anyhow::Result<()> {
     run_node(NodeArgs { config: Some(config), ..NodeArgs::default() })
 }
 
-/// Runs a node. Returns once it has stopped.
+/// Runs a node and blocks until it stops.
 fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     warn_if_unoptimised();
     if args.die_with_parent {
-        set_parent_process_death_signal(Some(Signal::TERM)).context("asking to end with the parent")?;
+        set_parent_process_death_signal(Some(Signal::TERM)).context("setting the parent-death signal")?;
     }
     if let Some(list) = &args.watch_hooks {
         nethical_cli::govern::hook::watch(list.clone()).context("watching the hooks")?;
@@ -173,14 +174,14 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     }
     match (loaded.worst(), loaded.config) {
         (Some(Severity::Refusal), _) => {
-            Err(stop(Exit::Refused, "the node does not start: its data could end up where it must not be"))
+            Err(stop(Exit::Refused, "cannot start the node: the configuration fails a data residency check"))
         }
         (_, Some(config)) => match open_listener(&config) {
-            Some((_, message)) => Err(stop(Exit::Refused, format!("the node does not start: {message}"))),
+            Some((_, message)) => Err(stop(Exit::Refused, format!("cannot start the node: {message}"))),
             None => crate::run::run_node(config),
         },
         (_, None) => {
-            Err(stop(Exit::Usage, "the node does not start: correct the configuration (`nethical config check FILE`)"))
+            Err(stop(Exit::Usage, "cannot start the node: fix the configuration (see `nethical config check FILE`)"))
         }
     }
 }

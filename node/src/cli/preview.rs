@@ -1,6 +1,6 @@
-//! `nethical hook preview`: replays transcripts of coding agents against a bundle, without a
-//! cluster, and prints what would have been interrupted and why. It reads only, and sends nothing
-//! anywhere.
+//! `nethical hook preview`: replays coding agent transcripts against a policy bundle, and prints
+//! which tool calls would have been interrupted and why. The command needs no cluster, modifies no
+//! files and sends no data anywhere.
 
 mod transcript;
 
@@ -26,11 +26,12 @@ use nethical_protocol::decision::Verdict;
 use crate::server::http::HookEvent;
 
 const CODING_POLICY: &str = include_str!("../../../config/policies/coding-agent.cedar");
-/// Where Claude Code and Codex keep transcripts: a variable, its default in the home, and a
-/// directory in there.
+/// Transcript locations of Claude Code and Codex. Each entry has the environment variable for the
+/// agent's directory, that directory's default relative to the user's home directory, and the
+/// subdirectory with the transcripts.
 const PLACES: [(&str, &str, &str); 2] =
     [("CLAUDE_CONFIG_DIR", ".claude", "projects"), ("CODEX_HOME", ".codex", "sessions")];
-/// Arguments that say best what a call is about.
+/// The tool arguments that best summarize a call, in order of preference.
 const DESCRIPTIVE_ARGUMENTS: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 
 /// Arguments of `nethical hook preview`.
@@ -38,10 +39,12 @@ const DESCRIPTIVE_ARGUMENTS: [&str; 5] = ["command", "file_path", "url", "path",
 #[command(after_help = "Examples:\n  nethical hook preview\n  \
     nethical hook preview ~/.claude/projects/shop --bundle mine.cedar")]
 pub struct PreviewArgs {
-    /// Transcripts of Claude Code or Codex, or directories with them. By default, all of yours.
+    /// Claude Code or Codex transcripts, or directories that contain them. Defaults to all your
+    /// transcripts.
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// File of Cedar policies. By default, the policy that `nethical hook install` activates.
+    /// Cedar policy file to evaluate. Defaults to the policy that `nethical hook install`
+    /// activates.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 }
@@ -52,10 +55,10 @@ struct Report {
     sessions: usize,
     sessions_interrupted: usize,
     calls: usize,
-    /// Results of tools, and prompts.
+    /// Number of tool results and prompts.
     results: usize,
     interruptions: Vec<Interruption>,
-    /// Files and lines that were not understood.
+    /// Files and lines that could not be read or parsed.
     skipped: Vec<String>,
 }
 
@@ -66,7 +69,8 @@ struct Interruption {
     /// `asked`, `denied` or `withheld`.
     outcome: &'static str,
     tool: String,
-    /// The beginning of the call, or of the finding in a result. Secrets are masked.
+    /// The start of the tool call, or of the suspected prompt injection in a tool result. Secrets
+    /// are masked.
     excerpt: String,
     dangers: Vec<Danger>,
     rules: Vec<String>,
@@ -93,7 +97,7 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(
             Exit::Failed,
             format!(
-                "found no transcript of Claude Code or Codex with a tool call among {} files; name a path",
+                "found no transcript of Claude Code or Codex with a tool call among {} files; specify a path",
                 files.len()
             ),
         ));
@@ -113,7 +117,8 @@ fn usual_places() -> Vec<PathBuf> {
     PLACES.into_iter().filter_map(place).filter(|path| path.is_dir()).collect()
 }
 
-/// Adds a file, or the `.jsonl` files below a directory, sorted. Follows no links in there.
+/// Adds `path` to `files` if it is a file. For a directory, recursively adds its `.jsonl` files in
+/// sorted order, without following symbolic links to directories.
 fn collect(path: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     if !path.is_dir() {
         files.push(path.to_owned());
@@ -128,7 +133,8 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
 }
 
 impl Report {
-    /// Replays one transcript. Each call is taken to have run, as it has in the transcript.
+    /// Replays one transcript. Every call is assumed to have run, as it did in the transcript, even
+    /// if the policy would have denied it.
     fn replay(&mut self, path: &Path, detectors: &Detectors, bundle: &Bundle) {
         let transcript = match read_text(path) {
             Ok(transcript) => transcript,
@@ -155,7 +161,7 @@ impl Report {
             }
         }
         if !reader.is_transcript() {
-            self.skipped.push(format!("{file}: it has no message of Claude Code or Codex"));
+            self.skipped.push(format!("{file}: the file contains no Claude Code or Codex messages"));
         }
         if self.calls > before.0 {
             self.sessions += 1;
@@ -176,7 +182,8 @@ impl Report {
         let Self { sessions, sessions_interrupted, calls, results, .. } = self;
         output::print_line(&format!(
             "{sessions_interrupted} of {sessions} sessions would have been interrupted.\n\
-             Of {calls} calls, {} would have asked you and {} been denied. Of {results} results, {} would have been withheld.",
+             Of {calls} tool calls, {} would have needed your approval and {} would have been denied. \
+            Of {results} results, {} would have been withheld.",
             count("asked"),
             count("denied"),
             count("withheld"),

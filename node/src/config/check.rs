@@ -1,5 +1,5 @@
-//! Checks settings against each other, and builds the configuration. Reports all contradictions at
-//! once.
+//! Validates settings against each other and builds the [`NodeConfig`]. All conflicts are reported
+//! in one pass.
 
 use std::collections::BTreeSet;
 
@@ -12,22 +12,24 @@ use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
 use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity};
 
-/// Length below which an admin token is weak. Random hex digits of this length have 96 bits.
+/// An admin token with fewer characters than this is considered weak. This many random hex digits
+/// have 96 bits of entropy.
 const TOKEN_CHARS_MIN: usize = 24;
-/// Number of different characters below which an admin token is weak.
+/// An admin token with fewer distinct characters than this is considered weak.
 const TOKEN_DISTINCT_MIN: usize = 6;
 
-/// Builds the configuration, and appends the problems found. Missing and invalid values get
-/// substitutes in it, so it must not be used after an error.
+/// Builds the configuration and appends any problems to `problems`. Missing and invalid values are
+/// replaced with placeholders, so the result must not be used if an error was reported.
 pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
     for key in KEYS.iter().filter(|key| key.required && find(effective, key.path).is_none()) {
-        let message = format!("{} is missing: {} Or set ${}.", key.path, key.meaning, key.variable());
+        let message =
+            format!("{} is missing: {} Set it in the file or with ${}.", key.path, key.meaning, key.variable());
         problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
     }
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
     if ["keys.kek", "keys.kek_command"].iter().all(|path| find(effective, path).is_none()) {
-        let message = "keys.kek is missing: name the file with the key that opens the keyring, or set keys.kek_command";
+        let message = "keys.kek is missing: set it to the file with the keyring's key, or set keys.kek_command";
         problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
     }
     let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers)?;
@@ -35,8 +37,8 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     Some(config)
 }
 
-/// Checks that the residency allows the node's own region. Other members may be outside, because a
-/// residency binds one home only. Missing and invalid settings are reported elsewhere.
+/// Checks that the residency allows this node's region. Other members may be outside the residency,
+/// because it applies to only one home. Missing and invalid settings are reported elsewhere.
 pub fn region_fits_residency(effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
     let [Some(region), Some(residency)] = ["node.region", "home.residency"].map(|path| find_valid(effective, path))
     else {
@@ -54,7 +56,8 @@ fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig
     peers
 }
 
-/// Checks a member. `seen` has the ids and addresses of those before it.
+/// Validates one `[[peers]]` entry. `seen` contains the ids and addresses of the preceding entries,
+/// to detect duplicates.
 fn member(raw: &RawPeer, seen: &mut BTreeSet<String>, problems: &mut Vec<ConfigProblem>) -> Option<PeerConfig> {
     let [id, region, zone, peer, http, quic] =
         PEER_FIELDS.map(|name| member_field(raw, name, seen).map_err(|problem| problems.push(problem)).ok());
@@ -63,7 +66,7 @@ fn member(raw: &RawPeer, seen: &mut BTreeSet<String>, problems: &mut Vec<ConfigP
 
 fn member_field(raw: &RawPeer, name: &str, seen: &mut BTreeSet<String>) -> Result<String, ConfigProblem> {
     let Some((_, value, origin)) = raw.fields.iter().find(|(field, ..)| field == name) else {
-        let lacks = ConfigProblem::at(Severity::Error, &raw.origin, format!("a member lacks {name}"));
+        let lacks = ConfigProblem::at(Severity::Error, &raw.origin, format!("a [[peers]] entry is missing {name}"));
         return if name == "zone" { Ok(String::new()) } else { Err(lacks) };
     };
     let fault = match name {
@@ -73,11 +76,11 @@ fn member_field(raw: &RawPeer, name: &str, seen: &mut BTreeSet<String>) -> Resul
         _ => (!is_endpoint(value)).then(|| format!("{value:?} is not host:port")),
     };
     if let Some(fault) = fault {
-        return Err(ConfigProblem::at(Severity::Error, origin, format!("a member's {name}: {fault}")));
+        return Err(ConfigProblem::at(Severity::Error, origin, format!("invalid {name} in [[peers]]: {fault}")));
     }
     if !["region", "zone"].contains(&name) && !seen.insert(format!("{name} {value}")) {
         let what = if name == "id" { "node id" } else { name };
-        return Err(ConfigProblem::at(Severity::Error, origin, format!("{what} {value} twice among the members")));
+        return Err(ConfigProblem::at(Severity::Error, origin, format!("duplicate {what} {value} in [[peers]]")));
     }
     Ok(value.clone())
 }
@@ -88,8 +91,8 @@ fn is_endpoint(text: &str) -> bool {
 }
 
 fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    // Missing and invalid settings are already reported. Contradictions with their substitutes are
-    // noise.
+    // Missing and invalid settings have already been reported, so skip conflicts that involve only
+    // their placeholder values.
     let mut add_problem = |severity, path: &str, message: &str| {
         if let Some(setting) = find_valid(effective, path) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
@@ -98,19 +101,19 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     let configured = RingNode { node: config.node, region: config.region.clone(), zone: config.zone.clone() };
     match config.peers.iter().find(|peer| peer.id == config.node).map(PeerConfig::ring_node) {
         None => {
-            let message = format!("[[peers]] lists every member, this one included; node {} is not there", config.node);
+            let message = format!("[[peers]] must list every member, including this node (id {})", config.node);
             add_problem(Severity::Error, "node.id", &message);
         }
         Some(listed) if listed != configured => {
             let configured = configured.place();
             let listed = listed.place();
-            let message = format!("node.region and node.zone say {configured}, its [[peers]] entry says {listed}");
+            let message = format!("node.region and node.zone are {configured}, but [[peers]] has {listed}");
             add_problem(Severity::Error, "node.region", &message);
         }
         Some(_) => {}
     }
     if config.replicas.is_multiple_of(2) {
-        let message = "an even number of voters survives no more losses than one fewer would";
+        let message = "use an odd number of replicas: an even number tolerates no more failures than one replica fewer";
         add_problem(Severity::Warning, "cluster.replicas", message);
     }
     if config.joined && config.bootstrap {
@@ -120,32 +123,34 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.election_min_ms >= config.election_max_ms {
         add_problem(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
     }
-    // An election takes the old leader's lease and a timeout. A heartbeat and a fetch come on top.
+    // Failover takes the old leader's lease plus one election timeout, followed by a heartbeat and
+    // a fetch of the control state.
     if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
-        let message = "elections take so long that all nodes may refuse keys and tokens after a leader's death";
+        let message = "election_max_ms is so high that all nodes may refuse API keys and tokens after a leader fails";
         add_problem(Severity::Warning, "raft.election_max_ms", message);
     }
     if config.heartbeat_ms * 2 > config.election_min_ms {
-        let message = "at least two heartbeats must fit into election_min_ms, or healthy leaders are voted out";
+        let message = "heartbeat_ms must be at most half of election_min_ms, or healthy leaders will be replaced";
         add_problem(Severity::Error, "raft.heartbeat_ms", message);
     }
     let offloads = config.cold_after_s > 0 || config.archive_after_s > 0;
     if config.backup.is_some() && offloads && config.warm_after_s == 0 {
-        let message = "0 also disables the cold and archive tiers, because only warm segments move to them";
+        let message = "warm_after_s = 0 also disables the cold and archive tiers, which take only warm segments";
         add_problem(Severity::Warning, "audit.warm_after_s", message);
     }
     if config.backup.is_none() && (config.backup_keys.is_some() || !config.backup_homes.is_empty()) {
         let path = if config.backup_keys.is_some() { "backup.keys_url" } else { "backup.home_urls" };
-        add_problem(Severity::Error, path, "without backup.url, nothing is backed up");
+        add_problem(Severity::Error, path, "this store requires backup.url; without it, nothing is backed up");
     }
     if config.backup.is_none() && config.restored.is_some() {
-        add_problem(Severity::Warning, "cluster.restored", "without backup.url, a restored cluster cannot begin");
+        add_problem(Severity::Warning, "cluster.restored", "a restored cluster needs backup.url for its first start");
     }
     if matches!(&config.backup, Some(StoreLocation::Directory(dir)) if dir.starts_with(&config.data_dir)) {
-        add_problem(Severity::Error, "backup.url", "a backup inside the data directory is lost with it");
+        add_problem(Severity::Error, "backup.url", "the backup must be outside the data directory");
     }
     if (1..=86_400).contains(&config.clock_jump_max_s) {
-        let message = "log time of a quiet partition moves once a day, so its next leader would wait for an operator";
+        let message = "clock_jump_max_s must be 0 or above 86400: an idle partition advances log time only once a day, \
+            so its next leader would wait for an operator to confirm the clock";
         add_problem(Severity::Error, "cluster.clock_jump_max_s", message);
     }
     if config.quic_listen == config.peer_listen {
@@ -154,18 +159,20 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.has_http_tls && find(effective, "tls.http_cert").is_some() != find(effective, "tls.http_key").is_some() {
         add_problem(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither");
     }
-    // The environment of a service may have the token that its file lacks.
+    // A missing admin token is only a warning here, because the service's environment may provide
+    // the token that the file omits.
     for (path, message) in open_listener(config).into_iter().chain(exposed_credentials(config)) {
         add_problem(Severity::Warning, path, &message);
     }
 }
 
-/// Finds settings that let others read or guess credentials. Returns each with the reason.
+/// Finds settings that allow credentials to be intercepted or guessed. Returns the path of each
+/// such setting with a warning.
 fn exposed_credentials(config: &NodeConfig) -> impl Iterator<Item = (&'static str, String)> {
     let address = config.http_listen;
     let clear_text = (!config.has_http_tls && !address.ip().is_loopback()).then(|| {
         let advice = "set tls.http = true, unless a proxy or service mesh encrypts this traffic";
-        ("listen.http", format!("listen.http is {address}, so credentials cross the network in clear text: {advice}"))
+        ("listen.http", format!("listen.http is {address}, so credentials cross the network in plaintext: {advice}"))
     });
     let weak = config.admin_token.as_deref().and_then(token_weakness).map(|message| ("listener.admin_token", message));
     clear_text.into_iter().chain(weak)
@@ -175,23 +182,27 @@ fn exposed_credentials(config: &NodeConfig) -> impl Iterator<Item = (&'static st
 pub fn token_weakness(token: &str) -> Option<String> {
     let distinct: BTreeSet<char> = token.chars().collect();
     (token.chars().count() < TOKEN_CHARS_MIN || distinct.len() < TOKEN_DISTINCT_MIN).then(|| {
-        format!("the admin token is easy to guess: use at least {TOKEN_CHARS_MIN} random characters, as from `openssl rand -hex 32`")
+        format!(
+            "the admin token is easy to guess: use at least {TOKEN_CHARS_MIN} random characters, for example from \
+            `openssl rand -hex 32`"
+        )
     })
 }
 
-/// Finds a listener that other machines reach, although the cluster has no token of administrators.
-/// A node refuses to start like this. Returns the setting, and the reason with advice.
+/// Checks for a listener on a non-loopback address in a cluster without an admin token, which
+/// prevents the node from starting. Returns the path of the listener's setting and an error
+/// message.
 pub fn open_listener(config: &NodeConfig) -> Option<(&'static str, String)> {
     let servers = [("listen.http", config.http_listen), ("listen.quic", config.quic_listen)];
     let (path, address) = servers.into_iter().find(|(_, address)| !address.ip().is_loopback())?;
     let advice = "set listener.admin_token ($NETHICAL_LISTENER_ADMIN_TOKEN), or listen on 127.0.0.1";
     let message =
-        format!("{path} is {address}, which other machines reach, and the cluster has no admin token: {advice}");
+        format!("{path} is {address}, which other machines can reach, but the cluster has no admin token: {advice}");
     config.admin_token.is_none().then_some((path, message))
 }
 
-/// Returns the text of a setting. A missing or invalid value gets a substitute, so that the others
-/// can still be checked.
+/// Returns the value of a setting as a string. A missing or invalid value is replaced with a
+/// placeholder, so that the other settings can still be checked.
 fn text_or_substitute(effective: &[Setting], path: &str) -> Option<String> {
     if let Some(setting) = find_valid(effective, path) {
         return Some(setting.value.clone());

@@ -1,5 +1,5 @@
-//! Parses a TOML configuration file into settings with their lines. Their meaning is checked
-//! elsewhere.
+//! Parses a TOML configuration file into settings with their line numbers. This module checks
+//! syntax, setting names and TOML types. Values are validated elsewhere.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -7,34 +7,34 @@ use toml::de::{DeTable, DeValue};
 use super::keys::{self, Key, Kind};
 use super::{ConfigProblem, Origin, Severity};
 
-/// A setting of one layer.
+/// The value of a setting in one configuration layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The setting's entry in the table.
+    /// The setting's definition in [`keys::KEYS`].
     pub key: &'static Key,
-    /// Value as text.
+    /// The value as a string.
     pub value: String,
     /// Source of the value.
     pub origin: Origin,
 }
 
 impl Setting {
-    /// Returns the problem of the value; `None` if it is valid.
+    /// Returns an error message if the value is invalid.
     pub fn fault(&self) -> Option<String> {
         keys::fault(self.key.kind, &self.value).map(|fault| format!("{}: {fault}", self.key.path))
     }
 }
 
-/// One `[[peers]]` entry, not checked yet.
+/// A `[[peers]]` entry that has not been validated yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawPeer {
-    /// Fields that are present, as name, text and origin.
+    /// The name, value and origin of each field that is present.
     pub fields: Vec<(String, String, Origin)>,
-    /// Start of the entry in the file.
+    /// Location of the entry in the file.
     pub origin: Origin,
 }
 
-/// The content of one layer, or of several in their order.
+/// The contents of one configuration layer, or of several layers concatenated in order.
 #[derive(Debug, Default)]
 pub struct Content {
     /// Settings in the order in which they were read.
@@ -48,7 +48,7 @@ pub struct Content {
 /// The fields of a `[[peers]]` entry.
 pub const PEER_FIELDS: [&str; 6] = ["id", "region", "zone", "peer", "http", "quic"];
 
-/// Parses a file's text. `path` only appears in messages.
+/// Parses the text of a TOML file. `path` is used only in messages.
 pub fn read(path: &str, text: &str) -> Content {
     let mut reader = Reader { path, text, content: Content::default() };
     let (table, errors) = DeTable::parse_recoverable(text);
@@ -107,7 +107,7 @@ impl Reader<'_> {
             return self.add_problem(at, format!("{} must be a TOML {wanted}, not {}", key.path, found.type_str()));
         }
         let Some(value) = scalar(found) else {
-            return self.add_problem(at, format!("{} is not written in decimal", key.path));
+            return self.add_problem(at, format!("{} must be written in decimal", key.path));
         };
         let origin = self.origin(at);
         self.content.settings.push(Setting { key, value, origin });
@@ -124,7 +124,7 @@ impl Reader<'_> {
             let (name, wanted) = (name.get_ref().as_ref(), if name.get_ref() == "id" { "integer" } else { "string" });
             match scalar(value.get_ref()) {
                 _ if !PEER_FIELDS.contains(&name) => {
-                    self.add_problem(at, format!("a member has no field {name}; it has {}", PEER_FIELDS.join(", ")));
+                    self.add_problem(at, format!("unknown peer field {name}; expected {}", PEER_FIELDS.join(", ")));
                 }
                 Some(text) if value.get_ref().type_str() == wanted => {
                     fields.push((name.to_owned(), text, self.origin(at)));
@@ -149,7 +149,7 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
 fn unknown(path: &str) -> String {
     match keys::nearest(path) {
         Some(near) => format!("there is no setting {path}; did you mean {near}?"),
-        None => format!("there is no setting {path}; config/reference.toml lists them all"),
+        None => format!("there is no setting {path}; see config/reference.toml for all settings"),
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_carry_their_lines_and_every_fault_is_reported() {
+    fn settings_have_line_numbers_and_every_error_is_reported() {
         let text = "[node]\nid = 7\nregoin = \"us-east-1\"\n\n[raft]\nheartbeat_ms = \"fast\"\n\n[[peers]]\nid = 1\nport = 3\n";
         let content = read("n.toml", text);
         assert_eq!(content.settings.len(), 1);
@@ -169,12 +169,12 @@ mod tests {
             messages.iter().any(|line| line == "n.toml:3: there is no setting node.regoin; did you mean node.region?")
         );
         assert!(messages.iter().any(|line| line.starts_with("n.toml:6: raft.heartbeat_ms must be a TOML integer")));
-        assert!(messages.iter().any(|line| line.starts_with("n.toml:10: a member has no field port")));
+        assert!(messages.iter().any(|line| line.starts_with("n.toml:10: unknown peer field port")));
         assert_eq!(content.peers.len(), 1);
     }
 
     #[test]
-    fn broken_toml_is_a_problem_with_a_line() {
+    fn a_toml_syntax_error_is_reported_with_its_line() {
         let content = read("n.toml", "[node]\nid = = 3\n");
         assert!(content.problems.iter().any(|problem| problem.origin.line == Some(2)), "{:?}", content.problems);
     }

@@ -1,5 +1,5 @@
-//! `nethical dev add-node` and `remove-node`: grow and shrink a cluster that runs in another
-//! terminal.
+//! `nethical dev add-node` and `remove-node`: add nodes to and remove nodes from a development
+//! cluster that is running in another terminal.
 #![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use std::path::PathBuf;
@@ -16,26 +16,28 @@ use crate::bootstrap::host;
 use crate::dev::child::readiness;
 use crate::dev::control_socket::{ControlRequest, Done, send_command};
 
-/// Interval between two looks at a node.
+/// How often to check whether the new node is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Grow or shrink a running cluster.
+/// Add or remove nodes in a running development cluster.
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
-    /// Add a node to the cluster that `nethical dev` runs in another terminal.
-    #[command(after_help = "The node gets its share of the partitions while the cluster decides: \
-        `nethical status --watch`. It lives and ends with the cluster, and starts with it the next time.\n\n\
+    /// Add a node to a running development cluster.
+    #[command(after_help = "`nethical dev` must be running in another terminal. The cluster moves partitions to the \
+        new node while it keeps serving decisions. To follow the progress, run `nethical status --watch`. The new \
+        node stops and restarts with the rest of the cluster.\n\n\
         Examples:\n  nethical dev add-node\n  nethical dev add-node --region eu-west-1 --data /tmp/five")]
     AddNode {
-        /// Region of the new node; if omitted, the next of ten, or that of `dev --region`.
+        /// Region of the new node. Defaults to the region given to `nethical dev --region`, or else
+        /// to the next of ten built-in regions.
         #[arg(long, value_name = "REGION", value_parser = host::region)]
         region: Option<String>,
         #[command(flatten)]
         of: ClusterArgs,
     },
-    /// Let a node of this cluster leave for ever.
-    #[command(after_help = "Its replicas move to the other nodes. Then its process ends.\n\n\
-        Exits with 3 if the others could not hold all replicas.\n\n\
+    /// Permanently remove a node from a running development cluster.
+    #[command(after_help = "The node's replicas move to the other nodes, and then its process exits.\n\n\
+        Exits with 3 if the remaining nodes cannot host all replicas.\n\n\
         Example:\n  nethical dev remove-node 4")]
     RemoveNode {
         /// Id of the node.
@@ -51,10 +53,11 @@ pub struct ClusterArgs {
     /// Data directory of the cluster.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
-    /// Time limit until it is done: 60, 2m. The cluster continues after that.
+    /// How long to wait for the change to finish, such as 60 (seconds) or 2m. The change continues
+    /// in the cluster after a timeout.
     #[arg(long, default_value = "10m", value_name = "TIME", value_parser = when::seconds)]
     pub wait: u64,
-    /// Administrator's bearer token, if the nodes have one.
+    /// Admin bearer token, if the nodes require one.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<String>,
 }
@@ -84,7 +87,7 @@ async fn until_ready(done: &Done, wait: Duration) -> anyhow::Result<()> {
     let spinner = output::spinner("starting");
     while let Err(why) = readiness(&done.place).await {
         if Instant::now() > end {
-            let message = format!("node {} is not ready yet: {why}. Its log says more", done.place.id);
+            let message = format!("node {} is not ready yet: {why}. See its log for details", done.place.id);
             return Err(stop(Exit::Unhealthy, message));
         }
         spinner.set_message(format!("waiting for node {}: {why}", done.place.id));

@@ -1,4 +1,5 @@
-//! `nethical node invite`: lets one new node join, and writes everything that it needs into a file.
+//! `nethical node invite`: authorizes one new node to join the cluster, and writes the node's
+//! configuration, certificate and keys to an invitation file.
 
 use std::path::{Path, PathBuf};
 
@@ -20,14 +21,16 @@ use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 /// See `nethical node invite --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this where the cluster's directory is, with the authority's key (ca/ca-key.pem) and at least one \
-    node's directory (node-1). The authority's key does not have to be on any node's machine.\n\n\
-    The file is secret and is for one node. Copy it to the node's machine, run `nethical node join` \
-    there, and delete it. `nethical node leave ID` ends an invitation that nobody uses.\n\n\
-    The node holds records only of homes whose residency allows its region. The first node of a region \
-    makes a home there. The command says which homes these are.\n\n\
-    A new node on a host of its own has the ports of the others. On a host with other nodes it has \
-    the next free ones.\n\n\
+    after_help = "Run this command on the machine that has the cluster directory. The directory must contain the CA \
+    key (ca/ca-key.pem) and at least one node directory, such as node-1. The CA key is not needed on any node's \
+    host.\n\n\
+    The invitation file contains secrets and is valid for one node. Copy it to the new node's host, run \
+    `nethical node join` there, and then delete the file. To revoke an unused invitation, run \
+    `nethical node leave ID`.\n\n\
+    The new node stores records only for homes whose data residency allows its region. The first node in a region \
+    also creates a home for that region. The output lists these homes.\n\n\
+    A node on a new host uses the same ports as the existing nodes. A node that shares its host with other nodes \
+    gets the next free ports.\n\n\
     Examples:\n  nethical node invite --region eu-west-1\n  \
     nethical node invite --cluster /secure/zoo --region eu-west-1 --zone b --host n4.example.org --out n4.join"
 )]
@@ -38,24 +41,24 @@ pub struct InviteArgs {
     /// Availability zone of the new node.
     #[arg(long, value_name = "ZONE", value_parser = host::zone)]
     pub zone: Option<String>,
-    /// Name or IP address by which others reach the new node. May be omitted if all nodes are on
-    /// this machine.
+    /// Host name or IP address at which the other nodes reach the new node. May be omitted if all
+    /// nodes run on this machine.
     #[arg(long, value_name = "HOST", value_parser = host::parse)]
     pub host: Option<String>,
-    /// Directory of the cluster, made by `nethical init` or `nethical dev`. If omitted, it is
-    /// looked for in the present directory.
+    /// Cluster directory created by `nethical init` or `nethical dev`. By default, the command
+    /// searches the current directory for it.
     #[arg(long, value_name = "DIR")]
     pub cluster: Option<PathBuf>,
-    /// File for the invitation; node-ID.join if omitted.
+    /// Path of the invitation file. Defaults to node-ID.join.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Port of its HTTP listener.
+    /// Port of the new node's HTTP listener.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: Option<u16>,
-    /// Port of its QUIC listener for clients (UDP).
+    /// Port of the new node's QUIC listener for clients (UDP).
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub quic_port: Option<u16>,
-    /// Port of its endpoint for other nodes (UDP).
+    /// Port of the new node's endpoint for other nodes (UDP).
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub peer_port: Option<u16>,
     #[command(flatten)]
@@ -68,15 +71,17 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
         args.cluster.as_deref().map_or_else(ClusterDirectory::nearby, |dir| Ok(vec![ClusterDirectory::open(dir)?]))?;
     refuse_existing(args.out.as_ref())?;
     let admin = args.endpoint.connect()?;
-    // Check everything first: an id is never used again.
+    // Validate everything before inviting the node, because an invitation uses up a node id
+    // permanently.
     let found = admin.call(ListMembers {}).await?;
     let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.cluster_keys.id) == found.keyring_id) else {
-        let message = format!("the directory is of another cluster than the node at {}", admin.address());
+        let message = format!("the directory does not belong to the cluster of the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
-    // Several clusters may come from one directory. The new node joins only this one.
+    // Several clusters can be started from the same directory. Recording the cluster id in the
+    // keyring ensures that the new node joins only this cluster.
     let cluster_id = hex::decode(&found.cluster_id).ok().and_then(|id| id.try_into().ok());
-    let unknown = || stop(Exit::Unhealthy, format!("the node at {} does not know its cluster yet", admin.address()));
+    let unknown = || stop(Exit::Unhealthy, format!("the node at {} has no cluster id yet", admin.address()));
     home.cluster_keys.cluster_id = Some(cluster_id.ok_or_else(unknown)?);
     let host = args.host.map_or_else(|| only_host(&found), Ok)?;
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
@@ -92,7 +97,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
             Ports { http: http.unwrap_or(free.http), quic: quic.unwrap_or(free.quic), peer: peer.unwrap_or(free.peer) }
         }
     };
-    // The nodes may have their token from the environment instead of their files.
+    // The existing nodes may read the admin token from their environment instead of their
+    // configuration files. In that case, pass the caller's token on to the new node.
     let developer_token = home.shared.get("listener.developer_token").cloned();
     if let Some(token) =
         args.endpoint.token.filter(|token| !token.is_empty() && developer_token.as_ref() != Some(token))
@@ -105,18 +111,18 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     replace(&path, &serde_json::to_vec_pretty(&file)?)?;
     let noted = home.dir.join(INVITED).join(format!("node-{}", file.id));
     if let Err(error) = make(&noted).and_then(|()| replace(&noted.join("host"), file.host.as_bytes())) {
-        output::remark(&format!("`nethical node renew-certificate` will not know this node: {error:#}"));
+        output::remark(&format!("`nethical node renew-certificate` will skip this node: {error:#}"));
     }
     report(&file, &invited, &path, format)
 }
 
-/// Refuses ports (HTTP, QUIC, peers) that a running member has on this host.
+/// Fails if a reachable member already uses one of the HTTP, QUIC or peer `ports` on `host`.
 fn refuse_taken(found: &MemberList, host: &str, ports: [Option<u16>; 3]) -> anyhow::Result<()> {
     for member in found.members.iter().filter(|view| view.reachable).map(|view| &view.member) {
         let mut own = [&member.addresses.http, &member.addresses.quic, &member.addresses.peer].into_iter().zip(ports);
         if let Some((taken, _)) = own.find(|(own, port)| port.is_some_and(|port| **own == host::with_port(host, port)))
         {
-            return Err(stop(Exit::Refused, format!("node {} has the address {taken}", member.node)));
+            return Err(stop(Exit::Refused, format!("node {} already uses the address {taken}", member.node)));
         }
     }
     Ok(())
@@ -125,13 +131,14 @@ fn refuse_taken(found: &MemberList, host: &str, ports: [Option<u16>; 3]) -> anyh
 fn refuse_existing(path: Option<&PathBuf>) -> anyhow::Result<()> {
     match path.filter(|path| path.exists()) {
         Some(path) => {
-            Err(stop(Exit::Refused, format!("{} exists already; name another file with --out", path.display())))
+            Err(stop(Exit::Refused, format!("{} already exists; choose another file with --out", path.display())))
         }
         None => Ok(()),
     }
 }
 
-/// Returns 127.0.0.1 if all members are on this machine.
+/// Returns the default host, 127.0.0.1, if all members use loopback addresses. Otherwise fails,
+/// because `--host` is required.
 fn only_host(found: &MemberList) -> anyhow::Result<String> {
     let there =
         found.members.iter().filter(|view| !matches!(view.member.state, MemberState::Invited | MemberState::Left));
@@ -139,15 +146,18 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
     if hosts.all(host::is_loopback) {
         return Ok("127.0.0.1".to_owned());
     }
-    let message = "members are on other machines: name the new node's machine with --host, as they reach it";
+    let message = "the cluster has nodes on other machines; set --host to an address at which they reach the new node";
     Err(stop(Exit::Usage, message))
 }
 
-/// Says which homes may use the new node, and which home it makes.
+/// Describes which homes may store records on the new node, and which home is created for its
+/// region, if any.
 fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String {
     let users = match homes.is_empty() {
-        true => format!("No home so far may keep records in {region}. The node gets rules and names of tenants only."),
-        false => format!("These homes may keep records on it: {}.", homes.join(", ")),
+        true => format!(
+            "No existing home may store records in {region}. The node receives only configuration and tenant names."
+        ),
+        false => format!("These homes may store records on the node: {}.", homes.join(", ")),
     };
     if homes.contains(&home.name) {
         return users;
@@ -155,8 +165,8 @@ fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String
     let residency = residency_text(&home.residency);
     let redaction = home.storage_redaction.as_str();
     format!(
-        "{users}\nIt makes the home {region} with the residency {residency}, the redaction {redaction} and the privacy \
-         mode {}. For other settings, join with --no-start and edit [home] in its config.toml.",
+        "{users}\nThe node will create home {region} with residency {residency}, redaction {redaction} and privacy \
+        mode {}. To change these settings, join with --no-start and edit [home] in the node's config.toml.",
         home.privacy_mode.as_str()
     )
 }
@@ -174,7 +184,7 @@ fn report(file: &JoinFile, invited: &Invitation, path: &Path, format: Format) ->
         &report,
         &format!(
             "node {id} is invited: {place}, {host}, ports {http} (HTTP), {quic} and {peer} (UDP).\n{homes}\n\
-         {0} is secret and is for this one node. Copy it to {host}, then run there:\n  \
+         {0} contains secrets and is valid only for this node. Copy it to {host}, and run this command there:\n  \
          nethical node join {0} --data node-{id}\nDelete the file afterwards.",
             path.display()
         ),

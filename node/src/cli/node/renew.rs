@@ -17,16 +17,16 @@ use crate::config::Layers;
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this where the cluster's directory is, with the authority's key (ca/ca-key.pem). Then copy cert.pem \
-    and key.pem of each node to its machine, in the place of the old ones. A running node takes them over within ten \
-    seconds; the nodes of `nethical dev` have them already.\n\n\
+    after_help = "Run this command on the machine that has the cluster directory with the CA key (ca/ca-key.pem). Then \
+    copy each node's cert.pem and key.pem to its host, replacing the old files. A running node reloads them within \
+    ten seconds. The nodes of `nethical dev` read the files in place, so there is nothing to copy.\n\n\
     Examples:\n  nethical node renew-certificate --cluster zoo\n  nethical node renew-certificate 2 --cluster zoo"
 )]
 pub struct RenewArgs {
-    /// Ids of the nodes; all of the directory if there are none.
+    /// Ids of the nodes to renew. Defaults to all nodes in the cluster directory.
     #[arg(value_name = "ID")]
     pub ids: Vec<u64>,
-    /// Directory of the cluster, made by `nethical init` or `nethical dev`.
+    /// Cluster directory created by `nethical init` or `nethical dev`.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub cluster: PathBuf,
 }
@@ -36,7 +36,7 @@ struct Renewed {
     id: u64,
     cert: PathBuf,
     key: PathBuf,
-    /// Hosts that the certificate names.
+    /// Host names to include in the certificate.
     #[serde(skip)]
     hosts: Vec<String>,
 }
@@ -46,18 +46,18 @@ pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
     let all = renew(&args.cluster, &args.ids)?;
     let rows =
         all.iter().map(|node| [node.id.to_string(), node.cert.display().to_string(), node.key.display().to_string()]);
-    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node has a directory here")
+    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node directories found")
 }
 
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
-    let lacks = || stop(Exit::Usage, format!("{} has no authority (ca/ca-key.pem)", cluster.display()));
+    let lacks = || stop(Exit::Usage, format!("{} has no CA key (ca/ca-key.pem)", cluster.display()));
     let authority = keys::read_ca_files(&cluster.join("ca")).ok_or_else(lacks)?;
     let invitations = home::nodes(&cluster.join(home::INVITED)).unwrap_or_default();
     let members = home::nodes(cluster)?;
     let all = invitations.iter().filter_map(|dir| invited(dir)).chain(members.iter().filter_map(|dir| member(dir)));
     let known: BTreeMap<u64, Renewed> = all.map(|node| (node.id, node)).collect();
     if let Some(id) = ids.iter().find(|id| !known.contains_key(id)) {
-        return Err(stop(Exit::Usage, format!("{} has no directory of node {id}, or it has left", cluster.display())));
+        return Err(stop(Exit::Usage, format!("{} has no directory for node {id}, or it has left", cluster.display())));
     }
     let chosen: Vec<Renewed> = known.into_values().filter(|node| ids.is_empty() || ids.contains(&node.id)).collect();
     for node in &chosen {
@@ -68,7 +68,8 @@ fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     Ok(chosen)
 }
 
-/// Reads a node's own directory. `None` if it has no configuration, or if the node has left.
+/// Reads a node's id, certificate paths and hosts from its directory. Returns `None` if the node
+/// has no valid configuration or has left the cluster.
 fn member(directory: &Path) -> Option<Renewed> {
     let config = Layers { config: Some(directory.join("config.toml")), ..Layers::default() }.load().config;
     let config = config.filter(|config| !config.data_dir.join(LEFT).exists())?;
@@ -76,7 +77,7 @@ fn member(directory: &Path) -> Option<Renewed> {
     Some(Renewed { id: config.node.0, cert: config.cert_path, key: config.key_path, hosts })
 }
 
-/// Reads the note that `nethical node invite` has made of a node.
+/// Reads the host that `nethical node invite` recorded for an invited node.
 fn invited(directory: &Path) -> Option<Renewed> {
     let id = directory.file_name()?.to_str()?.strip_prefix("node-")?.parse().ok()?;
     let hosts = vec![std::fs::read_to_string(directory.join("host")).ok()?.trim().to_owned()];
@@ -91,7 +92,7 @@ mod tests {
     use crate::bootstrap::plan::Plan;
 
     #[test]
-    fn the_named_node_gets_a_new_certificate_and_no_other() {
+    fn only_the_selected_nodes_get_a_new_certificate() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let plan = Plan::sample(&["127.0.0.1"], 2);
         let cluster = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").0;
