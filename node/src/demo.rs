@@ -1,7 +1,8 @@
-//! `nethical demo`: tells a short story with real actions on a real local cluster.
+//! `nethical demo`: a narrated demo that sends real actions to a real local cluster.
 //!
-//! The story is in `scenes`. Every verdict, reason and id in it is the cluster's answer, and every
-//! scene checks the promise that it shows. A broken promise fails the command.
+//! The script is in `scenes`. Every verdict, reason and id that the demo prints comes from the
+//! cluster, and every scene checks the behaviour that it demonstrates. The command fails if any
+//! check fails.
 #![allow(clippy::disallowed_methods, reason = "the demo is a client and a parent of processes: it measures time")]
 
 use std::path::Path;
@@ -27,24 +28,25 @@ const READY_TIMEOUT_S: u64 = 40;
 
 /// See `nethical demo --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Starts three nodes in a temporary directory, and lets agents act. One action is allowed, one \
-    blocked, one hijacked, one approved by a person, and one beyond a budget. Then a node is killed under \
-    load. At the end, a decision is proven and the audit trail verified without the cluster.\n\n\
-    Exits with 1 if the cluster broke a promise.\n\n\
+#[command(after_help = "Starts a three-node cluster in a temporary directory and sends it actions from several \
+    agents. The demo shows an allowed action, a blocked command, a prompt injection, a payment that needs human \
+    approval, and a budget that runs out. It then kills a node under load. Finally, it stops the cluster and \
+    verifies the proof of one decision and the whole audit trail offline.\n\n\
+    Exits with 1 if the cluster does not behave as expected.\n\n\
     Examples:\n  nethical demo\n  nethical demo --keep -o json")]
 pub struct DemoArgs {
     /// Keep the demo's data directory afterwards.
     #[arg(long)]
     pub keep: bool,
-    /// Base port: the nodes' HTTP listeners listen on this port plus 1, 2 and 3.
+    /// Base HTTP port. The three nodes listen on this port plus 1, 2 and 3.
     #[arg(long, default_value_t = 18_000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base port: the nodes' QUIC listeners listen on this port plus 1, 2 and 3.
+    /// Base QUIC port. The three nodes listen on this port plus 1, 2 and 3.
     #[arg(long, default_value_t = 19_000, value_name = "PORT")]
     pub quic_base: u16,
 }
 
-/// Runs the demo. Fails if a promise was broken.
+/// Runs the demo. Fails if any of its checks fails.
 pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
     let started = Instant::now();
     let dir = std::env::temp_dir().join(format!("nethical-demo-{}", std::process::id()));
@@ -64,18 +66,19 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
             output::print_json(&report)?;
         }
         Format::Table if broken.is_empty() => {
-            output::print_line(&format!("\nEvery promise was kept ({elapsed_s:.0} s).\n\n{}", next_step()))?;
+            output::print_line(&format!("\nAll checks passed ({elapsed_s:.0} s).\n\n{}", next_step()))?;
         }
         Format::Table => {}
     }
     if broken.is_empty() {
         Ok(())
     } else {
-        Err(stop(Exit::Failed, format!("promises were broken: {}", broken.join("; "))))
+        Err(stop(Exit::Failed, format!("demo checks failed: {}", broken.join("; "))))
     }
 }
 
-/// Explains how to open the console, with the command by which the user has started this binary.
+/// Returns instructions for opening the console. The suggested command starts this binary the same
+/// way that the user did, for example through `cargo run`.
 fn next_step() -> String {
     let program = match std::env::var_os("CARGO_MANIFEST_DIR") {
         Some(_) if cfg!(debug_assertions) => "cargo run --".to_owned(),
@@ -91,7 +94,8 @@ fn next_step() -> String {
     format!("{introduction}\n\n  {program} dev --sample")
 }
 
-/// Starts the cluster, plays the scenes, and stops the cluster in any case. The last scene needs none.
+/// Starts the cluster, plays the scenes and stops the cluster, even if a scene fails. The last
+/// scene runs after the cluster has stopped.
 async fn in_directory(args: &DemoArgs, dir: &Path, story: &mut Story) -> anyhow::Result<()> {
     let options = DevOptions {
         nodes: NODES,
@@ -109,7 +113,7 @@ async fn in_directory(args: &DemoArgs, dir: &Path, story: &mut Story) -> anyhow:
     let played = Box::pin(scenes::play(&mut cluster, story)).await;
     cluster.stop().await?;
     let evidence = played?;
-    story.scene("proof", "The record can be verified without the cluster").await?;
+    story.scene("proof", "The audit trail can be verified offline").await?;
     evidence.verify(story)?;
     evidence::verify_files(dir, story)
 }

@@ -1,15 +1,15 @@
 //! Runs a cluster of real node processes on this machine, for `nethical dev` and `nethical demo`.
 //!
-//! Each node is this same binary, started with `node --config …`. Only processes that this module
-//! started are ended, by their process id.
+//! Each node is this same binary, started with `node --config …`. The module only ever signals
+//! processes that it started, and identifies them by process id.
 //!
 //! ```text
-//! DIR/dev.lock                    held while a cluster runs here
-//! DIR/dev.sock                    takes orders while a cluster runs here
-//! DIR/dev.json                    the shape at the first start, and who has joined and left
-//! DIR/admin-token                 the developer's token, which commands of the same user find
-//! DIR/ca/ca.pem, ca-key.pem       the development authority
-//! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring stay
+//! DIR/dev.lock                    locked while the cluster is running
+//! DIR/dev.sock                    control socket for adding and removing nodes
+//! DIR/dev.json                    the initial shape, and the nodes that have joined or left
+//! DIR/admin-token                 the developer token, which the user's commands find automatically
+//! DIR/ca/ca.pem, ca-key.pem       the development certificate authority
+//! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring are kept
 //! DIR/node-<k>/{ca,cert,key}.pem, keyring, kek, data/, pid, log
 //! ```
 #![allow(clippy::disallowed_methods, reason = "starts processes and waits for them; there is no `Env` outside a node")]
@@ -41,7 +41,7 @@ pub mod sample;
 use directory::DevDirectory;
 use provision::Shape;
 
-/// The regions that nodes get in turns. Each has an env file in `config/`.
+/// The regions that are assigned to nodes round-robin. Each region has an env file in `config/`.
 pub const REGIONS: [&str; 10] = [
     "us-east-1",
     "eu-west-1",
@@ -54,21 +54,21 @@ pub const REGIONS: [&str; 10] = [
     "ap-northeast-1",
     "ap-southeast-1",
 ];
-/// The zones that nodes get in turns, in a cluster that begins in one region.
+/// The zones that are assigned to nodes round-robin when `--region` is set.
 const ZONES: [&str; 3] = ["a", "b", "c"];
-/// Maximum number of initial nodes: the number of regions.
+/// Maximum number of initial nodes, which is one per built-in region.
 pub const NODES_MAX: u64 = REGIONS.len() as u64;
-/// Difference between the port of a node's QUIC listener and that of its peer endpoint.
+/// Offset from a node's QUIC port to its peer port.
 const PEER_PORT_OFFSET: u16 = 100;
-/// Data directory of a cluster for which none is named.
+/// Default data directory of a development cluster.
 const DATA_DEFAULT: &str = "nethical-data";
-/// Time for a node to stop before it is killed.
+/// How long a node may take to shut down before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// The options of a development cluster.
 #[derive(Debug, Args)]
 pub struct DevOptions {
-    /// Number of nodes; 3 survive the loss of one.
+    /// Number of nodes. A cluster of 3 survives the loss of one node.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
     pub nodes: u64,
     /// Data directory of the cluster.
@@ -80,24 +80,25 @@ pub struct DevOptions {
     /// Base port: node k serves QUIC on this port plus k.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Put all nodes into three zones of this region, so that they share one home.
+    /// Spread all nodes across three zones of this region, so that they share one home.
     #[arg(long, value_name = "REGION", value_parser = host::region)]
     pub region: Option<String>,
-    /// Number of partitions of all homes together at the first start; one for each node if omitted.
-    /// Each home gets at least one.
+    /// Total number of partitions across all homes, used only at the first start. Defaults to one
+    /// per node. Each home gets at least one partition.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub partitions: Option<u32>,
-    /// Witness of the cluster log, as `URL VKEY` (`nethical audit witness`); may be repeated.
+    /// Witness that cosigns the cluster log, written as `URL VKEY` (see `nethical audit witness`).
+    /// May be repeated.
     #[arg(long = "witness", value_name = "WITNESS")]
     pub witnesses: Vec<String>,
-    /// Log filter of the nodes. Their logs are in DIR/node-<k>/log.
+    /// Log filter for the nodes, which write their logs to DIR/node-<k>/log.
     #[arg(long, default_value = "info", value_name = "LEVEL")]
     pub log_level: String,
-    /// Setting for every node by its path, such as audit.warm_after_s=3600 (config/reference.toml);
-    /// may be repeated.
+    /// Override a setting on every node, such as audit.warm_after_s=3600 (see
+    /// config/reference.toml). May be repeated.
     #[arg(long = "set", value_name = "PATH=VALUE")]
     pub settings: Vec<String>,
-    /// Time limit for all nodes to become ready: 60, 2m.
+    /// How long to wait for all nodes to become ready, such as 60 (seconds) or 2m.
     #[arg(long = "ready-timeout", default_value = "60", value_name = "TIME", value_parser = when::seconds)]
     pub ready_timeout_s: u64,
 }
@@ -105,7 +106,7 @@ pub struct DevOptions {
 /// The addresses and the directory of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePlace {
-    /// Id of the node, from 1.
+    /// Id of the node, starting at 1.
     pub id: u64,
     /// Region of the node.
     pub region: String,
@@ -119,7 +120,8 @@ pub struct NodePlace {
     pub peer: String,
     /// Directory of the node.
     pub dir: PathBuf,
-    /// Authority of the HTTP listener's certificate. `None` if the listener has no TLS.
+    /// Path of the CA certificate for verifying the HTTP listener, or `None` if the listener does
+    /// not use TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_ca: Option<PathBuf>,
 }
@@ -130,7 +132,7 @@ impl NodePlace {
         format!("{}://{}", if self.http_ca.is_some() { "https" } else { "http" }, self.http)
     }
 
-    /// Returns a client of the HTTP listener.
+    /// Returns an admin client for the node's HTTP listener.
     pub fn admin(&self, token: Option<String>) -> anyhow::Result<Admin> {
         Admin::with_ca(&self.url(), token, self.http_ca.as_deref())
     }
@@ -140,44 +142,47 @@ impl NodePlace {
         self.dir.join("log")
     }
 
-    /// Returns the node as a member of its cluster.
+    /// Returns the node's `[[peers]]` entry.
     pub fn member(&self) -> PeerConfig {
         let Self { id, region, zone, http, quic, peer, .. } = self.clone();
         PeerConfig { id: NodeId(id), region, zone, peer, http, quic }
     }
 }
 
-/// Returns the name that a node gets if all get these in turns.
+/// Picks a name for node `id` round-robin. Node 1 gets the first name.
 fn in_turns(names: &[&str], id: u64) -> String {
     names[id.saturating_sub(1) as usize % names.len()].to_owned()
 }
 
 impl DevOptions {
-    /// Returns the region of a node that nobody has chosen one for.
+    /// Returns the default region of node `id`.
     fn region_of(&self, id: u64) -> String {
         self.region.clone().unwrap_or_else(|| in_turns(&REGIONS, id))
     }
 
-    /// Returns the places of the initial nodes. Fails if the ports overlap or are out of range.
+    /// Returns the addresses and directories of the initial nodes. Fails if the ports overlap or
+    /// are out of range.
     pub fn places(&self) -> anyhow::Result<Vec<NodePlace>> {
         if !(1..=NODES_MAX).contains(&self.nodes) {
-            return Err(stop(Exit::Usage, format!("--nodes takes 1 to {NODES_MAX}, one for each region")));
+            return Err(stop(Exit::Usage, format!("--nodes must be between 1 and {NODES_MAX}")));
         }
         let places: Vec<NodePlace> =
             (1..=self.nodes).map(|id| self.place(id, self.region_of(id))).collect::<anyhow::Result<_>>()?;
         let mut addresses = std::collections::BTreeSet::new();
         for address in places.iter().flat_map(|place| [&place.http, &place.quic, &place.peer]) {
-            // HTTP uses TCP and the others UDP, but equal numbers would confuse people.
+            // HTTP uses TCP and the other endpoints use UDP, so equal port numbers would work, but
+            // they would confuse users.
             if !addresses.insert(address) {
-                let message = format!("{address} is wanted twice; move --http-base and --quic-base apart");
+                let message = format!("{address} would be used twice; move --http-base and --quic-base further apart");
                 return Err(stop(Exit::Usage, message));
             }
         }
         Ok(places)
     }
 
-    /// Fails if a new cluster in the default directory would take the ports of the user's cluster
-    /// elsewhere. Its agents would meet other rules, and its history would seem lost.
+    /// Fails if a new cluster in the default directory would use the same ports as the user's
+    /// existing cluster in another directory. The user's agents would otherwise connect to a
+    /// cluster with different policies, and their history would appear to be lost.
     pub fn refuse_second_cluster(&self) -> anyhow::Result<()> {
         if self.data.as_os_str() != DATA_DEFAULT || self.data.exists() {
             return Ok(());
@@ -185,16 +190,18 @@ impl DevOptions {
         let Some(other) = local::development_cluster(&self.place(1, String::new())?.url()) else { return Ok(()) };
         let other = other.data.display();
         let message = format!(
-            "your cluster on these ports is in {other}; start it with `nethical dev --data {other}`, or a second one here with `--data ./{DATA_DEFAULT}`"
+            "you already have a cluster for these ports in {other}; start it with `nethical dev --data {other}`, or \
+            create a second cluster here with `--data ./{DATA_DEFAULT}`"
         );
         Err(stop(Exit::Refused, message))
     }
 
-    /// Returns the place of any node. Fails if there are no such ports.
+    /// Returns the addresses and directory for node `id`, which need not exist yet. Fails if a port
+    /// would be out of range.
     fn place(&self, id: u64, region: String) -> anyhow::Result<NodePlace> {
         let address = |base: u16, add: u64, what: &str| {
             let port = u16::try_from(add).ok().and_then(|add| base.checked_add(add));
-            let port = port.ok_or_else(|| stop(Exit::Usage, format!("there is no port {base} + {add} for the {what}")));
+            let port = port.ok_or_else(|| stop(Exit::Usage, format!("{what} port {base} + {add} is out of range")));
             port.map(|port| format!("127.0.0.1:{port}"))
         };
         let has_tls = self.settings.iter().any(|setting| setting == "tls.http=true");
@@ -211,7 +218,8 @@ impl DevOptions {
     }
 }
 
-/// A running cluster. [`DevCluster::stop`] ends it in order; dropping it kills its processes.
+/// A running development cluster. [`DevCluster::stop`] shuts it down gracefully, and dropping it
+/// kills its processes.
 #[derive(Debug)]
 pub struct DevCluster {
     options: DevOptions,
@@ -222,11 +230,11 @@ pub struct DevCluster {
 }
 
 impl DevCluster {
-    /// Prepares the directory and starts all nodes. They are not ready yet.
+    /// Prepares the directory and starts all nodes, without waiting for them to become ready.
     ///
-    /// Call this and [`DevCluster::start_node`] from the program's main thread. Children end with
-    /// the thread that started them (`PR_SET_PDEATHSIG`), so that a killed `nethical dev` leaves no
-    /// process behind.
+    /// Call this and [`DevCluster::start_node`] from the program's main thread. Child processes
+    /// exit when the thread that started them does (`PR_SET_PDEATHSIG`), so that killing
+    /// `nethical dev` leaves no process behind.
     pub async fn start(options: DevOptions) -> anyhow::Result<Self> {
         let initial_members = options.places()?;
         let directory = DevDirectory::open(&options.data)?;
@@ -244,40 +252,41 @@ impl DevCluster {
         Ok(cluster)
     }
 
-    /// Starts a node whose directory is complete, as one of this cluster.
+    /// Adds a node to this cluster and starts it. The node's directory must already be set up.
     fn add(&mut self, place: NodePlace) -> anyhow::Result<()> {
         let id = place.id;
         self.places.insert(id, place);
         self.start_node(id)
     }
 
-    /// Returns the places of all nodes.
+    /// Returns the addresses and directories of all nodes.
     pub fn places(&self) -> impl Iterator<Item = &NodePlace> {
         self.places.values()
     }
 
-    /// Returns the place of a node of this cluster.
+    /// Returns the addresses and directory of node `id`. Fails if the cluster has no such node.
     pub fn place(&self, id: u64) -> anyhow::Result<&NodePlace> {
-        self.places.get(&id).ok_or_else(|| stop(Exit::Refused, format!("there is no node {id} here")))
+        self.places.get(&id).ok_or_else(|| stop(Exit::Refused, format!("this cluster has no node {id}")))
     }
 
-    /// Returns the path of the authority's certificate, which QUIC clients need.
+    /// Returns the path of the CA certificate, which QUIC clients need.
     pub fn ca_path(&self) -> PathBuf {
         self.directory.ca_path()
     }
 
-    /// Returns the developer's token.
+    /// Returns the developer token.
     pub fn token(&self) -> anyhow::Result<String> {
         self.directory.token()
     }
 
-    /// Lets the user's commands find the developer's token for the present nodes. Only warns if it
-    /// cannot, because the cluster works all the same.
+    /// Registers the URLs of the current nodes, so that the user's commands find the developer
+    /// token automatically. A failure is only a warning, because the cluster works without the
+    /// registration.
     pub fn announce(&self) {
         let dir = self.directory.dir();
         if let Err(error) = local::remember(dir, self.places().map(NodePlace::url).collect()) {
             let file = dir.join(local::TOKEN_FILE);
-            output::remark(&format!("warning: {error:#}; give commands the token in {} with --token", file.display()));
+            output::remark(&format!("warning: {error:#}; pass the token in {} with --token", file.display()));
         }
     }
 
@@ -298,7 +307,7 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Kills a node (`kill -9`): it cannot write anything more.
+    /// Kills a node with SIGKILL, which gives it no chance to write anything more.
     pub async fn kill_node(&mut self, id: u64) -> anyhow::Result<()> {
         match self.running.remove(&id) {
             Some(process) => process.kill().await,
@@ -306,7 +315,7 @@ impl DevCluster {
         }
     }
 
-    /// Waits until all nodes are ready, and shows the progress.
+    /// Waits until all nodes are ready, showing progress with a spinner.
     pub async fn wait_all_ready(&mut self) -> anyhow::Result<()> {
         let ids: Vec<u64> = self.places.keys().copied().collect();
         let spinner = output::spinner("starting");
@@ -315,8 +324,8 @@ impl DevCluster {
         ready
     }
 
-    /// Waits until the nodes `ids` answer `/readyz` with 200. Reports each awaited node and its
-    /// reason to `tell`.
+    /// Waits until `/readyz` returns 200 on each of the nodes `ids`. While waiting, calls `tell`
+    /// with the node that is not ready and the reason.
     pub async fn wait_ready(&mut self, ids: &[u64], mut tell: impl FnMut(String)) -> anyhow::Result<()> {
         let wait_s = self.options.ready_timeout_s;
         let deadline = Instant::now() + Duration::from_secs(wait_s);
@@ -324,11 +333,12 @@ impl DevCluster {
         while let Some(id) = awaited.first().copied() {
             if let Some((who, end)) = self.ended().into_iter().find(|(who, _)| ids.contains(who)) {
                 let detail =
-                    format!("node {who} ended before it was ready ({end}):\n{}", log_tail(&self.place(who)?.log()));
+                    format!("node {who} exited before it was ready ({end}):\n{}", log_tail(&self.place(who)?.log()));
                 awaited.retain(|id| *id != who);
                 anyhow::ensure!(self.running.len() * 2 > ids.len() && ids.len() > 1, "{detail}");
-                // A node that has left, or has another cluster's disk, never starts again.
-                output::remark(&format!("{detail}\nthe others go on without it"));
+                // Continue without the node. It may never start again, for example if it has left
+                // the cluster or its data belongs to another cluster.
+                output::remark(&format!("{detail}\ncontinuing without this node"));
                 continue;
             }
             let Err(why) = child::readiness(self.place(id)?).await else {
@@ -338,7 +348,7 @@ impl DevCluster {
             if Instant::now() > deadline {
                 let logs: Vec<String> = self.places().map(|place| place.log().display().to_string()).collect();
                 let message =
-                    format!("node {id} is not ready after {wait_s} s: {why}. The logs say more: {}", logs.join(", "));
+                    format!("node {id} is not ready after {wait_s} s: {why}. See the logs: {}", logs.join(", "));
                 return Err(stop(Exit::Unhealthy, message));
             }
             tell(format!("waiting for node {id}: {why}"));
@@ -347,8 +357,8 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Returns the nodes that ended unexpectedly, with their exit status. Reports each of them
-    /// once.
+    /// Returns the nodes that have exited unexpectedly, with their exit status. Each exit is
+    /// reported only once.
     pub fn ended(&mut self) -> Vec<(u64, String)> {
         let ends = self.running.iter_mut().filter_map(|(id, process)| {
             let status = process.try_wait().ok()??;
@@ -361,7 +371,7 @@ impl DevCluster {
         ended
     }
 
-    /// Asks all nodes to stop, and kills those that still run after five seconds.
+    /// Sends SIGTERM to all nodes, and kills any node that is still running after five seconds.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.running.values().for_each(Process::terminate);
         let deadline = Instant::now() + STOP_WAIT;
@@ -395,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn node_k_stands_in_region_k_at_its_ports() {
+    fn node_k_gets_region_k_and_the_base_ports_plus_k() {
         let places = options(3, 8000, 9000).places().expect("the defaults work");
         assert_eq!(places[2].region, "ap-south-1");
         assert_eq!((places[2].http.as_str(), places[2].quic.as_str()), ("127.0.0.1:8003", "127.0.0.1:9003"));
@@ -404,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_of_one_region_get_three_zones_in_turns() {
+    fn the_nodes_of_one_region_are_assigned_to_three_zones_round_robin() {
         let places = DevOptions { region: Some("lab".into()), ..options(4, 8000, 9000) }.places().expect("good ports");
         let places: Vec<String> = places.iter().map(|place| place.member().ring_node().place()).collect();
         assert_eq!(places, ["lab/a", "lab/b", "lab/c", "lab/a"]);

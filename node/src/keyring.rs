@@ -1,9 +1,9 @@
-//! The keyring's file: a node opens it at its start, and rewrites it with what it makes or learns
-//! later, or without a seed that is retired.
+//! The encrypted keyring file. A node reads it at startup, and rewrites it to store the cluster id
+//! or a new cosigning seed, or to remove a retired seed.
 //!
-//! The file holds the cluster's key-encryption key, without which no record can be decrypted, so a
-//! rewrite must never lose it. The old file must not stay readable either: its bytes are
-//! overwritten before its name is removed. This does not reach backups.
+//! The file contains the cluster's key-encryption key, without which no record can be decrypted, so
+//! a rewrite must never lose the file. The previous version must not remain readable either, so it
+//! is overwritten with zeros before it is deleted. Copies of the file in backups are not affected.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
 use std::io;
@@ -25,7 +25,7 @@ use nethical_env::KeyringFile;
 use crate::bootstrap::files::{random, shred};
 use crate::config::NodeConfig;
 
-/// The keyring's file, and the key that opens it.
+/// The keyring file and the key that decrypts it.
 #[derive(Clone)]
 pub struct EncryptedKeyringFile {
     path: PathBuf,
@@ -40,7 +40,8 @@ impl EncryptedKeyringFile {
         Self { path, kek, turn: Arc::default() }
     }
 
-    /// Gets the key of a node's keyring from its command or its file.
+    /// Creates a handle for a node's keyring, obtaining the key from `keys.kek_command` or else
+    /// from the `keys.kek` file.
     pub fn of(config: &NodeConfig) -> anyhow::Result<Self> {
         let (text, source) = match (&config.kek_command, &config.kek_path) {
             (Some(command), _) => {
@@ -49,32 +50,33 @@ impl EncryptedKeyringFile {
             (None, Some(path)) => (read_text(path)?, path.display().to_string()),
             (None, None) => anyhow::bail!("neither keys.kek nor keys.kek_command is set"),
         };
-        let kek = parse_kek(&text).with_context(|| format!("{source} must hold 64 hex digits"))?;
+        let kek = parse_kek(&text).with_context(|| format!("{source} must contain 64 hex digits"))?;
         Ok(Self::new(config.keyring_path.clone(), kek))
     }
 
-    /// Reads the keyring, and removes the rest of an older file that a crash has left.
+    /// Reads the keyring, and removes any previous version that a crash during a rewrite left
+    /// behind.
     pub fn open(&self) -> anyhow::Result<Keyring> {
         let keyring = self.read()?;
-        self.sweep().with_context(|| format!("clearing away what is left of an older {}", self.path.display()))?;
+        self.sweep().with_context(|| format!("removing the previous version of {}", self.path.display()))?;
         Ok(keyring)
     }
 
-    /// Reads the keyring, and changes no file.
+    /// Reads and decrypts the keyring without modifying any file.
     pub fn read(&self) -> anyhow::Result<Keyring> {
         let sealed = std::fs::read(&self.path).with_context(|| format!("reading {}", self.path.display()))?;
-        Keyring::decode_encrypted(&self.kek, &sealed).with_context(|| format!("opening {}", self.path.display()))
+        Keyring::decode_encrypted(&self.kek, &sealed).with_context(|| format!("decrypting {}", self.path.display()))
     }
 
-    /// Rewrites the keyring after a change.
+    /// Applies `change` to the keyring and writes the result back.
     fn rewrite(&self, change: impl FnOnce(&mut Keyring)) -> anyhow::Result<()> {
         let mut keyring = self.read()?;
         change(&mut keyring);
         Ok(self.replace(&keyring.encode_encrypted(&self.kek, random()?))?)
     }
 
-    /// Like [`EncryptedKeyringFile::rewrite`], on a thread that may wait for the disk. Two changes at once
-    /// take turns, so that neither is lost.
+    /// Like [`EncryptedKeyringFile::rewrite`], but runs on a blocking thread. Concurrent changes
+    /// are serialized, so that no update is lost.
     fn rewrite_async(&self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
         let file = self.clone();
         let rewrite = move || {
@@ -84,7 +86,8 @@ impl EncryptedKeyringFile {
         async move { tokio::task::spawn_blocking(rewrite).await.map_err(io::Error::other)? }.boxed()
     }
 
-    /// Replaces the file atomically. The old file keeps another name until it is overwritten.
+    /// Replaces the file atomically. The previous version stays reachable through a hard link with
+    /// the suffix `.old` until it has been overwritten.
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.sweep()?;
         std::fs::hard_link(&self.path, self.beside("old"))?;
@@ -93,8 +96,8 @@ impl EncryptedKeyringFile {
         self.sweep()
     }
 
-    /// Overwrites and removes the rest of an older file. If that file is still the one in use, only
-    /// removes the second name.
+    /// Overwrites and deletes the `.old` file, if it exists. If it is still a hard link to the
+    /// current keyring, only the link is removed.
     fn sweep(&self) -> io::Result<()> {
         let old = self.beside("old");
         let inode = |path: &Path| std::fs::metadata(path).map(|found| (found.dev(), found.ino()));
@@ -127,14 +130,14 @@ fn directory_of(file: &Path) -> &Path {
     file.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Runs a shell command in the directory of a keyring, and returns what it prints. Its errors go to
-/// the node's own.
+/// Runs a shell command in the keyring's directory and returns its standard output. The command
+/// inherits the node's standard error.
 fn output_of(command: &str, keyring: &Path) -> anyhow::Result<String> {
     let mut shell = Command::new("sh");
     let directory = directory_of(keyring);
     let ran = shell.args(["-c", command]).current_dir(directory).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let output = ran.with_context(|| format!("starting keys.kek_command in {}", directory.display()))?;
-    anyhow::ensure!(output.status.success(), "keys.kek_command has failed ({})", output.status);
+    anyhow::ensure!(output.status.success(), "keys.kek_command failed ({})", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -165,14 +168,14 @@ mod tests {
     }
 
     #[test]
-    fn the_command_for_the_key_finds_the_files_beside_the_keyring() {
+    fn the_kek_command_runs_in_the_directory_of_the_keyring() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("kek.encrypted"), "digits").expect("written");
         assert_eq!(output_of("cat kek.encrypted", &placed(dir.path()).path).expect("it runs"), "digits");
     }
 
     #[test]
-    fn a_seed_is_taken_out_and_nothing_is_left_of_the_file_that_held_it() {
+    fn removing_a_seed_overwrites_and_deletes_the_previous_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = placed(dir.path());
         // Open another handle, to see the old bytes being overwritten.
@@ -186,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn whatever_step_a_crash_cuts_off_a_whole_keyring_is_there_and_the_next_start_clears_up() {
+    fn a_crash_during_a_rewrite_leaves_an_intact_keyring_and_the_next_start_cleans_up() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = placed(dir.path());
-        // Simulate a crash after the link: both names belong to the file in use.
+        // Simulate a crash after creating the hard link, when both names refer to the current file.
         std::fs::hard_link(&file.path, file.beside("old")).expect("linked");
         assert_eq!(file.open().expect("whole"), keyring());
         assert!(!file.beside("old").exists() && file.read().is_ok());

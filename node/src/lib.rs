@@ -1,7 +1,7 @@
-//! The `nethical` binary: a node of the cluster, and all commands around it.
+//! The implementation of the `nethical` binary: the server node and the command-line interface.
 //!
-//! Only this crate reads arguments, the environment and signals. It starts and connects the other
-//! crates; it decides nothing.
+//! This crate handles arguments, environment variables and signals, and wires the other crates
+//! together. It contains no authorization logic.
 
 use std::process::ExitCode;
 
@@ -35,14 +35,14 @@ const _: () = assert!(
     "an optimised node must not have the simulator's probes: build it without the feature `probes`"
 );
 
-/// The parts of the program that the executable's build script provides.
+/// Assets that the executable's build script generates.
 pub struct Build {
-    /// The files of the console and the documentation: URL paths, and contents in gzip. Empty if the
-    /// build had no Node.js.
+    /// The console and documentation files, as pairs of URL path and gzip-compressed contents.
+    /// Empty if Node.js was not available at build time.
     pub console: &'static [(&'static str, &'static [u8])],
 }
 
-/// Runs the program.
+/// Parses the command line, runs the command and returns the process exit code.
 pub fn main(build: Build) -> ExitCode {
     if policy_sandbox::is_child() {
         return policy_sandbox::serve();

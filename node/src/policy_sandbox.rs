@@ -1,7 +1,8 @@
 //! The child process in which a node validates untrusted policy bundles, and its resource limits.
 //!
-//! The limits of `nethical_policy` refuse known kinds of expensive bundles, alike on every machine.
-//! The limits here are the backstop for all others.
+//! `nethical_policy` rejects known kinds of expensive bundles, with the same result on every host.
+//! The CPU, memory and time limits in this module are a backstop for the expensive bundles that it
+//! misses.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -12,10 +13,12 @@ use nethical_cluster::rules::validation;
 use nethical_env::Clock;
 use nethical_os::sandbox::{self, Limits, ProcessSandbox};
 
-/// The argument that selects the child's role. It is not part of the command line's interface.
+/// The internal argument that starts this binary as the sandbox process. It is not part of the
+/// public command line.
 const ARGUMENT: &str = "--internal-validate-policy";
 
-/// An unoptimised build takes this many times longer, and must accept the same bundles.
+/// Multiplier for the time limits. An unoptimised build is this many times slower, but must accept
+/// the same bundles.
 const SLOWDOWN: u64 = if cfg!(debug_assertions) { 15 } else { 1 };
 
 const LIMITS: Limits = Limits {
@@ -25,17 +28,17 @@ const LIMITS: Limits = Limits {
     timeout: Duration::from_secs(10 * SLOWDOWN),
 };
 
-/// The parent's side.
+/// Creates the handle that a node uses to start sandbox processes.
 pub fn new(clock: Arc<dyn Clock>) -> ProcessSandbox {
     ProcessSandbox::new(clock, ARGUMENT, LIMITS)
 }
 
-/// True if a node has started this process to validate a bundle.
+/// Returns `true` if a node started this process to validate a bundle.
 pub fn is_child() -> bool {
     std::env::args_os().nth(1).is_some_and(|argument| argument == ARGUMENT)
 }
 
-/// Runs the child.
+/// Runs the validation in the sandbox process and returns the exit code.
 pub fn serve() -> ExitCode {
     match sandbox::serve(LIMITS, validation::serve) {
         Ok(()) => ExitCode::SUCCESS,

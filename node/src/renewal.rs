@@ -1,7 +1,8 @@
-//! Takes over new certificates when their files change, and says in time when they end.
+//! Reloads TLS certificates when their files change, and warns before they expire.
 //!
-//! Only new connections use a new certificate; open ones stay. Files that do not fit together, such
-//! as a new certificate beside the old key, change nothing until they do.
+//! Only new connections use a reloaded certificate. Existing connections stay open. If the files
+//! are inconsistent, for example a new certificate with the old key, the node keeps using the
+//! previous certificate until they are consistent.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer reads files from time to time")]
 
 use std::path::PathBuf;
@@ -24,28 +25,28 @@ use crate::config::NodeConfig;
 use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
 
-/// Interval between two looks at the files.
+/// How often to check the certificate files for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Time before the end of a certificate from which on the log warns of it, once a day.
+/// The node logs a daily warning once a certificate expires within this many seconds.
 const WARN_S: i64 = 14 * DAY_S;
 const DAY_S: i64 = 86_400;
 
-/// Texts of the files that the certificates of a node consist of.
+/// The contents of a node's certificate and key files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
     authority: String,
     node: (String, String),
-    /// Those of the HTTP listener, if it has its own.
+    /// The certificate and key of the HTTP listener, if it has a separate certificate.
     http: Option<(String, String)>,
-    /// Further authorities of clients' certificates.
+    /// Additional CAs that are trusted for client certificates.
     clients: Option<String>,
 }
 
 impl Files {
-    /// Reads the files that a configuration names.
+    /// Reads the certificate and key files that `config` refers to.
     ///
     /// # Errors
-    /// Names the file that does not read.
+    /// Fails if a file cannot be read. The error includes the file's path.
     pub fn read(config: &NodeConfig) -> anyhow::Result<Self> {
         let pair = |(cert, key): (&PathBuf, &PathBuf)| Ok::<_, anyhow::Error>((read_text(cert)?, read_text(key)?));
         Ok(Self {
@@ -56,23 +57,24 @@ impl Files {
         })
     }
 
-    /// Returns the certificate by which other nodes know this one.
+    /// Returns the TLS identity for connections between nodes.
     pub fn peer(&self) -> anyhow::Result<Identity> {
         identity(&self.node, load_certificates(&self.authority)?)
     }
 
-    /// Returns the certificate that the QUIC listener shows.
+    /// Returns the TLS identity of the QUIC listener.
     pub fn quic(&self) -> anyhow::Result<Identity> {
         identity(&self.node, self.client_ca_roots()?)
     }
 
-    /// Returns the certificate that the HTTP listener shows if it has TLS.
+    /// Returns the TLS identity of the HTTP listener, for use if TLS is enabled.
     pub fn http(&self) -> anyhow::Result<Identity> {
         identity(self.http.as_ref().unwrap_or(&self.node), self.client_ca_roots()?)
     }
 
-    /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP listener
-    /// has ended. An old one that has ended must not keep the node's own from being renewed.
+    /// Fails if other nodes would reject the node certificate, or if the HTTP certificate has
+    /// changed and is expired. An unchanged HTTP certificate may be expired, so that it does not
+    /// block renewal of the node certificate.
     fn check(&self, old: &Self) -> anyhow::Result<()> {
         let Identity { chain, authorities, .. } = self.peer()?;
         let now = UnixTime::now();
@@ -80,13 +82,13 @@ impl Files {
         roots.add_parsable_certificates(authorities);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-        let (leaf, rest) = chain.split_first().context("the file has no certificate")?;
-        verifier.verify_client_cert(leaf, rest, now).context("other nodes would refuse it")?;
+        let (leaf, rest) = chain.split_first().context("the file contains no certificate")?;
+        verifier.verify_client_cert(leaf, rest, now).context("other nodes would reject the certificate")?;
         let ends_s = Identity { authorities: Vec::new(), ..self.http()? }.ends_s();
         let is_kept = self.http == old.http;
         anyhow::ensure!(
             is_kept || ends_s > Some(now.as_secs() as i64),
-            "the certificate of the HTTP listener has ended"
+            "the certificate of the HTTP listener has expired"
         );
         Ok(())
     }
@@ -112,19 +114,20 @@ pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
     Ok(Arc::new(tls::configured(&files.http()?, &listen::PROTOCOLS)?))
 }
 
-/// Everything in a node that shows a certificate.
+/// All endpoints of a node that present a certificate.
 pub struct TlsEndpoints {
     /// Connections to and from other nodes.
     pub transport: Arc<QuicPeerTransport>,
     /// The QUIC listener.
     pub quic: Endpoint,
-    /// The HTTP listener; `None` if it has no TLS.
+    /// Publishes new TLS configurations to the HTTP listener. `None` if the listener does not use
+    /// TLS.
     pub http: Option<watch::Sender<Arc<rustls::ServerConfig>>>,
 }
 
 impl TlsEndpoints {
     fn renew(&self, files: &Files) -> anyhow::Result<()> {
-        // Make all of them before any is used.
+        // Build all configurations first, so that an invalid file changes none of the endpoints.
         let peer = files.peer()?;
         let quic = quic::configured(&files.quic()?)?;
         let http = http_tls(files)?;
@@ -137,8 +140,9 @@ impl TlsEndpoints {
     }
 }
 
-/// Looks at the files until the node stops. Reports the end of the node's own certificate, in
-/// seconds since 1970.
+/// Polls the certificate files and reloads them when they change, until the node stops. On every
+/// poll, calls `report` with the expiry time of the node certificate, in seconds since the Unix
+/// epoch.
 pub async fn watch_files(config: NodeConfig, mut files: Files, shown: TlsEndpoints, report: impl Fn(i64)) {
     let mut warning = ExpiryWarning::default();
     loop {
@@ -148,26 +152,27 @@ pub async fn watch_files(config: NodeConfig, mut files: Files, shown: TlsEndpoin
             Ok(new) if new == files => {}
             Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {
                 Ok(()) => {
-                    tracing::info!("new certificates are in use");
+                    tracing::info!("reloaded the TLS certificates");
                     files = new;
                     warning = ExpiryWarning::default();
                 }
                 Err(error) => tracing::warn!("the new certificates cannot be used yet: {error:#}"),
             },
-            Err(error) => tracing::warn!("the certificates cannot be read: {error:#}"),
+            Err(error) => tracing::warn!("cannot read the TLS certificates: {error:#}"),
         }
     }
 }
 
-/// Days before the end for which the log has a warning.
+/// Tracks the most recent expiry warning, so that at most one is logged per day.
 #[derive(Debug, Default)]
 pub struct ExpiryWarning {
     day: Option<i64>,
 }
 
 impl ExpiryWarning {
-    /// Sets the metrics, and warns if an end is near. Returns the end of the node's own
-    /// certificate, in seconds since 1970; 0 if it does not read.
+    /// Updates the expiry metrics, and logs a warning if a certificate expires soon. Returns the
+    /// expiry time of the node certificate in seconds since the Unix epoch, or 0 if the certificate
+    /// cannot be parsed.
     pub fn announce(&mut self, files: &Files) -> i64 {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs() as i64);
         let ends_s = |identity: anyhow::Result<Identity>| identity.ok().and_then(|identity| identity.ends_s());
@@ -191,8 +196,8 @@ impl ExpiryWarning {
         }
         self.day = Some(day);
         match left_s > 0 {
-            true => tracing::warn!(days = day, "a certificate of this node ends soon: renew it"),
-            false => tracing::error!("a certificate of this node has ended: nobody connects to it; renew it"),
+            true => tracing::warn!(days = day, "a TLS certificate of this node expires soon; renew it"),
+            false => tracing::error!("a TLS certificate of this node has expired, so connections will fail; renew it"),
         }
     }
 }
@@ -203,7 +208,7 @@ mod tests {
     use crate::certs::{issue_node, make_ca};
 
     #[test]
-    fn a_certificate_of_another_authority_is_not_taken_over() {
+    fn a_certificate_from_another_ca_is_rejected() {
         let own = make_ca().expect("made");
         let other = make_ca().expect("made");
         let is_taken = |issuer| {

@@ -1,7 +1,7 @@
-//! Runs one node: opens disk, network and clock, starts the cluster part, opens the listeners, and
-//! stops everything in order.
+//! Runs one node. This module sets up the disk, network and clock, starts the cluster layer, opens
+//! the listeners, and shuts everything down in order.
 //!
-//! A failed disk ends the process at once, because data that is not durable must not be
+//! A disk failure aborts the process immediately, because data that is not durable must never be
 //! acknowledged.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer reads files and owns the runtime")]
 
@@ -51,18 +51,19 @@ mod ledger_metrics;
 mod listeners;
 mod maintenance;
 
-/// Time for audit segments to be written when the node stops.
+/// How long shutdown waits for audit segments to be written.
 const SEAL_WAIT: Duration = Duration::from_secs(5);
-/// Time for snapshots to be written when the node stops.
+/// How long shutdown waits for snapshots to be written.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(2);
-/// Time after its start in which a node ends if a peer knows another process under its name. Later
-/// it is the older one, and stays.
+/// For this long after startup, the node exits if a peer reports another process with the same node
+/// id. After this period, the node is assumed to be the older process and keeps running.
 const TWIN_WAIT: Duration = Duration::from_secs(15);
 
-/// Runs a node until it is told to stop by SIGINT or SIGTERM.
+/// Runs a node until it receives SIGINT or SIGTERM.
 pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
-    // Some systems give huge pages unasked. They double the memory of a fresh node, because each
-    // thread touches a little of many. A system that refuses this call only uses more memory.
+    // Some systems enable transparent huge pages by default. They double the memory use of a new
+    // node, because each thread touches a small part of many huge pages. If this call fails, the
+    // only effect is higher memory use.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
@@ -73,7 +74,8 @@ pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
     )?;
     telemetry::start_metrics(&config.region)?;
     telemetry::process::watch_storage(config.data_dir.clone());
-    // What a node writes is for its owner alone, whatever writes it.
+    // Make every file that this process creates private to its owner, regardless of which code
+    // creates it.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     if !config.data_dir.join(LEFT).exists() {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -95,25 +97,26 @@ pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
     Err(stop(Exit::Refused, format!("{}{rest}", Refusal::Left)))
 }
 
-/// The reasons for a normal end of a node.
+/// The reason why a node exited normally.
 enum Ended {
-    /// The node was told to stop.
+    /// The node was asked to stop.
     Stopped,
-    /// The node has left its cluster, and holds no partition any more.
+    /// The node has left its cluster and no longer has any replicas.
     Left,
 }
 
-/// Returns the log filter. Two libraries warn again and again about each unreachable peer, which
-/// `/readyz` shows anyway. Only their errors are logged, unless the operator asks for more. The
-/// name `ractor` is a prefix: it covers ractor_cluster, and the span that ractor opens for each
-/// actor.
+/// Returns the log filter for `level`. The openraft and ractor libraries warn repeatedly about
+/// every unreachable peer, which `/readyz` already reports. They are therefore limited to errors
+/// unless `level` mentions them. `ractor` is matched as a prefix, so it also covers ractor_cluster
+/// and the span that ractor opens for each actor.
 fn filter(level: &str) -> String {
     let noisy = ["openraft", "ractor"].into_iter().filter(|library| !level.contains(library));
     noisy.fold(level.to_owned(), |filter, library| format!("{filter},{library}=error"))
 }
 
-/// Returns the number of worker threads, at least two: one may evaluate an action while the other
-/// sends heartbeats. Tokio's own variable says how many, else there is one for each core.
+/// Returns the number of worker threads: `TOKIO_WORKER_THREADS` if it is set, and otherwise one per
+/// core. The minimum is two, so that one thread can send heartbeats while another evaluates an
+/// action.
 fn worker_threads() -> usize {
     let given = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse::<usize>().ok());
     given.unwrap_or_else(|| std::thread::available_parallelism().map_or(2, std::num::NonZero::get)).max(2)
@@ -126,31 +129,32 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let disk = disk.with_reserve(ballast::FILE);
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
-    ballast.make_space().and_then(|()| ballast.refresh()).with_context(|| format!("looking at the disk of {data}"))?;
+    ballast.make_space().and_then(|()| ballast.refresh()).with_context(|| format!("checking free space in {data}"))?;
     let ended = serve_in(&scope, (disk, ballast), config).await;
-    // Stop the remaining tasks in any case, before the runtime ends.
+    // Stop the remaining tasks before the runtime shuts down, even after an error.
     scope.kill();
     ended
 }
 
-/// Returns the error of a data directory that cannot be locked.
+/// Converts a failure to lock the data directory into an error that explains the cause.
 fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     let why = match error.kind() {
         ErrorKind::ResourceBusy => return stop(Exit::Refused, format!("{data} is in use by another node")),
-        ErrorKind::ReadOnlyFilesystem => format!("the disk of {data} is read-only; `dmesg` may say why"),
+        ErrorKind::ReadOnlyFilesystem => format!("the disk of {data} is read-only; check `dmesg` for the cause"),
         ErrorKind::StorageFull => format!("the disk of {data} is full"),
-        _ => format!("{data} cannot be written"),
+        _ => format!("cannot write to {data}"),
     };
     anyhow::Error::new(error).context(why)
 }
 
 async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &NodeConfig) -> anyhow::Result<Ended> {
     let options = options(config);
-    // Check this before keys and certificates, which would report a wrong name or id less clearly.
+    // Compare the configuration with the data directory before loading keys and certificates, which
+    // would produce a less clear error for a wrong cluster name or node id.
     bootstrap::fit(&disk, &options).await.map_err(refused)?;
     let listener = TcpListener::bind(config.http_listen)
         .await
-        .with_context(|| format!("HTTP listener on {}", config.http_listen))?;
+        .with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;
@@ -161,7 +165,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let prepared = Arc::new(Prepared::default());
     let handles =
         scope.enter(nethical_cluster::start::start(env, prepared, options, keyring, Arc::new(end_process))).await;
-    let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
+    let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster layer")?;
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
     let listeners =
@@ -200,8 +204,9 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     ended
 }
 
-/// Waits until most peers turn out to belong to another cluster. Returns `None` once the node has
-/// reached its own control group: wrong disks elsewhere must not end a node that works.
+/// Waits until most peers are found to belong to a different cluster, and returns the reason to
+/// stop. Returns `None` as soon as the node reaches its own control group, because peers with the
+/// wrong data must not stop a working node.
 async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport) -> Option<Refusal> {
     let peers = tokio::select! {
         biased;
@@ -211,41 +216,43 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     let peers = peers.iter().map(|peer| format!("node {peer}")).collect::<Vec<_>>().join(", ");
     let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
     Some(Refusal::Differs(format!(
-        "most of its peers ({peers}) belong to another cluster than this node{own}. Either its disk, keyring or \
-        invitation is another cluster's, for example a rehearsal's, or theirs are. Nothing was exchanged or deleted"
+        "most of its peers ({peers}) belong to another cluster than this node{own}. The data directory, keyring \
+         or invitation of either this node or those peers comes from a different cluster, such as a test cluster. No \
+         data was exchanged or deleted"
     )))
 }
 
-/// Fails if this node runs already, at its configured address or at the one that its disk knows.
+/// Fails if another process with this node id is already running, either at the configured address
+/// or at the address stored in the data directory.
 async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
     let node = config.node;
-    let known = topology::load(disk).await.context("the topology")?;
+    let known = topology::load(disk).await.context("loading the stored topology")?;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let names: Vec<String> = own.chain(former).collect();
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let found = find_duplicate(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
-    found.map_or(Ok(()), |address| Err(twin(&format!("node {node} runs already at {address}"))))
+    found.map_or(Ok(()), |address| Err(twin(&format!("node {node} already runs at {address}"))))
 }
 
 fn twin(words: &str) -> anyhow::Error {
-    let hint = "a copy of a directory or of an invitation is not a new node: use `nethical node invite`";
-    stop(Exit::Refused, format!("the node does not start: {words}; {hint}"))
+    let hint = "to add a node, use `nethical node invite` instead of copying a directory or an invitation";
+    stop(Exit::Refused, format!("cannot start the node: {words}; {hint}"))
 }
 
-/// Returns the error of a node that has left its cluster, or whose configuration contradicts it. A
-/// restart would not help.
+/// Converts a [`Refusal`] to a command error. The exit code is 3 if a restart would not help, for
+/// example because the node has left its cluster or its configuration conflicts with the cluster.
 fn refused(refusal: Refusal) -> anyhow::Error {
     match refusal {
         Refusal::Disk(_) => anyhow::anyhow!("{refusal}"),
         Refusal::Left | Refusal::Removed => stop(Exit::Refused, refusal.to_string()),
-        _ => stop(Exit::Refused, format!("the node does not start: {refusal}")),
+        _ => stop(Exit::Refused, format!("cannot start the node: {refusal}")),
     }
 }
 
-/// Ends the process after a failed sync, because nothing can be acknowledged after it.
+/// Aborts the process after a failed fsync, because no later write can safely be acknowledged.
 fn end_process(error: &std::io::Error) {
-    tracing::error!(%error, "the disk has failed; the process ends");
+    tracing::error!(%error, "the disk has failed; aborting the process");
     std::process::abort();
 }
 
@@ -268,11 +275,12 @@ fn env(
         queue: Default::default(),
     };
     let transport = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
-    let kv = SledKv::open(&config.data_dir.join("sled"), "directory").context("the local index (it may be deleted)")?;
+    let kv = SledKv::open(&config.data_dir.join("sled"), "directory")
+        .context("opening the local index (it may be deleted)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let disk = Arc::new(disk);
     let kv = Arc::new(kv);
-    let http = Arc::new(RealHttpClient::new().context("the client for witnesses")?);
+    let http = Arc::new(RealHttpClient::new().context("creating the HTTP client for witnesses")?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
@@ -345,11 +353,11 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile)> {
     let file = EncryptedKeyringFile::of(config)?;
     let keyring = file.open()?;
-    anyhow::ensure!(keyring.cluster == config.cluster, "the keyring is of cluster {:?}", keyring.cluster);
+    anyhow::ensure!(keyring.cluster == config.cluster, "the keyring belongs to cluster {:?}", keyring.cluster);
     Ok((keyring, file))
 }
 
-/// Completes at SIGTERM or SIGINT.
+/// Waits for SIGTERM or SIGINT.
 pub async fn wait_for_signal() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
@@ -360,17 +368,18 @@ pub async fn wait_for_signal() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes snapshots of long logs, so that the next start need not replay them. Then writes all
-/// applied entries to audit segments, so that the data of a stopped node can be verified offline.
+/// Prepares the node's data for shutdown. First snapshots partitions with long logs, so that the
+/// next start does not have to replay them. Then writes all applied entries to audit segments, so
+/// that the stopped node's data can be verified offline.
 async fn finish(handles: &NodeHandles) {
     let partitions = handles.replicas.partitions();
     let snapshots = partitions.iter().map(|replica| replica.group.snapshot_long_log(&*handles.env.clock));
     if tokio::time::timeout(SNAPSHOT_WAIT, futures::future::join_all(snapshots)).await.is_err() {
-        tracing::warn!("not all snapshots were written in time; the next start replays the log instead");
+        tracing::warn!("timed out writing snapshots; the next start will replay the log instead");
     }
     let stores = handles.replicas.audits();
     let sealing = futures::future::join_all(stores.iter().map(|store| store.finish()));
     if tokio::time::timeout(SEAL_WAIT, sealing).await.is_err() {
-        tracing::warn!("not everything was sealed in time; the next start seals it from the log");
+        tracing::warn!("timed out writing audit segments; the next start will complete them from the log");
     }
 }

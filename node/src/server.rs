@@ -1,8 +1,10 @@
-//! The listeners of a node: they decode and bound requests, pass actions on and return the answers.
-//! HTTP and QUIC differ only in encoding; [`submit`] is common to both.
+//! The client listeners of a node. A listener decodes requests, enforces size limits, forwards
+//! actions to the cluster and returns the responses. The HTTP and QUIC listeners differ only in
+//! encoding, and both use [`submit`].
 //!
-//! A listener only knows [`nethical_cluster::api::Service`]. It decides nothing, never panics on
-//! input, and keeps only counters and the ids of approvals between two requests.
+//! A listener depends only on [`nethical_cluster::api::Service`]. It makes no decisions and never
+//! panics on client input. The only state that it keeps between requests is counters and approval
+//! ids.
 
 pub mod admission;
 pub mod authorized;
@@ -18,11 +20,11 @@ pub(crate) mod scripted;
 #[cfg(test)]
 mod tests;
 
-/// Turns true when the process stops. Listeners then accept no new work, finish the present one,
-/// and return.
+/// The shutdown signal. It becomes `true` when the process begins to shut down. Listeners then stop
+/// accepting new work, finish the requests in flight and return.
 pub type Stop = tokio::sync::watch::Receiver<bool>;
 
-/// Completes when the process stops, or when the sender is gone.
+/// Waits until shutdown begins or the sender of the signal is dropped.
 pub async fn stopped(stop: &mut Stop) {
     let _ = stop.wait_for(|stopping| *stopping).await;
 }

@@ -1,5 +1,6 @@
-//! The table of all settings: field, path, kind, default and meaning. [`NodeConfig`], files,
-//! environment, flags, `config print` and the reference all follow from it.
+//! The table of all settings, with the field name, path, kind, default and description of each.
+//! [`NodeConfig`], the parsing of files, environment variables and flags, `nethical config print`
+//! and the reference configuration are all based on this table.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,61 +22,63 @@ use Kind::{
     Zone,
 };
 
-/// The kind of a value.
+/// The type of a setting's value, which determines how the value is validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Non-empty text of at most 256 bytes.
+    /// A non-empty string of at most 256 bytes.
     Text,
-    /// A path. A relative path in a file is relative to that file.
+    /// A file system path. In a configuration file, a relative path is resolved against that file's
+    /// directory.
     Path,
     /// `ip:port` to listen on.
     Listen,
-    /// An integer in the range from..=to.
+    /// An integer between the two bounds, inclusive.
     Integer(u64, u64),
     /// `true` or `false`.
     Flag,
-    /// Witnesses as `URL VKEY`, separated by commas.
+    /// A comma-separated list of witnesses, each written as `URL VKEY`.
     Witnesses,
-    /// Location of an object store; empty for none.
+    /// The location of an object store, or an empty string for no store.
     Objects,
-    /// Object stores as `HOME=URL`, separated by commas.
+    /// A comma-separated list of per-home object stores, each written as `HOME=URL`.
     ObjectsByHome,
     /// 64 hex digits.
     Id,
-    /// `http://` or `https://` URL; empty for none.
+    /// An `http://` or `https://` URL, or an empty string for no URL.
     Url,
-    /// Networks of IP addresses, separated by commas.
+    /// A comma-separated list of IP addresses and CIDR ranges.
     Networks,
-    /// One of these words.
+    /// One of the listed strings.
     Word(&'static [&'static str]),
     /// Name of a region.
     Region,
     /// Name of an availability zone; empty if unknown.
     Zone,
-    /// A [`Residency`]: names of presets and of regions, separated by commas.
+    /// A [`Residency`], written as a comma-separated list of presets and regions.
     Regions,
 }
 
-/// One setting.
+/// The definition of one setting.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Key {
     /// Dotted path of the setting in the TOML file.
     pub path: &'static str,
     /// Kind of the value.
     pub kind: Kind,
-    /// Built-in value. With `None`, the operator must set the value or may omit it
-    /// ([`Key::required`]).
+    /// The default value. A setting without a default is either required or optional, depending on
+    /// [`Key::required`].
     pub default: Option<&'static str>,
-    /// True if a node cannot start without the setting.
+    /// Whether a node needs this setting to start.
     pub required: bool,
-    /// True if `config print` must hide the value.
+    /// Whether `nethical config print` must hide the value.
     pub secret: bool,
-    /// Meaning of the setting, in one line.
+    /// One-line description of the setting.
     pub meaning: &'static str,
 }
 
 impl Key {
-    /// Returns the environment variable of the setting: `NETHICAL_` and the path in capitals.
+    /// Returns the name of the setting's environment variable. For example, `node.id` becomes
+    /// `NETHICAL_NODE_ID`.
     pub fn variable(&self) -> String {
         format!("NETHICAL_{}", self.path.replace('.', "_").to_uppercase())
     }
@@ -93,16 +96,18 @@ const fn default(value: &'static str) -> Key {
 /// `field: Type = "path", kind, presence, "meaning";`.
 macro_rules! declare_settings {
     ($($field:ident: $type:ty = $path:literal, $kind:expr, $presence:expr, $meaning:literal;)+) => {
-        /// All settings except the list of members (`[[peers]]`), in the order of the reference.
+        /// All settings except the member list (`[[peers]]`), in the order of
+        /// `config/reference.toml`.
         pub const KEYS: &[Key] = &[$(Key { path: $path, kind: $kind, meaning: $meaning, ..$presence }),+];
 
-        /// The checked configuration of a node. No path is opened yet.
+        /// The validated configuration of a node. The files that it refers to have not been opened
+        /// yet.
         #[allow(rustdoc::bare_urls, reason = "the meanings are also printed as plain text")]
         #[derive(Debug, Clone)]
         pub struct NodeConfig {
             $(#[doc = $meaning] pub $field: $type,)+
-            /// Members of the cluster including this node, sorted by id: the initial ones, or those
-            /// of the time when this node was invited.
+            /// The members of the cluster, including this node, sorted by id. These are the initial
+            /// members, or the members at the time when this node was invited.
             pub peers: Vec<PeerConfig>,
         }
 
@@ -117,126 +122,140 @@ macro_rules! declare_settings {
 
 declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
-        "The cluster's name, in every audit log's origin. Never changes.";
+        "Name of the cluster, which is part of the origin of every audit log. It cannot be changed.";
     partitions: Option<u32> = "cluster.partitions", Integer(1, 1024), OPTIONAL,
-        "Partitions of all homes together when the cluster is bootstrapped; absent for one for each node.";
+        "Total number of partitions across all homes when the cluster is bootstrapped. Defaults to one per node.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
-        "Voters of each partition, as soon as there are as many members.";
+        "Number of voting replicas per partition, once the cluster has that many members.";
     replace_after_s: u64 = "cluster.replace_after_s", Integer(0, 1 << 32), default("300"),
-        "Seconds of silence after which other nodes take a member's replicas; 0 for never. The same on every node.";
+        "Seconds for which a member may be unreachable before its replicas move to other nodes, or 0 to never move \
+        them. Must be the same on every node.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
-        "These nodes may bootstrap the cluster when their directories are empty.";
+        "Whether the listed peers may bootstrap a new cluster when their data directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
-        "This node was invited into an existing cluster.";
+        "Whether this node was invited to join an existing cluster.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
-        "Id of the cluster that `nethical init --restore` has made. Its nodes load their first state from the backup.";
+        "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
     clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("172800"),
-        "Seconds by which clocks may be ahead of the last log time without an operator's word; 0 for any. Above 86400.";
+        "Maximum number of seconds by which the clocks may be ahead of the last log time before an operator must \
+        confirm the jump. Must be above 86400, or 0 for no limit.";
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
-        "The failure that the home of this node's region must survive; absent for a region, or the best that its nodes can give.";
+        "The kind of outage that the home of this node's region must survive. Defaults to a region outage, or to the \
+        strongest goal that the nodes can meet.";
     residency: Residency = "home.residency", Regions, REQUIRED,
-        "Regions that the home's records never leave, or presets such as EU_GDPR; ANYWHERE for any.";
+        "Regions, or presets such as EU_GDPR, that the home's records must stay in. ANYWHERE allows all regions.";
     storage_redaction: Redaction = "home.storage_redaction", Word(&["none", "minimal", "standard", "aggressive"]), default("none"),
-        "Least redaction of the actions that the home stores.";
+        "Minimum redaction level for the actions that the home stores.";
     privacy_mode: PrivacyMode = "home.privacy_mode", Word(&["standard", "differential"]), default("standard"),
-        "Privacy mode of the tenants that are created in the home without one.";
+        "Default privacy mode for tenants that are created in the home.";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
-        "This node's id, unique for ever.";
+        "Id of this node. It must never be reused for another node.";
     region: String = "node.region", Region, REQUIRED,
-        "The region that this node stands in. Never changes.";
+        "Region of this node. It cannot be changed.";
     zone: String = "node.zone", Zone, default(""),
-        "Its availability zone; empty if unknown. Never changes.";
+        "Availability zone of this node, or empty if unknown. It cannot be changed.";
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
-        "Log, snapshots and audit segments.";
+        "Directory for the write-ahead log, snapshots and audit segments.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
-        "Bytes that this node holds in reserve on its disk. Below four times as many free ones, partitions decide nothing; 0 for none.";
+        "Size in bytes of the ballast file that reserves disk space, or 0 for no ballast. A partition stops making \
+        decisions while most of its nodes have less than four times this amount free.";
     undrain_on_start: bool = "node.undrain_on_start", Flag, default("false"),
-        "This node ends its own drain whenever it starts.";
+        "Whether this node undrains itself every time it starts.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
-        "HTTP listener.";
+        "Address of the HTTP listener.";
     quic_listen: SocketAddr = "listen.quic", Listen, default("127.0.0.1:9000"),
-        "QUIC listener for clients (UDP).";
+        "Address of the QUIC listener for clients (UDP).";
     peer_listen: SocketAddr = "listen.peer", Listen, default("127.0.0.1:9100"),
-        "QUIC endpoint for other nodes (UDP, mutual TLS).";
+        "Address of the QUIC endpoint for other nodes (UDP, mutual TLS).";
     health_listen: Option<SocketAddr> = "listen.health", Listen, OPTIONAL,
-        "Port for /livez, /readyz and /metrics alone, where they wait for no client; absent for none.";
+        "Address of an optional listener that serves only /livez, /readyz and /metrics, so that probes do not queue \
+        behind client traffic.";
     heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("200"),
-        "Heartbeat interval.";
+        "Interval between Raft heartbeats, in milliseconds.";
     election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("600"),
-        "Lower bound of the election timeout.";
+        "Minimum election timeout, in milliseconds.";
     election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("900"),
-        "Upper bound of the election timeout; the leader lease.";
+        "Maximum election timeout, in milliseconds. This is also the duration of the leader lease.";
     body_bytes_max: usize = "listener.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),
-        "The largest HTTP body accepted.";
+        "Maximum size of an HTTP request body, in bytes.";
     actions_per_second: u32 = "listener.actions_per_second", Integer(0, 10_000_000), default("0"),
-        "Rate of each tenant at this node; 0 for any.";
+        "Maximum number of actions per second that this node accepts from each tenant, or 0 for no limit.";
     requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
-        "Rate of each address at this node; 0 for any.";
+        "Maximum number of requests per second that this node accepts from each client address, or 0 for no limit.";
     overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("5"),
-        "Part of its rate that a flood keeps beside others.";
+        "A tenant that overloads the node while other tenants are active is throttled to this percentage of its rate.";
     admin_token: Option<String> = "listener.admin_token", Text, SECRET,
-        "Bearer token of administrators; absent lets callers on this machine ask without a credential.";
+        "Bearer token for administrators. If unset, local callers can request decisions without a credential.";
     developer_token: Option<String> = "listener.developer_token", Text, SECRET,
-        "Bearer token of the person who runs a cluster on their own machine; `nethical dev` sets it.";
+        "Bearer token for a developer who runs a cluster on their own machine. Set by `nethical dev`.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
-        "Proxies in front of the listeners, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned or blocked.";
+        "Comma-separated addresses or CIDR ranges of the proxies in front of the listeners, such as 10.0.0.7 or \
+        10.0.0.0/8. These addresses are never banned or blocked.";
     public_url: Option<String> = "listener.public_url", Url, default(""),
-        "The URL under which people reach the cluster, for links in notifications; empty for this node's own listener.";
+        "Public URL of the cluster, used for links in notifications. If empty, links point to this node's listener.";
     private_networks: Vec<Network> = "notifications.private_networks", Networks, default(""),
-        "Private networks in which channels may have receivers, as 10.0.0.7 or 10.0.0.0/8, with commas between several.";
+        "Comma-separated private addresses or CIDR ranges that notification channels may deliver to, such as 10.0.0.7 \
+        or 10.0.0.0/8.";
     ca_path: PathBuf = "tls.ca", Path, REQUIRED,
-        "The cluster's certificate authority, PEM.";
+        "PEM file with the certificate of the cluster's certificate authority (CA).";
     cert_path: PathBuf = "tls.cert", Path, REQUIRED,
-        "This node's certificate, PEM.";
+        "PEM file with this node's certificate.";
     key_path: PathBuf = "tls.key", Path, REQUIRED,
-        "This node's private key, PEM.";
+        "PEM file with this node's private key.";
     has_http_tls: bool = "tls.http", Flag, default("false"),
-        "The HTTP listener speaks TLS 1.3 alone.";
+        "Whether the HTTP listener requires TLS 1.3 instead of serving plaintext.";
     http_cert_path: Option<PathBuf> = "tls.http_cert", Path, OPTIONAL,
-        "The HTTP listener's own certificate, PEM; absent takes tls.cert.";
+        "PEM file with a separate certificate for the HTTP listener. Defaults to tls.cert.";
     http_key_path: Option<PathBuf> = "tls.http_key", Path, OPTIONAL,
-        "The private key of tls.http_cert, PEM.";
+        "PEM file with the private key for tls.http_cert.";
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
-        "An authority of clients' certificates, PEM, beside tls.ca; absent for none.";
+        "Optional PEM file with a CA that is trusted for client certificates, in addition to tls.ca.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
-        "Key-encryption keys, encrypted. The node rewrites it. Back it up apart from the data.";
+        "Encrypted file with the key-encryption keys. The node rewrites it. Back it up separately from the data.";
     kek_path: Option<PathBuf> = "keys.kek", Path, OPTIONAL,
-        "64 hex digits: the key under which the keyring is encrypted. Keep it apart from the keyring.";
+        "File with the key that decrypts the keyring, as 64 hex digits. Store it separately from the keyring.";
     kek_command: Option<String> = "keys.kek_command", Text, OPTIONAL,
-        "A shell command that prints that key, for example by asking a KMS. Takes the place of keys.kek.";
+        "Shell command that prints the keyring's decryption key, for example by calling a KMS. Overrides keys.kek.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
-        "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.";
+        "Comma-separated witnesses that receive the checkpoints of the cluster log, each written as `URL VKEY`. Must \
+        be the same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
-        "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
+        "An audit segment moves to the warm tier when its newest record is older than this many seconds. 0 disables \
+        the warm tier.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
-        "Warm segments whose newest entry is older than this many seconds leave the disk and are read from the backup; 0 disables the cold tier.";
+        "A warm segment is removed from the local disk and read from the backup when its newest record is older than \
+        this many seconds. 0 disables the cold tier.";
     archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
-        "Segments older than this many seconds are only in the backup and have no text index; 0 disables the archive tier.";
+        "Segments older than this many seconds are stored only in the backup and have no text index. 0 disables the \
+        archive tier.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
-        "Bytes per second at which this node copies audit segments from others, when it gets new partitions.";
+        "Maximum rate, in bytes per second, at which this node copies audit segments from its peers for new replicas.";
     backup: Option<StoreLocation> = "backup.url", Objects, default(""),
-        "Object store of the backup and of the cold and archive tiers: file:///DIRECTORY, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
+        "Object store for the backup and for the cold and archive tiers: file:///DIRECTORY, s3://, gs:// or \
+        az://BUCKET/PREFIX. If empty, there is no backup. Must be the same on every node.";
     backup_region: String = "backup.region", Text, default("unknown"),
-        "Region in which backup.url keeps its objects. A home with a residency uses the store only if it allows this region.";
+        "Region of the object store at backup.url. A home uses the store only if its residency allows this region.";
     backup_keys: Option<StoreLocation> = "backup.keys_url", Objects, default(""),
-        "Object store for the backup's key-encryption keys, which must really delete; empty to keep them beside the data.";
+        "Separate object store for the backup's key-encryption keys. It must not retain deleted objects. If empty, the \
+        keys are stored with the data.";
     backup_homes: HomeStores = "backup.home_urls", ObjectsByHome, default(""),
-        "Homes with a store of their own within their residency: `HOME=URL`, with commas between several.";
+        "Comma-separated `HOME=URL` pairs that give a home its own backup store within its residency.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
-        "Collector of OpenTelemetry that gets a span of each decision, as http://127.0.0.1:4318/v1/traces; empty for none.";
+        "URL of an OpenTelemetry collector that receives a span for each decision, such as \
+        http://127.0.0.1:4318/v1/traces. If empty, tracing is disabled.";
     log_level: String = "log.level", Text, default("info"),
-        "error, warn, info, debug, trace, or a tracing filter.";
+        "Log level (error, warn, info, debug or trace), or a filter such as info,nethical_cluster=debug.";
     log_format: LogFormat = "log.format", Word(&["text", "json"]), default("text"),
-        "How log lines look.";
+        "Format of log lines: text or json.";
 }
 
 impl NodeConfig {
-    /// Returns the stores of the backup, if there is one.
+    /// Returns the locations of the backup stores, or `None` if `backup.url` is not set.
     pub fn backup_location(&self) -> Option<BackupLocation> {
         self.backup.as_ref().map(|url| self.backup_location_at(url))
     }
 
-    /// Like [`NodeConfig::backup_location`], with another main store.
+    /// Like [`NodeConfig::backup_location`], but uses `url` as the main store.
     pub fn backup_location_at(&self, url: &StoreLocation) -> BackupLocation {
         BackupLocation {
             url: url.to_string(),
@@ -246,7 +265,8 @@ impl NodeConfig {
         }
     }
 
-    /// Returns the settings with which this node's region gets its home, if it has none yet.
+    /// Returns the specification of the home to create for this node's region if the region has no
+    /// home yet.
     pub fn home(&self) -> HomeSpec {
         let Self { survive, storage_redaction, privacy_mode, .. } = *self;
         let residency = self.residency.regions.clone();
@@ -254,13 +274,13 @@ impl NodeConfig {
     }
 }
 
-/// The type of a field of [`NodeConfig`].
+/// A type that can be parsed from a setting into a field of [`NodeConfig`].
 trait FromSetting: Sized {
-    /// Parses a text that is valid for the setting's [`Kind`].
+    /// Parses a value that has already been validated against the setting's [`Kind`].
     fn from_setting(text: &str) -> Option<Self>;
 }
 
-/// Implements [`FromSetting`] for partitions of types, each with its parser.
+/// Implements [`FromSetting`] for groups of types that share a parsing expression.
 macro_rules! parsers {
     ($text:ident; $($($type:ty),+ => $parse:expr;)+) => {$($(
         impl FromSetting for $type {
@@ -283,7 +303,7 @@ parsers! {
     LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
 }
 
-/// An optional setting is absent if its text is empty.
+/// An empty string parses as `None`.
 impl<T: FromSetting> FromSetting for Option<T> {
     fn from_setting(text: &str) -> Option<Self> {
         if text.is_empty() { Some(None) } else { T::from_setting(text).map(Some) }
@@ -294,10 +314,10 @@ fn parse_id(text: &str) -> Option<[u8; 32]> {
     hex::decode(text).ok()?.try_into().ok()
 }
 
-/// Object stores by the names of their homes.
+/// Object stores keyed by home name.
 pub type HomeStores = BTreeMap<String, StoreLocation>;
 
-/// Parses `HOME=URL`, with commas between several.
+/// Parses a comma-separated list of `HOME=URL` pairs.
 pub fn parse_home_stores(text: &str) -> Result<HomeStores, String> {
     let parse = |one: &str| {
         let (home, url) = one.split_once('=').ok_or_else(|| format!("{one:?} is not HOME=URL"))?;
@@ -311,7 +331,8 @@ pub fn key(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// Finds the known path closest to a misspelt one, if any is close.
+/// Returns the valid setting path that is closest to a misspelt `path`, or `None` if no path is
+/// within an edit distance of 3.
 pub fn nearest(path: &str) -> Option<&'static str> {
     let leaf = |text: &'static str| text.rsplit('.').next().unwrap_or(text);
     let typed = path.rsplit('.').next().unwrap_or(path);
@@ -324,19 +345,19 @@ pub fn nearest(path: &str) -> Option<&'static str> {
         .map(|(_, path)| path)
 }
 
-/// Returns the problem of a value, with advice; `None` if it is valid for its kind.
+/// Validates `value` against `kind`. Returns an error message if the value is invalid.
 pub fn fault(kind: Kind, value: &str) -> Option<String> {
     match kind {
         Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
-        Text if value.len() > 256 => Some("has more than 256 bytes".to_owned()),
+        Text if value.len() > 256 => Some("must be at most 256 bytes long".to_owned()),
         Text | Path => None,
         Listen => value
             .parse::<SocketAddr>()
             .err()
-            .map(|_| format!("{value:?} is not an address to bind; write ip:port, as in 127.0.0.1:8000")),
+            .map(|_| format!("{value:?} is not a listen address; expected ip:port, such as 127.0.0.1:8000")),
         Integer(from, to) => match value.parse::<u64>() {
             Ok(number) if (from..=to).contains(&number) => None,
-            _ if to == u64::MAX => Some(format!("{value:?} is not an integer from {from} up")),
+            _ if to == u64::MAX => Some(format!("{value:?} is not an integer of at least {from}")),
             _ => Some(format!("{value:?} is not an integer from {from} to {to}")),
         },
         Witnesses => Witness::parse_list(value).err(),
@@ -347,13 +368,13 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Url if value.is_empty() => None,
         Url => match value.parse::<reqwest::Url>() {
             Ok(url) if matches!(url.scheme(), "http" | "https") => None,
-            _ => Some(format!("{value:?} is not a URL; write it as http://127.0.0.1:4318/v1/traces")),
+            _ => Some(format!("{value:?} is not an HTTP URL, such as http://127.0.0.1:4318/v1/traces")),
         },
         Networks => Network::parse_list(value).err(),
         Flag if value == "true" || value == "false" => None,
         Flag => Some(format!("{value:?} is neither true nor false")),
         Word(words) if words.contains(&value) => None,
-        Word(words) => Some(format!("{value:?} is no known word; known are {}", words.join(", "))),
+        Word(words) => Some(format!("{value:?} is not a valid value; expected one of {}", words.join(", "))),
         Region => check_place_name("region", value).err(),
         Zone if value.is_empty() => None,
         Zone => check_place_name("zone", value).err(),
@@ -366,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_satisfy_their_own_kinds() {
+    fn every_default_is_valid_for_its_kind() {
         for key in KEYS {
             if let Some(value) = key.default {
                 assert_eq!(fault(key.kind, value), None, "{}", key.path);
@@ -375,14 +396,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_path_finds_its_neighbour() {
+    fn the_closest_path_is_suggested_for_a_mistyped_one() {
         assert_eq!(nearest("node.regoin"), Some("node.region"));
         assert_eq!(nearest("data_dir"), Some("node.data_dir"));
         assert_eq!(nearest("something.else.entirely"), None);
     }
 
     #[test]
-    fn faults_are_found() {
+    fn invalid_values_are_rejected() {
         for (kind, bad) in [
             (Kind::Listen, "localhost"),
             (Kind::Integer(1, 7), "8"),

@@ -1,8 +1,8 @@
-//! Merges the layers of configuration: default < TOML file < env file < environment < flags. Later
-//! layers win, key by key.
+//! Merges the configuration layers: defaults, TOML file, env file, environment variables and flags.
+//! For each setting, a later layer overrides an earlier one.
 //!
-//! The result holds the effective settings with their origins, and all problems, including those of
-//! [`super::check`].
+//! The result contains the effective settings with their origins, and all problems, including the
+//! problems that [`super::check`] finds.
 #![allow(clippy::disallowed_methods, reason = "configuration files are read before there is an `Env` to read them by")]
 
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use super::file::{self, Content, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
 use super::{ConfigProblem, NodeConfig, Origin, Severity, check};
 
-/// The sources of the layers. The caller provides `environment`, so that tests can use their own.
+/// The sources of the configuration layers. The caller provides `environment`, so that tests can
+/// substitute their own variables.
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
     /// The TOML file.
@@ -20,32 +21,33 @@ pub struct Layers {
     pub env_file: Option<PathBuf>,
     /// The process environment.
     pub environment: Vec<(String, String)>,
-    /// (path of the setting, value, flag as typed).
+    /// Overrides from the command line, as (setting path, value, flag name).
     pub flags: Vec<(String, String, String)>,
 }
 
 /// The merged layers.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// One setting for each key that has a value, in the order of the table.
+    /// The effective value of every setting that has one, in the order of [`KEYS`].
     pub effective: Vec<Setting>,
-    /// Members as the file lists them.
+    /// The `[[peers]]` entries in file order.
     pub peers: Vec<RawPeer>,
-    /// All problems, the worst last within a layer.
+    /// All problems, in the order in which they were found.
     pub problems: Vec<ConfigProblem>,
-    /// The checked configuration; `None` if there is an error or refusal.
+    /// The validated configuration, or `None` if any problem is more severe than a warning.
     pub config: Option<NodeConfig>,
 }
 
 impl Loaded {
-    /// Returns the highest severity; `None` if there is no problem.
+    /// Returns the highest severity of any problem, or `None` if there are no problems.
     pub fn worst(&self) -> Option<Severity> {
         self.problems.iter().map(|problem| problem.severity).max()
     }
 }
 
 impl Layers {
-    /// Reads, merges and checks all layers. Continues after a problem.
+    /// Reads, merges and validates all layers. Collects every problem instead of stopping at the
+    /// first.
     pub fn load(&self) -> Loaded {
         let Content { settings, peers, mut problems } = self.read();
         for setting in &settings {
@@ -61,7 +63,7 @@ impl Layers {
         Loaded { effective, peers, problems, config: config.filter(|_| !blocked) }
     }
 
-    /// Checks a single env file. Settings that it omits are no problem.
+    /// Validates a single env file. Required settings that the file omits are not reported.
     pub fn check_env_file(path: &Path) -> Vec<ConfigProblem> {
         let layers = Layers { env_file: Some(path.to_owned()), ..Layers::default() };
         let Content { settings, mut problems, .. } = layers.read();
@@ -98,7 +100,7 @@ impl Layers {
     }
 }
 
-/// Prefix of the problem of an unreadable file.
+/// Prefix of the message that reports an unreadable file.
 pub const UNREAD: &str = "cannot be read";
 
 fn text_of(path: &Path, problems: &mut Vec<ConfigProblem>) -> Option<(String, String)> {
@@ -112,8 +114,8 @@ fn text_of(path: &Path, problems: &mut Vec<ConfigProblem>) -> Option<(String, St
     }
 }
 
-/// Makes relative paths in a file relative to that file, so that the directory can move and a
-/// service can start anywhere.
+/// Resolves relative paths against the directory of the configuration file. The node directory can
+/// therefore be moved, and a service can start from any working directory.
 fn anchor_paths(settings: &mut [Setting], file: &Path) {
     let base = file.parent().unwrap_or(Path::new(""));
     for setting in settings.iter_mut().filter(|setting| setting.key.kind == Kind::Path && !setting.value.is_empty()) {
@@ -121,7 +123,8 @@ fn anchor_paths(settings: &mut [Setting], file: &Path) {
     }
 }
 
-/// Merges settings: the last layer that names a key wins, and other keys keep their default.
+/// Returns the effective settings. Each setting takes its value from the last layer that sets it,
+/// or else from its default.
 fn merge(settings: Vec<Setting>) -> Vec<Setting> {
     KEYS.iter()
         .filter_map(|key| {
@@ -180,7 +183,7 @@ quic = "c:9000"
 "#;
 
     #[test]
-    fn layers_win_in_their_order_and_origins_are_kept() {
+    fn later_layers_override_earlier_ones_and_origins_are_kept() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let layers = Layers {
             config: Some(write(dir.path(), "n.toml", &format!("[log]\nlevel = \"warn\"\n{GOOD}"))),
@@ -201,7 +204,7 @@ quic = "c:9000"
     }
 
     #[test]
-    fn all_problems_come_at_once_and_a_node_outside_its_own_residency_is_a_refusal() {
+    fn all_problems_are_reported_together_and_a_node_outside_its_residency_is_refused() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let bad = GOOD
             .replace("eu-west-1", "eu-west-2")
@@ -216,8 +219,8 @@ quic = "c:9000"
         let loaded = layers.load();
         assert!(loaded.config.is_none());
         let messages: Vec<String> = loaded.problems.iter().map(ToString::to_string).collect();
-        let typos = ["did you mean keys.keyring", "keys.keyring is missing", "node id 2 twice", "election"];
-        for wanted in typos.into_iter().chain(["outside the residency EU_GDPR", "say eu-west-2/b, its [[peers]]"]) {
+        let typos = ["did you mean keys.keyring", "keys.keyring is missing", "duplicate node id 2", "election"];
+        for wanted in typos.into_iter().chain(["outside the residency EU_GDPR", "are eu-west-2/b, but [[peers]]"]) {
             assert!(messages.iter().any(|line| line.contains(wanted)), "{wanted:?} not in {messages:#?}");
         }
         assert_eq!(loaded.worst(), Some(Severity::Refusal));

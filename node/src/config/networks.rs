@@ -1,11 +1,11 @@
-//! The network by which a client is counted.
+//! Maps IP addresses to the client identities that per-client limits apply to.
 
 use std::net::IpAddr;
 
 use ipnet::Ipv6Net;
 
-/// Returns the address by which a client counts. One client has a whole /64 of IPv6 (RFC 6177), so
-/// only the first half of its address is kept.
+/// Returns the address that identifies a client. An IPv4 address is used unchanged. An IPv6 address
+/// is truncated to its /64 prefix, because a single client controls a whole /64 (RFC 6177).
 pub fn client_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Net::new_assert(address, 64).network().into(),
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_has_one_address_of_ipv4_and_half_an_address_of_ipv6() {
+    fn a_client_is_identified_by_its_ipv4_address_or_its_ipv6_prefix() {
         for (address, client) in
             [("10.0.0.7", "10.0.0.7"), ("::ffff:10.0.0.7", "10.0.0.7"), ("2001:db8::1:2:3:4", "2001:db8::")]
         {

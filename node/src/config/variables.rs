@@ -1,8 +1,9 @@
 //! Reads settings from env files and from the process environment.
 //!
-//! Every setting has a variable: `NETHICAL_` and its path in capitals. The variables in the sample
-//! configurations of V1B3hR/nethical's scalability targets are accepted too. Each of those is either
-//! an alias of a setting, or causes a warning that explains why it has no effect.
+//! Every setting has an environment variable, named `NETHICAL_` followed by the setting's path in
+//! upper case. The variables that V1B3hR/nethical uses in the sample configurations for its
+//! scalability targets are also accepted. Each such variable is either an alias of a setting or
+//! causes a warning that explains why it has no effect.
 
 use super::file::{Content, Setting};
 use super::keys::{self, KEYS, Key};
@@ -41,7 +42,8 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("OTEL_SERVICE_NAME", "the service name in traces is not configurable"),
 ];
 
-/// Variables of the command line, which are not settings of a node.
+/// Variables that configure client commands. They are not node settings, so they are ignored
+/// without a warning.
 const CLIENT_VARIABLES: [&str; 3] = ["NETHICAL_ENDPOINT", "NETHICAL_CA", "NETHICAL_TOKEN"];
 
 impl Content {
@@ -64,8 +66,8 @@ impl Content {
         }
     }
 
-    /// Adds the variables of the process environment that begin with `NETHICAL_`, and warns about those
-    /// in `WITHOUT_EFFECT`. All others belong to other programs.
+    /// Adds the environment variables that begin with `NETHICAL_`, and warns about variables listed
+    /// in `WITHOUT_EFFECT`. All other variables belong to other programs and are ignored.
     pub fn add_environment(&mut self, variables: &[(String, String)]) {
         for (name, value) in variables {
             if name.starts_with("NETHICAL_") || look_up(WITHOUT_EFFECT, name).is_some() {
@@ -85,7 +87,7 @@ impl Content {
     }
 }
 
-/// Returns the setting that a variable sets, by its own name or by an alias.
+/// Returns the setting that corresponds to an environment variable or to its alias.
 fn key_of(variable: &str) -> Option<&'static Key> {
     match look_up(ALIASES, variable) {
         Some(path) => keys::key(path),
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_environment_of_other_programs_is_left_alone() {
+    fn environment_variables_of_other_programs_are_ignored() {
         let pairs = [("LOG_LEVEL", "DEBUG"), ("OTEL_LOG_LEVEL", "x"), ("NETHICAL_NODE_ID", "4"), ("NETHICAL_CA", "f")];
         let mut read = Content::default();
         read.add_environment(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -1,4 +1,5 @@
-//! The end of the demo: verifies the proof of one decision and the audit files, without a node.
+//! The last scene of the demo, which verifies the inclusion proof of one decision and the audit
+//! files while no node is running.
 
 use std::path::Path;
 
@@ -16,11 +17,11 @@ use nethical_protocol::decision::Decision;
 
 use super::story::Story;
 
-/// What an auditor needs to verify a decision.
+/// The data that an auditor needs to verify a decision offline.
 pub struct Evidence {
-    /// The decision as the agent has received it.
+    /// The decision as the agent received it.
     decision: Decision,
-    /// Its record.
+    /// The leaf that records the decision in the audit log.
     leaf: Vec<u8>,
     proof: Proof,
     keys: LogKeys,
@@ -34,43 +35,43 @@ impl Evidence {
         Ok(Self { decision, leaf: STANDARD.decode(&view.leaf)?, proof: Proof::parse(&view.receipt)?, keys })
     }
 
-    /// Verifies the proof, and that it fails for a changed record.
+    /// Checks that the proof is valid for the original record and invalid for a tampered copy.
     pub fn verify(&self, story: &mut Story) -> anyhow::Result<()> {
         let Self { decision, leaf, proof, keys } = self;
         let id = decision.decision_id;
         let log = &decision.audit.log;
-        story.say(&format!("All nodes are stopped. An auditor has a proof of the blocked action, decision {id}."))?;
+        story.say(&format!("All nodes are stopped. An auditor checks the proof for blocked action {id}."))?;
         let is_same = proof.index == id.leaf_index && hex::encode(leaf_hash(leaf)) == decision.audit.leaf_hash;
-        story.check(is_same, "the proof is about another record than the agent's answer")?;
+        story.check(is_same, "the proof does not match the decision that the agent received")?;
         match proof.verify(leaf, log, &keys.in_force) {
             Ok(signed) => {
-                let place = format!("leaf {} of {} in the signed log {log}", proof.index, signed.size);
+                let place = format!("record {} of {} in the signed log {log}", proof.index, signed.size);
                 story.show("VERIFIED", &place)?;
             }
-            Err(error) => story.check(false, &format!("the proof does not hold: {error}"))?,
+            Err(error) => story.check(false, &format!("the proof is invalid: {error}"))?,
         }
 
-        story.say("Somebody changes one bit of that record.")?;
+        story.say("An attacker flips one bit in that record.")?;
         let mut forged = leaf.clone();
         *forged.last_mut().context("the record is empty")? ^= 1;
         match proof.verify(&forged, log, &keys.in_force) {
-            Ok(_) => story.check(false, "the proof holds for a changed record"),
+            Ok(_) => story.check(false, "the proof was accepted for a tampered record"),
             Err(error) => story.show("REJECTED", &error.to_string()),
         }
     }
 }
 
-/// Verifies the files of the stopped nodes.
+/// Verifies the audit logs in the data directories of the stopped nodes.
 pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
-    story.say("The auditor recomputes all logs from the nodes' files.")?;
+    story.say("The auditor verifies every audit log from the files on the nodes' disks.")?;
     let report = files::verify(dir)?;
     if let Some(bad) = &report.first_bad {
         let place = format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment);
         return story.check(false, &place);
     }
     if !report.ok {
-        return story.check(false, "the audit trail does not verify");
+        return story.check(false, "the audit trail failed verification");
     }
-    let counts = format!("{} entries in {} logs; {} copies agree", report.entries, report.groups, report.copies);
+    let counts = format!("{} records in {} logs; {} replicas agree", report.entries, report.groups, report.copies);
     story.show("VERIFIED", &counts)
 }

@@ -1,4 +1,5 @@
-//! The client's ledger of the demo: the actions submitted, their times and their answers.
+//! The demo's client-side ledger, which records every submitted action, its submission time and its
+//! response.
 #![allow(clippy::disallowed_methods, reason = "the demo is a client: it measures its own time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use nethical_cli::load::journal::DecisionRecord;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 
-/// All actions that were submitted through [`RecordingDecider`].
+/// A record of all actions that were submitted through [`RecordingDecider`].
 #[derive(Debug)]
 pub struct Ledger {
     started: Instant,
@@ -34,7 +35,7 @@ impl Ledger {
         Self { started: Instant::now(), notes: Mutex::default() }
     }
 
-    /// Returns the time on the ledger's clock.
+    /// Returns the nanoseconds since the ledger was created.
     pub fn now_ns(&self) -> u64 {
         self.started.elapsed().as_nanos() as u64
     }
@@ -50,8 +51,8 @@ impl Ledger {
         notes.iter().filter(|(_, note)| note.agent == agent).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns one agent's actions, with the recorded verdict if there is one, else the received
-    /// one.
+    /// Returns the actions of one agent with their verdicts. The verdict is taken from the audit
+    /// records in `recorded` if possible, and otherwise from the response that the client received.
     pub fn attempts_of(&self, agent: &str, recorded: &[DecisionRecord]) -> Vec<Attempt> {
         let recorded: BTreeMap<&str, Verdict> =
             recorded.iter().map(|record| (record.request_id.as_str(), record.verdict)).collect();
@@ -69,11 +70,11 @@ impl Ledger {
     }
 }
 
-/// A decider that records all actions and answers in the ledger.
+/// A [`Decider`] wrapper that records all actions and responses in a ledger.
 pub struct RecordingDecider {
-    /// Ledger to record in.
+    /// The ledger that receives the actions and responses.
     pub ledger: Arc<Ledger>,
-    /// Decider that is asked.
+    /// The wrapped decider.
     pub inner: Arc<dyn Decider>,
 }
 
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_passes_is_noted_and_records_outweigh_silence() {
+    async fn submissions_are_recorded_and_the_audit_trail_fills_in_missing_responses() {
         let ledger = Arc::new(Ledger::new());
         let noting = RecordingDecider { ledger: ledger.clone(), inner: Arc::new(EverySecond) };
         let generator = Generator::new(1, 1);
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_swapped_answer_is_noted_under_the_clients_own_request_id() {
+    async fn a_swapped_response_is_recorded_under_the_request_id_that_the_client_sent() {
         let ledger = Arc::new(Ledger::new());
         let noting = RecordingDecider { ledger: ledger.clone(), inner: Arc::new(Swapping) };
         let action = Action { request_id: "mine".to_owned(), ..Generator::new(1, 1).action("t", 0) };

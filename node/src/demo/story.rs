@@ -1,4 +1,4 @@
-//! Tells the demo's story: prints it for people as it goes, and keeps it as steps for `-o json`.
+//! The demo's narration. It is printed as the demo runs, and also collected as steps for `-o json`.
 #![allow(clippy::disallowed_methods, reason = "pauses for the reader; there is no node in this process")]
 
 use std::time::Duration;
@@ -11,40 +11,40 @@ use nethical_cli::output::{self, Format};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Decision;
 
-/// Bounds of the width of a line, in columns.
+/// Minimum and maximum line width, in columns.
 const WIDTH_MIN: usize = 60;
 const WIDTH_MAX: usize = 100;
-/// Indentation of what happens, and of the labels below it.
+/// Indentation of narration paragraphs, and of the labelled lines below them.
 const TEXT_INDENT: usize = 3;
 const LABEL_INDENT: usize = 5;
-/// Columns of a label with the space behind it.
+/// Width of a label in columns, including its trailing padding.
 const LABEL_WIDTH: usize = 10;
-/// Time before each scene in a terminal, so that the eye can follow.
+/// Pause before each scene when the output is a terminal, so that the reader can follow along.
 const PAUSE: Duration = Duration::from_millis(600);
 
-/// One scene, as reported.
+/// One scene, as it appears in the JSON report.
 #[derive(Debug, Serialize)]
 pub struct Step {
     name: &'static str,
     /// The scene's title.
     detail: String,
-    /// What the scene has shown.
+    /// The lines of output that the scene produced.
     lines: Vec<String>,
-    /// The promises that were broken in it.
+    /// Descriptions of the checks that failed in this scene.
     pub broken: Vec<String>,
 }
 
-/// The story so far.
+/// The narration of the scenes played so far.
 #[derive(Debug)]
 pub struct Story {
     format: Format,
-    /// Width of the terminal, if the output is one.
+    /// Width of the terminal in columns, or `None` if the output is not a terminal.
     terminal: Option<usize>,
     steps: Vec<Step>,
 }
 
 impl Story {
-    /// Begins a story with its introduction, which has no number.
+    /// Creates a story whose first step is an unnumbered introduction.
     pub fn new(format: Format) -> Self {
         let detail = "The cluster starts".to_owned();
         let start = Step { name: "cluster", detail, lines: Vec::new(), broken: Vec::new() };
@@ -68,7 +68,7 @@ impl Story {
         Ok(())
     }
 
-    /// Tells what happens, as a paragraph.
+    /// Prints a paragraph of narration.
     pub fn say(&mut self, text: &str) -> anyhow::Result<()> {
         if self.format == Format::Table {
             output::print_line("")?;
@@ -76,12 +76,12 @@ impl Story {
         self.line(&" ".repeat(TEXT_INDENT), text)
     }
 
-    /// Shows a fact under a label.
+    /// Prints a line of detail with a label in front of it.
     pub fn show(&mut self, label: &str, text: &str) -> anyhow::Result<()> {
         self.line(&format!("{}{label:<LABEL_WIDTH$}", " ".repeat(LABEL_INDENT)), text)
     }
 
-    /// Shows an action, and the decision with which `node` has answered.
+    /// Prints an action and the decision that `node` returned for it.
     pub fn decided(&mut self, action: &Action, node: u64, decision: &Decision) -> anyhow::Result<()> {
         let args: Map<String, Value> = serde_json::from_str(&action.args_json)?;
         let args: String = args.iter().map(|(name, value)| format!(" {name}={value}")).collect();
@@ -91,13 +91,13 @@ impl Story {
         decision.reasons.iter().try_for_each(|reason| self.show("because", &reason.detail))
     }
 
-    /// Notes a broken promise, unless `holds`.
+    /// Records and prints the failure message `otherwise` if `holds` is `false`.
     pub fn check(&mut self, holds: bool, otherwise: &str) -> anyhow::Result<()> {
         if holds {
             return Ok(());
         }
         self.step()?.broken.push(otherwise.to_owned());
-        self.show("BROKEN", otherwise)
+        self.show("FAILED", otherwise)
     }
 
     fn step(&mut self) -> anyhow::Result<&mut Step> {
@@ -111,7 +111,8 @@ impl Story {
     }
 }
 
-/// Breaks `text` between words so that it fits `width` behind `head`, and indents it that far.
+/// Wraps `text` to `width` columns with a hanging indent. The first line starts with `head`, and
+/// later lines are indented by the length of `head`.
 fn hanging(head: &str, text: &str, width: usize) -> String {
     output::hanging(head, &" ".repeat(head.len()), text, width)
 }
@@ -121,12 +122,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_text_goes_on_below_its_beginning() {
+    fn long_text_wraps_with_a_hanging_indent() {
         assert_eq!(hanging("why  ", "the budget has ended", 20), "why  the budget has\n     ended");
     }
 
     #[test]
-    fn only_a_failed_check_breaks_a_promise() {
+    fn only_failed_checks_are_recorded() {
         let mut story = Story::new(Format::Json);
         story.check(true, "kept").expect("noted");
         story.check(false, "not kept").expect("noted");

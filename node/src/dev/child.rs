@@ -14,8 +14,8 @@ use super::NodePlace;
 
 const READY_ANSWER_WAIT: Duration = Duration::from_secs(1);
 
-/// Starts this binary as the node at `place`, with settings of the form `PATH=VALUE`. Appends its
-/// output to its log, and writes its `pid` file.
+/// Starts this binary as the node that `place` describes, with setting overrides of the form
+/// `PATH=VALUE`. Appends the node's output to its log file, and writes its `pid` file.
 pub fn start(place: &NodePlace, settings: &[String]) -> anyhow::Result<Process> {
     let binary = std::env::current_exe().context("finding this binary")?;
     let mut command = Command::new(binary);
@@ -33,18 +33,19 @@ pub fn start(place: &NodePlace, settings: &[String]) -> anyhow::Result<Process> 
     Ok(process)
 }
 
-/// Returns `Ok` if the node would decide an action now, else the reason.
+/// Queries the node's `/readyz` endpoint. Returns the reason as an error if the node is not ready
+/// to make decisions.
 pub async fn readiness(place: &NodePlace) -> Result<(), String> {
     let admin = place.admin(None).map_err(|error| error.to_string())?.anonymous();
     let request = admin.request(reqwest::Method::GET, &["readyz"], &[("verbose", String::new())]);
     match request.within(READY_ANSWER_WAIT).raw().await {
         Ok((200, _)) => Ok(()),
         Ok((_, text)) => Err(failing_checks(&text)),
-        Err(_) => Err("it does not listen yet".to_owned()),
+        Err(_) => Err("it is not listening yet".to_owned()),
     }
 }
 
-/// Lists the failing checks in an answer of `/readyz`.
+/// Formats the failing checks in a `/readyz` response.
 fn failing_checks(text: &str) -> String {
     #[derive(Default, Deserialize)]
     struct Readiness {

@@ -1,8 +1,9 @@
-//! Takes the orders of `nethical dev add-node` and `remove-node` for a running cluster: one line of
-//! JSON each way, over a Unix socket in its directory.
+//! The control socket through which `nethical dev add-node` and `remove-node` reach a running
+//! development cluster. It is a Unix socket in the cluster directory, and each request and response
+//! is one line of JSON.
 //!
-//! Only the directory's owner can write to the socket. The process that runs the cluster carries
-//! the orders out, so a new node lives and ends with the others.
+//! Only the directory's owner can write to the socket. The process that runs the cluster executes
+//! the requests, so a new node is a child of that process and stops with the other nodes.
 #![allow(clippy::disallowed_methods, reason = "waits for a terminal; there is no node in this process")]
 
 use std::fs::File;
@@ -20,33 +21,33 @@ use nethical_cli::output::{Exit, exit_code, stop};
 use super::{DevCluster, NodePlace};
 
 const SOCKET: &str = "dev.sock";
-/// Maximum bytes of an order, and time in which it must arrive.
+/// Maximum size of a request, and how long the server waits for it to arrive.
 const COMMAND_BYTES_MAX: u64 = 4 * 1024;
 const COMMAND_WAIT: Duration = Duration::from_secs(1);
 
-/// An order to a running cluster.
+/// A request to a running development cluster.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ControlRequest {
-    /// Add a node in this region, or in one that the cluster chooses.
+    /// Add a node in the given region, or in the default region if `None`.
     Add(Option<String>),
-    /// Let a node leave.
+    /// Remove the node with this id.
     Remove(u64),
 }
 
-/// Result of an order that was accepted.
+/// The response to a successful request.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
-    /// The node that comes or goes.
+    /// The node that is being added or removed.
     pub place: NodePlace,
-    /// HTTP listener of a node that stays.
+    /// HTTP address of a node that remains in the cluster.
     pub server: String,
 }
 
-/// The result of an order, or the exit code and the message of its failure.
+/// The response to a request. A failure consists of an exit code and a message.
 type Answer = Result<Done, (u8, String)>;
 
-/// The socket of a running cluster.
+/// The control socket of a running cluster. Dropping it removes the socket file.
 #[derive(Debug)]
 pub struct ControlSocket {
     listener: UnixListener,
@@ -57,14 +58,14 @@ impl ControlSocket {
     /// Opens the socket in a directory that this process has locked.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(SOCKET);
-        // A cluster that was killed leaves its socket behind.
+        // Remove a stale socket left by a cluster that was killed.
         let _ = std::fs::remove_file(&path);
         let (_directory, short) = short_path(dir)?;
         let listener = UnixListener::bind(short).with_context(|| format!("opening {}", path.display()))?;
         Ok(Self { listener, path })
     }
 
-    /// Waits for the next caller. Cancelling this loses none.
+    /// Waits for the next connection. This method is cancel safe.
     pub async fn next(&self) -> UnixStream {
         loop {
             match self.listener.accept().await {
@@ -81,7 +82,7 @@ impl Drop for ControlSocket {
     }
 }
 
-/// Carries out a caller's order, and answers.
+/// Reads one request from `stream`, executes it and writes the response.
 pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
@@ -90,22 +91,24 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let outcome = match (arrived, serde_json::from_str(&line)) {
         (Ok(Ok(_)), Ok(ControlRequest::Add(region))) => cluster.add_node(region).await,
         (Ok(Ok(_)), Ok(ControlRequest::Remove(node))) => cluster.remove_node(node).await,
-        _ => Err(stop(Exit::Usage, "this is not an order; use the same version of nethical in both terminals")),
+        _ => Err(stop(Exit::Usage, "invalid request; use the same version of nethical in both terminals")),
     };
     let answer: Answer = outcome.map_err(|error| (exit_code(&error), format!("{error:#}")));
     let text = serde_json::to_string(&answer).expect("plain data");
-    // The caller may have given up. The order is carried out all the same.
+    // Ignore write errors, because the caller may have disconnected. The request has been executed
+    // regardless.
     let _ = write.write_all(format!("{text}\n").as_bytes()).await;
 }
 
-/// Sends an order to the cluster that runs in a directory.
+/// Sends a request to the cluster that is running in `dir`.
 ///
 /// # Errors
-/// Fails if none runs there, and with the cluster's own words and exit code if it refuses.
+/// Fails if no cluster is running there. If the cluster refuses the request, fails with the
+/// cluster's message and exit code.
 pub async fn send_command(dir: &Path, order: &ControlRequest) -> anyhow::Result<Done> {
     let nobody = |_| {
-        let hint = "start it with `nethical dev`, or name its directory with --data";
-        stop(Exit::Failed, format!("no cluster of `nethical dev` runs in {}; {hint}", dir.display()))
+        let hint = "start it with `nethical dev`, or specify its directory with --data";
+        stop(Exit::Failed, format!("no development cluster is running in {}; {hint}", dir.display()))
     };
     let (_directory, short) = short_path(dir).map_err(nobody)?;
     let mut stream = UnixStream::connect(short).await.map_err(|error| nobody(error.into()))?;
@@ -113,7 +116,7 @@ pub async fn send_command(dir: &Path, order: &ControlRequest) -> anyhow::Result<
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     let answer: Answer =
-        serde_json::from_str(&answer).map_err(|_| stop(Exit::Unknown, "the cluster was stopped before it answered"))?;
+        serde_json::from_str(&answer).map_err(|_| stop(Exit::Unknown, "the cluster stopped before it responded"))?;
     answer.map_err(|(exit, why)| stop(exit_of(exit), why))
 }
 
@@ -122,8 +125,8 @@ fn exit_of(code: u8) -> Exit {
     known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Failed)
 }
 
-/// Returns a short path of the socket, which works while the directory is open. The system takes no
-/// more than about a hundred bytes.
+/// Returns a short path to the socket through `/proc/self/fd`, because Unix socket paths are
+/// limited to about 100 bytes. The path is valid only while the returned directory handle is open.
 fn short_path(dir: &Path) -> anyhow::Result<(File, PathBuf)> {
     let directory = File::open(dir).with_context(|| format!("opening {}", dir.display()))?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
@@ -135,7 +138,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_order_is_answered_over_a_socket_however_long_its_path_is() {
+    async fn the_control_socket_works_in_a_directory_with_a_long_path() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let deep = dir.path().join("d".repeat(120));
         std::fs::create_dir(&deep).expect("made");

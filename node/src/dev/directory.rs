@@ -25,7 +25,7 @@ pub struct DevDirectory {
 impl DevDirectory {
     /// Locks a directory, and creates it if necessary.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
         // Start nodes with absolute paths, because their working directory may differ.
         let dir = dir.canonicalize().with_context(|| format!("resolving {}", dir.display()))?;
         let path = dir.join("dev.lock");
@@ -35,7 +35,7 @@ impl DevDirectory {
             let mut holder = String::new();
             lock.read_to_string(&mut holder).context("reading the lock file")?;
             let message = format!(
-                "a cluster already runs in {} (process {}); use it, stop it, or name another directory with --data",
+                "a cluster is already running in {} (process {}); stop it, or choose another directory with --data",
                 dir.display(),
                 holder.trim()
             );
@@ -51,12 +51,12 @@ impl DevDirectory {
         &self.dir
     }
 
-    /// Returns the path of the authority's certificate.
+    /// Returns the path of the CA certificate.
     pub fn ca_path(&self) -> PathBuf {
         self.dir.join("ca").join("ca.pem")
     }
 
-    /// Returns the developer's token, which is created at the first call.
+    /// Returns the developer token, generating it on first use.
     pub fn token(&self) -> anyhow::Result<String> {
         if let Some(token) = token_in(&self.dir) {
             return Ok(token);
@@ -66,8 +66,8 @@ impl DevDirectory {
         Ok(token)
     }
 
-    /// Fails if a node of an earlier parent still runs: a second node on the same data would
-    /// destroy it.
+    /// Fails if a node started by an earlier `nethical dev` process is still running. A second node
+    /// on the same directory would corrupt the data.
     pub fn refuse_running_nodes(&self) -> anyhow::Result<()> {
         for dir in home::nodes(&self.dir)? {
             let pid = std::fs::read_to_string(dir.join("pid")).unwrap_or_default();
@@ -76,7 +76,7 @@ impl DevDirectory {
             {
                 let id = dir.file_name().unwrap_or_default().to_string_lossy().replace("node-", "");
                 let message =
-                    format!("node {id} of an earlier cluster still runs as process {pid}; stop it: kill {pid}");
+                    format!("node {id} of an earlier cluster is still running as process {pid}; run `kill {pid}`");
                 return Err(stop(Exit::Refused, message));
             }
         }
@@ -84,8 +84,8 @@ impl DevDirectory {
     }
 }
 
-/// Returns true if the process runs, and was started with a path inside `dir`. Process ids are
-/// reused, so the id alone proves nothing.
+/// Returns `true` if process `pid` is running and its command line contains a path inside `dir`.
+/// The id alone is not enough, because process ids are reused.
 fn runs_from(pid: u32, dir: &Path) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(dir))
@@ -108,7 +108,7 @@ pub fn refuse_busy_ports(places: &[NodePlace]) -> anyhow::Result<()> {
         return Ok(());
     }
     let message =
-        format!("taken by another program: {}; choose others with --http-base and --quic-base", taken.join(", "));
+        format!("ports already in use: {}; choose other ports with --http-base and --quic-base", taken.join(", "));
     Err(stop(Exit::Failed, message))
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_cluster_in_the_same_directory_is_refused_until_the_first_ends() {
+    fn a_second_cluster_in_the_same_directory_is_refused_until_the_first_stops() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let first = DevDirectory::open(dir.path()).expect("free");
         let error = DevDirectory::open(dir.path()).expect_err("taken");
@@ -130,18 +130,19 @@ mod tests {
     }
 
     #[test]
-    fn a_living_node_of_an_earlier_parent_is_refused_and_a_stale_pid_is_not() {
+    fn a_node_left_running_prevents_the_start_but_a_stale_pid_file_does_not() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let directory = DevDirectory::open(dir.path()).expect("free");
         let node = directory.dir().join("node-2");
         std::fs::create_dir_all(&node).expect("made");
-        // The process is alive, but not from this directory: its id was reused.
+        // This process is running but was not started from the node directory, as if the id had
+        // been reused.
         std::fs::write(node.join("pid"), std::process::id().to_string()).expect("written");
         directory.refuse_running_nodes().expect("somebody else's process");
         let mut command = std::process::Command::new("sh");
         command.arg("-c").arg("echo here; while :; do sleep 0.02; done").arg(node.join("config.toml"));
         let mut child = command.stdout(std::process::Stdio::piped()).spawn().expect("sh");
-        // The command line appears only once the program runs, which is after the start.
+        // The new command line is visible only after `exec`, so wait for the child's first output.
         let mut word = [0; 4];
         child.stdout.take().expect("piped").read_exact(&mut word).expect("a word");
         std::fs::write(node.join("pid"), child.id().to_string()).expect("written");
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_named_with_its_use() {
+    fn a_busy_port_is_reported_with_its_purpose() {
         let tcp = TcpListener::bind("127.0.0.1:0").expect("free");
         let udp = UdpSocket::bind("127.0.0.1:0").expect("free");
         let place = NodePlace {

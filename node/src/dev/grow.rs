@@ -15,18 +15,20 @@ use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::invitation::{JoinFile, Ports};
 use crate::bootstrap::{host, join};
 
-/// Time limit for a look at the members. The other nodes may hang.
+/// Timeout for listing the members through one node, which may be unresponsive.
 const LIST_WAIT: Duration = Duration::from_secs(3);
 
 impl DevCluster {
-    /// Invites a new node, makes its directory and starts it. It is not ready yet.
+    /// Invites a new node, creates its directory and starts it, without waiting for it to become
+    /// ready.
     ///
-    /// Call this from the program's main thread, as [`DevCluster::start`].
+    /// Like [`DevCluster::start`], this must be called from the program's main thread.
     pub async fn add_node(&mut self, region: Option<String>) -> anyhow::Result<Done> {
         let (admin, found) = self.server(None).await?;
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
         let region = region.unwrap_or_else(|| self.options.region_of(next));
-        // An id is never used again, so everything is checked first.
+        // Check the ports before inviting the node, because an invitation uses up a node id
+        // permanently.
         let planned = self.options.place(next, region.clone())?;
         directory::refuse_busy_ports(std::slice::from_ref(&planned))?;
         let invited = member::send(&admin, InviteMember { body: InviteSpec { region, zone: planned.zone } }).await?;
@@ -45,7 +47,8 @@ impl DevCluster {
         Ok(Done { place, server: admin.address() })
     }
 
-    /// Lets a node leave. Its process ends by itself when it holds nothing any more.
+    /// Starts removing a node from the cluster. The node's process exits automatically once all its
+    /// replicas have moved away.
     pub async fn remove_node(&mut self, node: u64) -> anyhow::Result<Done> {
         let place = self.place(node)?.clone();
         let (admin, _) = self.server(Some(node)).await?;
@@ -53,8 +56,8 @@ impl DevCluster {
         Ok(Done { place, server: admin.address() })
     }
 
-    /// Forgets a node whose process has ended because it has left. Returns false if it is still a
-    /// member.
+    /// Stops tracking an exited node if it has left the cluster. Returns `false` if the node is
+    /// still a member or no other node can confirm that it has left.
     pub async fn forget_left(&mut self, node: u64) -> anyhow::Result<bool> {
         let Ok((_, found)) = self.server(Some(node)).await else { return Ok(false) };
         if state_of(&found, node) != Some(MemberState::Left) {
@@ -66,8 +69,8 @@ impl DevCluster {
         Ok(true)
     }
 
-    /// Returns the HTTP listener of a node other than `except` that answers and stays, and the
-    /// members.
+    /// Finds a node, other than `except`, that responds and is not leaving. Returns an admin client
+    /// for that node and the member list.
     async fn server(&self, except: Option<u64>) -> anyhow::Result<(Admin, MemberList)> {
         for place in self.places().filter(|place| Some(place.id) != except) {
             let admin = place.admin(Some(self.token()?))?;
@@ -78,7 +81,7 @@ impl DevCluster {
                 return Ok((admin, found));
             }
         }
-        Err(stop(Exit::Unhealthy, "no other node of this cluster runs"))
+        Err(stop(Exit::Unhealthy, "no other node of this cluster is available"))
     }
 }
 

@@ -1,7 +1,7 @@
-//! Prepares a development cluster: its nodes' directories, as [`crate::bootstrap`] makes them.
+//! Prepares the node directories of a development cluster, using [`crate::bootstrap`].
 //!
-//! Keys and certificates are created once and kept. Configuration files are rewritten at each
-//! start, so that ports may change.
+//! Keys and certificates are created once and then reused. Configuration files are rewritten at
+//! each start, so that the ports can change.
 #![allow(clippy::disallowed_methods, reason = "the development cluster's directory is not a node's data")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,34 +24,36 @@ use crate::config::PeerConfig;
 
 /// Name of every development cluster.
 const CLUSTER: &str = "nethical-dev";
-/// Reserve on the disk of each node: less than that of a node with a machine of its own, and twice
-/// a segment of the log.
+/// Ballast size for each node. It is smaller than the default for a node on a dedicated host, and
+/// is twice the size of a write-ahead log segment.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
-/// The first line of its configuration files.
+/// Header comment of the generated configuration files.
 const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";
-/// The file with the cluster's shape.
+/// Name of the file that stores the [`Shape`].
 const FILE: &str = "dev.json";
 
-/// The shape of the cluster in a directory.
+/// The options that a development cluster was bootstrapped with, and its membership changes since
+/// then.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Number of initial nodes. Fixed as long as the directory's data exists.
+    /// Number of initial nodes. It cannot change while the data directory exists.
     nodes: u64,
-    /// Region of all initial nodes, if they have the same one. Equally fixed.
+    /// The region of all initial nodes, if `--region` was set. It cannot change while the data
+    /// directory exists.
     region: Option<String>,
     /// Number of partitions at the first start, if one was given.
     partitions: Option<u32>,
-    /// Nodes that have joined since, with their regions.
+    /// The regions of the nodes that joined after the bootstrap, keyed by node id.
     #[serde(default)]
     pub joined: BTreeMap<u64, String>,
-    /// Nodes that have left.
+    /// Ids of the nodes that have left the cluster.
     #[serde(default)]
     pub left: BTreeSet<u64>,
 }
 
 impl Shape {
-    /// Reads the shape of the cluster in a directory, and creates it for a new one. Refuses options
-    /// of another shape, because the directory's data depends on it.
+    /// Reads the shape of the cluster in `dir`, or records it if the cluster is new. Fails if
+    /// `options` describe a different shape, because the existing data depends on the shape.
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
         let nodes = options.nodes;
         let region = options.region.clone();
@@ -62,7 +64,7 @@ impl Shape {
             new.save(dir)?;
             return Ok(new);
         };
-        let found: Self = serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
+        let found: Self = serde_json::from_str(&text).with_context(|| format!("{} is corrupt", path.display()))?;
         if (found.nodes, &found.region) == (nodes, &region) && (partitions.is_none() || partitions == found.partitions)
         {
             return Ok(found);
@@ -70,7 +72,8 @@ impl Shape {
         let region = found.region.map(|region| format!(" --region {region}")).unwrap_or_default();
         let partitions = found.partitions.map(|total| format!(" --partitions {total}")).unwrap_or_default();
         let message = format!(
-            "{} holds a cluster that was bootstrapped with --nodes {}{region}{partitions}; start it so, or name another directory with --data. `nethical dev add-node` adds nodes while it runs",
+            "{} contains a cluster that was bootstrapped with --nodes {}{region}{partitions}; start it with the same \
+            options, or choose another directory with --data. To grow a running cluster, use `nethical dev add-node`",
             dir.display(),
             found.nodes,
         );
@@ -83,10 +86,10 @@ impl Shape {
     }
 }
 
-/// Creates missing files, and rewrites the configuration files.
+/// Creates missing files and rewrites the configuration files.
 ///
-/// Once nodes have joined or left, every file names the present ones: ports may have changed while
-/// all nodes were down.
+/// If nodes have joined or left, every configuration file lists the current members, because their
+/// ports may have changed while all nodes were down.
 pub fn provision(
     directory: &DevDirectory,
     options: &DevOptions,
@@ -104,13 +107,14 @@ pub fn provision(
     present.iter().try_for_each(|place| settings::write(&place.dir, HEAD, &place.member(), &shared, &all))
 }
 
-/// Returns the settings of all nodes.
+/// Returns the settings that all nodes share.
 fn shared(options: &DevOptions, token: String) -> Settings {
     let mut shared = settings::settings([
         ("cluster.name", CLUSTER.to_owned()),
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
-        // It may rest for weeks, and all its nodes have one clock.
+        // Disable the clock jump check. A development cluster may be stopped for weeks, and all its
+        // nodes share one clock.
         ("cluster.clock_jump_max_s", 0.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("listener.developer_token", token),
@@ -145,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configs_pass_the_nodes_own_check_and_keys_survive_a_second_start() {
+    fn the_generated_configurations_are_valid_and_keys_survive_a_restart() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let directory = DevDirectory::open(dir.path()).expect("free");
         let options = options(dir.path(), 3);
@@ -172,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn once_a_node_has_left_all_files_name_the_present_ones() {
+    fn after_a_node_has_left_every_configuration_lists_the_current_members() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let directory = DevDirectory::open(dir.path()).expect("free");
         let options = options(dir.path(), 3);

@@ -1,10 +1,11 @@
-//! `nethical dev --sample`: lets the made-up agents of `config/sample.toml` work in a cluster.
+//! `nethical dev --sample`: runs the simulated agents in `config/sample.toml` against a cluster.
 //!
-//! Each agent repeats each of its tasks in a loop of its own. A session ends at its first refusal,
-//! or waits for a person. An agent therefore has at most one pending approval for each task.
+//! Each agent repeats each of its tasks in a separate loop. A session ends at its first blocked
+//! action, and waits if an action needs approval. An agent therefore has at most one pending
+//! approval per task.
 //!
-//! A tenant is set up once, so that changes by people survive a restart. Nothing here stops the
-//! cluster: a call that keeps failing is given up, and only the first such failure is reported.
+//! Each tenant is set up only once, so that manual changes survive a restart. Errors never stop the
+//! cluster. A call that keeps failing is abandoned, and only the first such failure is reported.
 #![allow(clippy::disallowed_methods, reason = "a client of the cluster; there is no node in this process")]
 
 use std::cell::Cell;
@@ -36,36 +37,38 @@ mod fleet;
 
 use fleet::{BUDGET, Fleet, Task, Tenant};
 
-/// At the start, agents do this much of their work at once. Tasks with a longer period are rare.
+/// At startup, each agent performs this many seconds' worth of work without pausing. A task with a
+/// longer period is called rare.
 const BURST_S: u64 = 60;
-/// Mean time before the first session of a rare task. Risk counts the share of an agent's
-/// violations, so its ordinary work has to come first.
+/// Mean delay before the first session of a rare task, in seconds. An agent's risk score depends on
+/// the fraction of its actions that are violations, so its ordinary work must come first.
 const RARE_START_S: f64 = 8.0;
-/// Mean time between two steps of a session.
+/// Mean time between the steps of a session, in seconds.
 const STEP_S: f64 = 0.8;
-/// Waves in the pace of the agents: their periods in seconds, and their amplitudes.
+/// Sine waves that vary the agents' pace, as pairs of period in seconds and amplitude.
 const WAVES: [(f64, f64); 2] = [(170.0, 0.25), (1_300.0, 0.35)];
-/// Attempts of an administrative call, and the time between them.
+/// Maximum number of attempts for an administrative call, and the delay between attempts.
 const ATTEMPTS_MAX: usize = 15;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// An agent looks at its approval this often, for a little longer than the hour that it lives.
+/// How often, and how many times, an agent polls its approval. Polling lasts slightly longer than
+/// the approval's lifetime of one hour.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_MAX: usize = 2_000;
-/// The name under which the sample itself gives orders.
+/// The operator name that the sample uses when it quarantines an agent or denies an approval.
 const OPERATOR: &str = "sample";
 
 /// The sample fleet, connected to a cluster.
 pub struct Sample {
     fleet: Fleet,
     client: Client,
-    /// The region of each node, and a client for its administration.
+    /// The region of each node, and an admin client for the node.
     nodes: Vec<(String, Admin)>,
     started: Instant,
     has_remarked: Cell<bool>,
 }
 
 impl Sample {
-    /// Prepares clients of the cluster's present nodes. Sends nothing yet.
+    /// Creates clients for the cluster's current nodes, without sending any requests.
     pub async fn connect(cluster: &DevCluster) -> anyhow::Result<Self> {
         let token = Some(cluster.token()?);
         let mut nodes = Vec::new();
@@ -78,10 +81,10 @@ impl Sample {
         Ok(Self { fleet: Fleet::built_in()?, client, nodes, started: Instant::now(), has_remarked: Cell::new(false) })
     }
 
-    /// Lets the fleet work until this is cancelled. Returns only if no tenant could be set up.
+    /// Runs the fleet until the future is cancelled. Returns only if no tenant could be set up.
     pub async fn run(&self) {
         let names: Vec<&str> = self.fleet.tenants.iter().map(|tenant| tenant.name.as_str()).collect();
-        output::remark(&format!("sample agents work in the tenants {}", names.join(", ")));
+        output::remark(&format!("running sample agents in the tenants {}", names.join(", ")));
         self.set_missing_prices().await;
         let tenants = self.fleet.tenants.iter().zip(self.nodes.iter().cycle());
         join_all(tenants.map(|(tenant, (home, _))| self.run_tenant(tenant, home))).await;
@@ -98,7 +101,7 @@ impl Sample {
     }
 
     async fn run_tenant(&self, tenant: &Tenant, home: &str) -> Option<()> {
-        // The budget is set last, so a tenant that has it is complete.
+        // The budget is created last, so a tenant that has a budget is fully set up.
         let limits = self.call(ListLimits { query: TenantQuery::default() }).await?;
         let is_new = !limits.iter().any(|limit| limit.tenant == tenant.name && limit.id == BUDGET);
         if is_new {
@@ -128,7 +131,8 @@ impl Sample {
         Some(())
     }
 
-    /// Denies the approvals that are pending from an earlier run. No agent waits for them any more.
+    /// Denies the approvals that are still pending from an earlier run, because no agent is waiting
+    /// for them any more.
     async fn deny_abandoned(&self, tenant: &Tenant) -> Option<()> {
         let tenant = Some(tenant.name.clone());
         let state = Some("pending".to_owned());
@@ -140,7 +144,7 @@ impl Sample {
         Some(())
     }
 
-    /// Lets an agent do a task: again and again if it has a period, and otherwise once.
+    /// Runs a task as `agent`, repeatedly if the task has a period and otherwise once.
     async fn run_task(&self, tenant: &Tenant, agent: &str, task: &Task) {
         let at_once = task.every_s.and_then(|every_s| BURST_S.checked_div(every_s)).unwrap_or(0);
         for _ in 0..at_once {
@@ -161,7 +165,8 @@ impl Sample {
         }
     }
 
-    /// Does the steps of a task, about `step_s` apart, up to the first one that may not go ahead.
+    /// Runs the steps of a task about `step_s` seconds apart, and stops at the first step that is
+    /// not allowed.
     async fn run_session(&self, tenant: &Tenant, agent: &str, task: &Task, step_s: f64) -> Option<()> {
         let number = 10_000 + random_below(90_000) as usize;
         let actions = self.or_remark(self.fleet.session(tenant, agent, task, number))?;
@@ -177,7 +182,8 @@ impl Sample {
         Some(())
     }
 
-    /// Returns the decision that allows an action, at once or after a person has approved it.
+    /// Requests a decision, and waits for human approval if the action is escalated. Returns the id
+    /// of the allowing decision, or `None` if the action is not allowed.
     async fn permission(&self, action: Action) -> Option<DecisionId> {
         let mut decision = self.decide(action.clone()).await?;
         if !decision.allowed {
@@ -188,7 +194,7 @@ impl Sample {
         decision.allowed.then_some(decision.decision_id)
     }
 
-    /// Waits until an approval is no longer pending. True if a person has approved it.
+    /// Waits until an approval is no longer pending. Returns `true` if it was approved.
     async fn approved(&self, decision_id: DecisionId) -> bool {
         for _ in 0..POLLS_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -201,13 +207,13 @@ impl Sample {
         false
     }
 
-    /// Has an action decided. The SDK retries at the other nodes.
+    /// Requests a decision for an action. The SDK retries failed requests on the other nodes.
     async fn decide(&self, action: Action) -> Option<Decision> {
         let answer = Box::pin(self.client.decide(vec![action])).await.pop()?;
-        self.or_remark(answer.result.context("asking for a decision"))
+        self.or_remark(answer.result.context("requesting a decision"))
     }
 
-    /// Calls an operation that may be repeated, at one node after the other.
+    /// Calls an operation, retrying on each node in turn. The operation must be safe to repeat.
     async fn call<O: Operation>(&self, operation: O) -> Option<O::Response> {
         let mut failure = anyhow::anyhow!("the cluster has no node");
         for (_, admin) in self.nodes.iter().cycle().take(ATTEMPTS_MAX) {
@@ -220,17 +226,17 @@ impl Sample {
         self.or_remark(Err(failure.context(O::ROUTE.name)))
     }
 
-    /// Returns the value of a success. Reports the first failure of all.
+    /// Converts `result` to an `Option`. Only the first error of the whole run is printed.
     fn or_remark<T>(&self, result: anyhow::Result<T>) -> Option<T> {
         if let Err(error) = &result
             && !self.has_remarked.replace(true)
         {
-            output::remark(&format!("sample: {error:#}\nThe sample goes on, and reports no further failure."));
+            output::remark(&format!("sample: {error:#}\nThe sample keeps running. Further failures are not reported."));
         }
         result.ok()
     }
 
-    /// Waits for `mean_s` on average. Chance and the waves vary the time.
+    /// Sleeps for about `mean_s` seconds, varied by random jitter and by [`WAVES`].
     async fn pause(&self, mean_s: f64) {
         let now_s = self.started.elapsed().as_secs_f64();
         let waves: f64 = WAVES.iter().map(|(period_s, height)| height * (TAU * now_s / period_s).sin()).sum();
@@ -239,7 +245,8 @@ impl Sample {
     }
 }
 
-/// Returns a random number below `end`. Each `RandomState` has new keys. Not for security.
+/// Returns a random number below `end`, relying on each `RandomState` having new keys. The result
+/// is not cryptographically secure.
 fn random_below(end: u64) -> u64 {
     RandomState::new().hash_one(end) % end
 }

@@ -1,8 +1,8 @@
-//! Clears the directory of a node that has left its cluster.
+//! Wipes the data directory of a node that has left its cluster.
 //!
-//! The node has deleted each partition as it moved away. The write-ahead log that they shared still
-//! has old entries, and the keyring has the cluster's keys. A mark stays, by which every later
-//! start is refused.
+//! The node has already deleted each replica as it moved away. However, the shared write-ahead log
+//! still contains old entries, and the keyring contains the cluster keys. A marker file remains in
+//! the directory and prevents the node from starting again.
 #![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
 use std::io::{self, ErrorKind};
@@ -15,10 +15,11 @@ use crate::bootstrap::LEFT;
 use crate::bootstrap::files::shred;
 use crate::config::NodeConfig;
 
-/// Directories with data or keys of partitions.
+/// Subdirectories of the data directory that contain partition data or keys.
 const DIRECTORIES: [&str; 6] = ["wal", "snap", "audit", "text", "keys", "sled"];
 
-/// Deletes logs and keys. The next start completes what a crash has interrupted.
+/// Deletes the node's logs and keys. If a crash interrupts this function, the next start finishes
+/// the deletion.
 pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {
     let data = &config.data_dir;
     std::fs::File::create(data.join(LEFT)).and_then(|_| std::fs::File::open(data)?.sync_all())?;
@@ -32,6 +33,6 @@ pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {
 fn remove_if_exists(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
     match remove(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("{} is still there: delete it", path.display())),
+        removed => removed.with_context(|| format!("cannot delete {}; delete it manually", path.display())),
     }
 }

@@ -1,7 +1,9 @@
-//! Counts approvals, holds and full budgets in the partitions that this node leads.
+//! Computes the metrics for approvals, holds and nearly exhausted budgets in the partitions that
+//! this node leads.
 //!
-//! Counting reads a whole table under the ledger's lock. So it is rare, happens on no scrape, which
-//! anybody may ask for, and rests after each table.
+//! Each count scans a whole table while holding the ledger lock. To limit contention, counting runs
+//! infrequently and pauses after each table. It is never triggered by a scrape, because any client
+//! can request a scrape.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer looks at things from time to time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +20,12 @@ use nethical_protocol::control::LimitKind;
 
 use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS};
 
-/// Pause between two counts.
+/// Interval between metric updates.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// The lock is left alone for this many times as long as it was held.
+/// After each scan, the task sleeps for this multiple of the time that it held the ledger lock.
 const REST_FACTOR: u32 = 200;
 
-/// Sets these metrics until the node stops.
+/// Updates the metrics periodically until the node stops.
 pub async fn update(stats: Arc<Stats>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -40,7 +42,7 @@ async fn read<T>(replica: &PartitionReplica, count: impl FnOnce(&Ledger) -> T) -
         let begun = Instant::now();
         (count(&machine.ledger), begun.elapsed())
     };
-    // A shorter rest is not worth a wake-up.
+    // After a very short scan, the pause is not worth the cost of a timer.
     if held_for > Duration::from_micros(50) {
         tokio::time::sleep(held_for * REST_FACTOR).await;
     }
@@ -70,8 +72,9 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
     gauge!(HOLDS).set(stats.rules.view().holds(now_ns).count() as f64);
 }
 
-/// A budget of money hardly ever reaches its cap, because the last call does not fit. So it counts as
-/// exhausted from 99 % on.
+/// Counts the budget counters that are at least 80% spent. A counter is treated as exhausted from
+/// 99%, because a monetary budget rarely reaches its cap exactly: the call that would exceed the
+/// cap is blocked.
 async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
     let view = stats.rules.view();
     let mut percents = BTreeMap::new();

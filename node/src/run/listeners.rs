@@ -1,4 +1,4 @@
-//! Opens the listeners of a node for clients, and its port for probes.
+//! Opens a node's client listeners and its health listener.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +23,16 @@ use crate::server::http::routes;
 use crate::server::{Stop, http, listen, quic};
 use crate::supervisor::TaskSupervisor;
 
-/// Maximum number of connections at the port for probes.
+/// Maximum number of connections to the health listener.
 const PROBES_MAX: usize = 64;
-/// Open files that are kept for logs, segments and other nodes.
+/// Number of file descriptors reserved for logs, segments and connections to other nodes.
 const FILES_RESERVED: usize = 2_048;
 
-/// The task of a listener.
+/// Handle of the task that runs a listener.
 pub type ListenerTask = tokio::task::JoinHandle<()>;
 
-/// Returns the bans that the listeners obey. In a development cluster, this machine is never
-/// banned.
+/// Creates the ban list that the listeners enforce. Configured proxies are never banned. In a
+/// development cluster, which has no admin token, loopback addresses are also exempt.
 pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     let mut spared = config.proxies.clone();
     if config.admin_token.is_none() {
@@ -41,7 +41,8 @@ pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     Arc::new(Bans::with_exempt_networks(spared, &handles.admission))
 }
 
-/// Returns the node's admission control, and starts to look for floods.
+/// Creates the node's admission control, and starts the task that detects and throttles tenants
+/// that overload the node.
 fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Arc<Bans>) -> Arc<Admission> {
     let runtime = tokio::runtime::Handle::current().metrics();
     let busy = move || {
@@ -58,20 +59,20 @@ fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Ar
     Admission::new(settings, bans, handles.admission.floods.clone(), handles.env.clock.clone())
 }
 
-/// Raises this process's limit of open files, which is often 1,024, as far as the system allows.
-/// Returns the number of connections that fit.
+/// Raises the process's soft limit on open files, which is often 1,024, to the hard limit. Returns
+/// the maximum number of connections that the new limit allows.
 fn allow_connections() -> usize {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     let fit = files.saturating_sub(FILES_RESERVED).max(files / 2).min(listen::CONNECTIONS_MAX);
     if fit < listen::CONNECTIONS_MAX {
-        tracing::warn!(files, connections_max = fit, "the limit of open files bounds connections; raise `ulimit -Hn`");
+        tracing::warn!(files, connections_max = fit, "the open file limit restricts connections; raise `ulimit -Hn`");
     }
     fit
 }
 
-/// Opens the listeners for clients, and the one for probes if the configuration has one.
+/// Opens the client listeners, and the health listener if `listen.health` is set.
 pub async fn open(
     config: &NodeConfig,
     scope: &Scope,
@@ -102,7 +103,8 @@ pub async fn open(
     let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());
     let mut listeners = vec![scope.spawn(serving)];
     if let Some(address) = config.health_listen {
-        let listener = TcpListener::bind(address).await.with_context(|| format!("port for probes on {address}"))?;
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("binding listen.health to {address}"))?;
         let options = listen::Options { name: "health", connections_max: PROBES_MAX, ..Default::default() };
         let serving =
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());

@@ -1,4 +1,4 @@
-//! Looks after a running node: its disk and its metrics.
+//! Background tasks that monitor a node's free disk space and update its metrics.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer looks at things from time to time")]
 
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::server::admission::bans::Bans;
 use crate::telemetry;
 use crate::telemetry::metrics::QUEUE_DEPTH;
 
-/// Interval between two rounds of metrics maintenance.
+/// Interval between metric updates.
 const METRICS_MAINTENANCE: Duration = Duration::from_secs(5);
-/// Interval between two looks at the free space of the disk.
+/// Interval between checks of the free disk space.
 const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks at the free space of the disk until the node stops, and tells the cluster if it is nearly
-/// full.
+/// Monitors the free disk space until the node stops, and reports to the cluster whether the disk
+/// is nearly full.
 pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>, node: NodeId) {
     loop {
         match ballast.refresh() {
@@ -31,13 +31,14 @@ pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>,
                 machine.record_low_disk(node, is_short);
                 machine.record_disk_full(ballast.is_exhausted());
             }
-            Err(error) => tracing::warn!(%error, "the free space of the disk is not known"),
+            Err(error) => tracing::warn!(%error, "cannot check the free disk space"),
         }
         tokio::time::sleep(DISK_POLL_INTERVAL).await;
     }
 }
 
-/// Sets metrics that nobody else updates, until the node stops.
+/// Periodically updates the metrics that are sampled instead of being set by events, until the node
+/// stops.
 pub async fn update_metrics(
     replicas: Arc<LocalReplicas>,
     stats: Arc<Stats>,

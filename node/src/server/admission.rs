@@ -1,13 +1,13 @@
-//! Admission control, which HTTP, gRPC and QUIC share. It bounds what a request causes, so that no
-//! caller can take a node from the others.
+//! Admission control, shared by the HTTP, gRPC and QUIC listeners. It limits the resources that
+//! requests consume, so that one caller cannot make a node unavailable to other callers.
 //!
-//! | Resource | Bound | Where |
+//! | Resource | Protection | Implementation |
 //! |---|---|---|
-//! | requests of an address | blocks, bans, a rate limit | [`bans`], [`Admission::admit_address`] |
-//! | connections, and responses that wait to be read | the greediest client is disconnected | [`connections`] |
-//! | bytes of requests; actions of batches; bulk reads | a fair share for each tenant | [`fair_share`] |
-//! | CPU time beside decisions | a rate limit for each credential and tenant | [`cpu`] |
-//! | actions | load shedding for tenants that flood | [`rates`] |
+//! | requests per address | block list, bans and a rate limit | [`bans`], [`Admission::admit_address`] |
+//! | connections and unread responses | the client that uses the most is disconnected | [`connections`] |
+//! | request bytes, batched actions and bulk reads | a fair share per tenant | [`fair_share`] |
+//! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
+//! | actions | load shedding for tenants that overload the cluster | [`rates`] |
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,39 +33,41 @@ pub mod rates;
 use cpu::CpuLimiter;
 use rates::Rates;
 
-/// Maximum number of bulk reads that a node answers at once. Further ones wait: one caller's queries
-/// must not delay the decisions of others.
+/// Maximum number of bulk reads that a node serves concurrently. Additional reads wait, so that one
+/// caller's queries do not delay other callers' decisions.
 const READS_MAX: usize = 64;
-/// Longest wait of a bulk read for its turn.
+/// Maximum time that a bulk read waits for a permit.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Length of an admin token that nobody guesses: 128 bits as hex digits.
+/// Minimum length of an admin token that is considered too long to guess: 128 bits written as hex
+/// digits.
 const STRONG_TOKEN_BYTES: usize = 32;
 
 /// The operator's settings for admission control.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// Token that may do everything; `None` in a development cluster, whose callers on this machine
-    /// need none to ask.
+    /// The admin token, which grants every permission. It is `None` in a development cluster, where
+    /// callers on the same host can request decisions without a credential.
     pub admin_token: Option<String>,
-    /// Token of the person who started a development cluster. It may do everything.
+    /// The token issued to the person who started a development cluster. It grants every
+    /// permission.
     pub developer_token: Option<String>,
-    /// Actions a second of each tenant; 0 for no limit.
+    /// Maximum number of actions per second for each tenant, or 0 for no limit.
     pub actions_per_second: u32,
-    /// Requests a second of each address; 0 for no limit.
+    /// Maximum number of requests per second from each client address, or 0 for no limit.
     pub requests_per_second: u32,
 }
 
 /// The state of admission control on one node.
 pub struct Admission {
-    /// The settings.
+    /// The operator's settings for admission control.
     pub settings: Settings,
-    /// Addresses whose callers misbehave.
+    /// Client addresses that are banned for sending too many bad requests.
     pub bans: Arc<Bans>,
-    /// Rates of tenants' actions.
+    /// Per-tenant rate limits on actions.
     pub rates: Rates,
-    /// CPU time of callers.
+    /// Per-caller limits on CPU time.
     pub cpu: CpuLimiter,
-    /// Bytes of the requests that are being answered.
+    /// The memory budget, in bytes, for requests in flight.
     pub request_bytes: Arc<FairShare>,
     batched_actions: Arc<FairShare>,
     reads: Arc<FairShare>,
@@ -74,7 +76,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Creates the admission control of a node.
+    /// Creates the admission control state for a node.
     pub fn new(settings: Settings, bans: Arc<Bans>, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self {
             rates: Rates::new(settings.actions_per_second, floods.clone(), clock.clone()),
@@ -89,17 +91,18 @@ impl Admission {
         })
     }
 
-    /// Creates admission control that shares nothing with other nodes.
+    /// Creates admission control state that is not shared with other nodes.
     #[cfg(test)]
     pub fn standalone(settings: Settings) -> Arc<Self> {
         Self::new(settings, Arc::default(), Arc::default(), Arc::new(nethical_env::clock::RealClock::new()))
     }
 
-    /// Counts a request against the rate limit of its address, which allows a burst of one second.
-    /// Proxies have no limit.
+    /// Charges one request to the rate limit of `address`. The limit allows a burst of one second's
+    /// worth of requests. Exempt addresses, such as proxies, are not limited.
     ///
     /// # Errors
-    /// `overloaded`, with the time until the next request fits.
+    /// Returns `overloaded` if the limit is exceeded. The error includes the time until the next
+    /// request is allowed.
     pub fn admit_address(&self, address: IpAddr) -> Result<(), Problem> {
         let rate = self.settings.requests_per_second;
         if rate == 0 || self.bans.is_exempt(address) {
@@ -108,14 +111,16 @@ impl Admission {
 
         let cost = cost_of(1, rate.into());
         self.addresses.try_charge(client_of(address), cost, self.clock.now()).map_err(|delay| {
-            let detail = format!("this node takes {rate} requests a second from each address");
+            let detail = format!("rate limit exceeded: this node allows {rate} requests per second per address");
             Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1)
         })
     }
 
-    /// True if a caller is served at a banned address. Otherwise, one agent could shut out everybody
-    /// behind its address, and its operator too. An admin token that is short enough to guess does
-    /// not pass, because the ban is what stops the guessing.
+    /// Returns `true` if `caller` is served even when its address is banned.
+    ///
+    /// Authenticated callers are exempt, because otherwise one misbehaving agent could lock out
+    /// every client that shares its address, including its operator. An admin token that is short
+    /// enough to guess is not exempt, because the ban is what stops a brute-force attack.
     pub fn is_exempt_from_bans(&self, caller: &Caller) -> bool {
         match caller.role {
             Role::Public => false,
@@ -124,35 +129,40 @@ impl Admission {
         }
     }
 
-    /// True if a caller is served at a blocked address, so that no block can lock everybody out.
-    /// The developer, and an admin token that is short enough to guess, pass only over loopback.
+    /// Returns `true` if `caller` is served even when its address is on the block list.
+    ///
+    /// Only root callers are exempt, which ensures that a block cannot lock out every
+    /// administrator. Unless the admin token is configured and too long to guess, the exemption
+    /// applies only on the loopback interface.
     pub fn is_exempt_from_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
         caller.role == Role::Root && (self.is_exempt_from_bans(caller) || address.to_canonical().is_loopback())
     }
 
-    /// Takes a permit for the items of a batch. Each takes a few kilobytes on its way, however few
-    /// bytes it has in the request. A single action needs none.
+    /// Acquires a permit for the items of a batch. Each item uses a few kilobytes of memory while
+    /// it is processed, however small it is in the request. A single action needs no permit.
     ///
     /// # Errors
-    /// `overloaded` if the caller's other batches take up its share.
+    /// Returns `overloaded` if the caller's other batches have used up its fair share.
     pub fn admit_batch(&self, caller: &Caller, items: usize) -> Result<Option<Permit>, Problem> {
-        let detail = "this caller's other batches take up its share of the node's memory";
+        let detail = "this caller's in-flight batches have used up its share of the node's memory";
         let crowded = || Problem::new(Code::Overloaded, detail).retry_after_ms(200);
         (items > 1).then(|| self.batched_actions.take(&holder_of(caller, None), items).ok_or_else(crowded)).transpose()
     }
 
-    /// Waits for a caller's turn at a bulk read. The turn lasts until the result is dropped.
+    /// Waits for a permit to run a bulk read. The permit is released when the returned guard is
+    /// dropped.
     ///
     /// # Errors
-    /// `overloaded` if the turn does not come in time.
+    /// Returns `overloaded` if no permit becomes available within 10 seconds.
     pub async fn admit_read(&self, caller: &Caller) -> Result<impl Sized + use<'_>, Problem> {
         let holder = holder_of(caller, None);
         let turn = async {
-            // A reader that is slowed holds no permit while it waits.
+            // Wait for the rate limit first, so that a throttled reader does not hold a permit
+            // while it waits.
             let open = if caller.tenant.is_some() { Some(self.rates.read(&holder).await) } else { None };
             (open, self.reads.wait(&holder, 1).await)
         };
-        let crowded = |_| Problem::new(Code::Overloaded, "too many queries wait at this node").retry_after_ms(1_000);
+        let crowded = |_| Problem::new(Code::Overloaded, "this node has too many queued queries").retry_after_ms(1_000);
         tokio::time::timeout(READ_TIMEOUT, turn).await.map_err(crowded)
     }
 }
@@ -162,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_strong_admin_token_passes_a_block_from_another_machine() {
+    fn only_a_strong_admin_token_bypasses_a_block_from_a_remote_host() {
         let near = IpAddr::from([127, 0, 0, 1]);
         let far = IpAddr::from([10, 0, 0, 7]);
         let root = Caller::root("admin-token");

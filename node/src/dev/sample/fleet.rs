@@ -1,5 +1,5 @@
-//! Reads the sample fleet in `config/sample.toml`, and turns the steps of its tasks into actions.
-//! That file explains the fields.
+//! Parses the sample fleet in `config/sample.toml` and converts the steps of its tasks into
+//! actions. The fields are documented in that file.
 
 use std::collections::BTreeMap;
 
@@ -15,66 +15,67 @@ use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec};
 const SAMPLE: &str = include_str!("../../../../config/sample.toml");
 /// Id of each tenant's monthly budget.
 pub const BUDGET: &str = "model-budget";
-/// Time for a model call to be settled.
+/// Seconds within which a model call must be settled before its reservation expires.
 const RESERVATION_TTL_S: u64 = 120;
 
-/// The whole file.
+/// The contents of `config/sample.toml`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fleet {
-    /// Prices by the name of the model.
+    /// Prices keyed by model name.
     pub prices: BTreeMap<String, Price>,
-    /// The values of each placeholder.
+    /// The possible values of each placeholder, keyed by placeholder name.
     words: BTreeMap<String, Vec<String>>,
     /// The tenants.
     #[serde(rename = "tenant")]
     pub tenants: Vec<Tenant>,
 }
 
-/// A tenant with its rules and the work of its agents.
+/// A sample tenant with its policy, limits and agent tasks.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tenant {
-    /// Its name.
+    /// Name of the tenant.
     pub name: String,
-    /// Its own Cedar bundle.
+    /// The tenant's Cedar policy bundle.
     pub policy: String,
     budget_usd: u64,
     rates: Vec<Rate>,
-    /// What its agents do.
+    /// The tasks that the tenant's agents perform.
     #[serde(rename = "task")]
     pub tasks: Vec<Task>,
 }
 
-/// A rate limit with a counter for each agent.
+/// A rate limit with a separate counter for each agent.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rate {
     id: String,
-    /// The agent that it binds; empty for all.
+    /// The agent that the limit applies to. If empty, the limit applies to all agents.
     #[serde(default)]
     agent: String,
     per_minute: u64,
 }
 
-/// The actions of one session.
+/// A sequence of actions that an agent performs in one session.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Task {
-    /// The agents that do it, each by itself.
+    /// The agents that perform this task, independently of each other.
     pub agents: Vec<String>,
     session: String,
-    /// Mean time between two sessions of an agent. `None` for one session, in a new tenant.
+    /// Mean number of seconds between an agent's sessions. If `None`, the task runs only once, when
+    /// the tenant is created.
     pub every_s: Option<u64>,
     /// Working directory of a coding agent.
     cwd: Option<String>,
-    /// Reason for which the agent is quarantined after its only session.
+    /// If set, the agent is quarantined with this reason after its only session.
     pub quarantine: Option<String>,
     /// The actions, in order.
     pub steps: Vec<Step>,
 }
 
-/// One action, with placeholders.
+/// A template for one action, which may contain placeholders.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
@@ -82,18 +83,18 @@ pub struct Step {
     kind: ActionKind,
     name: String,
     args: Map<String, Value>,
-    /// Input tokens of a model call, and its most output tokens.
+    /// For a model call, the number of input tokens and the maximum number of output tokens.
     pub tokens: Option<(u64, u64)>,
 }
 
 impl Fleet {
-    /// Reads the fleet that is built in.
+    /// Parses the sample fleet that is embedded in the binary.
     pub fn built_in() -> anyhow::Result<Self> {
         toml::from_str(SAMPLE).context("reading the sample fleet")
     }
 
-    /// Returns the actions of an agent's session, one for each step, without request ids. `number`
-    /// chooses the values of all placeholders.
+    /// Returns the actions of one agent session, one per step and without request ids. `number`
+    /// selects the values of all placeholders.
     pub fn session(&self, tenant: &Tenant, agent: &str, task: &Task, number: usize) -> anyhow::Result<Vec<Action>> {
         let mut actions = Vec::new();
         for step in &task.steps {
@@ -124,7 +125,7 @@ impl Fleet {
 }
 
 impl Tenant {
-    /// Returns its limits. The budget is the last one.
+    /// Returns the tenant's limits, with the budget last.
     pub fn limits(&self) -> Vec<LimitSpec> {
         let of_rate = |rate: &Rate| {
             let kind = LimitKind::Rate { amount: rate.per_minute, period_s: 60, burst: rate.per_minute.div_ceil(2) };
@@ -150,7 +151,7 @@ mod tests {
 
     const DEFAULT_POLICY: &str = include_str!("../../../../config/policies/default.cedar");
 
-    /// Returns sessions of a task that together have every value of every placeholder.
+    /// Returns enough sessions of a task to cover every value of every placeholder.
     fn sessions(fleet: &Fleet, tenant: &Tenant, task: &Task) -> Vec<Vec<Action>> {
         let count = fleet.words.values().map(Vec::len).max().expect("there are words");
         let session = |number: usize| fleet.session(tenant, &task.agents[0], task, number).expect("valid requests");
@@ -177,9 +178,10 @@ mod tests {
         }
     }
 
-    /// A frequent task that policy refuses would make its agent risky, or leave it waiting.
+    /// If the policy denied a frequent task, its agent would get a high risk score or be left
+    /// waiting for approval.
     #[test]
-    fn policy_allows_the_frequent_tasks_and_refuses_some_others() {
+    fn the_policy_allows_all_frequent_tasks_and_denies_some_rare_ones() {
         let fleet = Fleet::built_in().expect("it parses");
         let detectors = Detectors::new();
         for tenant in &fleet.tenants {

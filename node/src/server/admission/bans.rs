@@ -1,8 +1,9 @@
-//! Counts callers who break bounds or show wrong credentials again and again. The listeners of all
-//! nodes then ignore their addresses for a while ([`nethical_cluster::admission::bans`]).
+//! Bans clients that repeatedly exceed size limits, violate the protocol or present invalid
+//! credentials. The listeners of all nodes then ignore the client's address for a limited time (see
+//! [`nethical_cluster::admission::bans`]).
 //!
-//! Each good request makes up for one bad one, so that many callers behind one address do not
-//! suffer from one of them.
+//! Each successful request cancels out one bad request. This prevents a single misbehaving caller
+//! from causing a ban for the many callers that share its address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,19 +20,19 @@ use nethical_protocol::network::Network;
 use crate::config::networks::client_of;
 use crate::telemetry::metrics::{BAD_TOTAL, BANNED};
 
-/// Reasons for a ban.
+/// The kinds of bad request that count towards a ban.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BanReason {
-    /// A wrong credential.
+    /// The client presented an invalid credential.
     Credential,
-    /// A request that is too large.
+    /// The request was too large.
     Size,
-    /// Bytes that are not of the listener's protocol.
+    /// The client sent bytes that violate the listener's protocol.
     Protocol,
 }
 
 impl BanReason {
-    /// Name of the reason in metrics.
+    /// Returns the metric label for this reason.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Credential => "credential",
@@ -41,9 +42,9 @@ impl BanReason {
     }
 }
 
-/// The bans as the listeners of this node use them.
+/// The ban table, as used by this node's listeners.
 pub struct Bans {
-    /// Networks that are never banned here, whatever other nodes say.
+    /// Networks that this node never treats as banned, even if another node has banned them.
     spared: Vec<Network>,
     table: Arc<Table>,
     clock: Arc<dyn Clock>,
@@ -62,19 +63,19 @@ impl std::fmt::Debug for Bans {
 }
 
 impl Bans {
-    /// Uses the bans that a node shares with others. The addresses of these networks are never
-    /// banned.
+    /// Creates a view of the ban table that `node` shares with other nodes. Addresses in the
+    /// `spared` networks are never banned.
     pub fn with_exempt_networks(spared: Vec<Network>, node: &AdmissionState) -> Self {
         Self { spared, table: node.bans.clone(), clock: node.env.clock.clone() }
     }
 
-    /// True if an address is to be ignored.
+    /// Returns `true` if `address` is currently banned.
     pub fn is_banned(&self, address: IpAddr) -> bool {
         self.table.is_banned(client_of(address), self.clock.now()) && !self.is_exempt(address)
     }
 
-    /// Counts what an address sends for or against it. `shows_credential` is true if the request
-    /// has one, right or wrong.
+    /// Records the outcome of a request as good or bad for `address`. `shows_credential` is `true`
+    /// if the request included a credential, whether or not it was valid.
     pub fn judge(&self, address: IpAddr, shows_credential: bool, outcome: Result<(), Code>) {
         match outcome {
             Err(Code::Unauthenticated) if shows_credential => self.count(address, BanReason::Credential),
@@ -84,7 +85,7 @@ impl Bans {
         }
     }
 
-    /// Counts a bad request of an address.
+    /// Records a bad request from `address`, and bans the address if it has sent too many.
     pub fn count(&self, address: IpAddr, why: BanReason) {
         counter!(BAD_TOTAL, "why" => why.as_str()).increment(1);
         if self.is_exempt(address) {
@@ -93,22 +94,22 @@ impl Bans {
         if let Some(ban) = self.table.count(client_of(address), self.clock.now()) {
             let why = why.as_str();
             let for_s = ban.as_secs();
-            tracing::warn!(%address, why, for_s, "the listeners ignore an address after {BAD_MAX} bad requests");
+            tracing::warn!(%address, why, for_s, "banning client address after {BAD_MAX} bad requests");
         }
     }
 
-    /// Counts a good request of a caller with a credential.
+    /// Records a successful authenticated request, which cancels out one bad request.
     fn credit_good_request(&self, address: IpAddr) {
         self.table.refund(client_of(address));
     }
 
-    /// Sets the gauge of banned addresses, and makes space for new ones. Call this every few
-    /// seconds.
+    /// Prunes the ban table to make room for new addresses, and updates the gauge of banned
+    /// addresses. Call this every few seconds.
     pub fn publish(&self) {
         gauge!(BANNED).set(self.table.prune(self.clock.now()) as f64);
     }
 
-    /// True for an address that is never banned, such as a proxy's.
+    /// Returns `true` if `address` is exempt from bans, for example because it belongs to a proxy.
     pub fn is_exempt(&self, address: IpAddr) -> bool {
         self.spared.iter().any(|network| network.contains(address))
     }
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_is_banned_and_no_other() {
+    fn only_the_offending_address_is_banned() {
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
         let spared = vec!["10.0.0.2".parse().expect("a network")];
         let bans = Bans { spared, ..Bans::default() };
@@ -134,6 +135,6 @@ mod tests {
         assert_eq!([1, 2, 3, 4].map(|last| bans.is_banned(address(last))), [true, false, false, false]);
         assert!(elsewhere.is_banned(address(2)));
         let bans = Bans { table: elsewhere.table, ..bans };
-        assert!(!bans.is_banned(address(2)), "another node's ban does not bind here either");
+        assert!(!bans.is_banned(address(2)), "an exempt address also ignores another node's ban");
     }
 }
