@@ -1,6 +1,8 @@
-//! The service as one authenticated caller may use it. Every listener goes through an
-//! [`Authorized`], so a caller's role, tenant and agents bind in all protocols alike, and every
-//! request passes the same admission control.
+//! A view of the service that is restricted to one authenticated caller.
+//!
+//! Every listener accesses the service through an [`Authorized`]. A caller's role, tenant and
+//! permitted agents are therefore enforced identically in all protocols, and every request goes
+//! through the same admission control.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,23 +23,24 @@ use super::admission::cpu::{self, Account};
 mod claims;
 mod decide;
 
-/// The way by which a request came.
+/// The listener, route and client address through which a request arrived.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin {
-    /// Name of the listener in metrics.
+    /// The listener's name in metrics.
     pub listener: &'static str,
-    /// Method and path of the route. Both are empty for a listener without routes.
+    /// The route's HTTP method and path. Both are empty if the listener has no routes.
     pub route: (&'static str, &'static str),
-    /// Address of the client.
+    /// The client's IP address.
     pub address: IpAddr,
 }
 
-/// The service in a caller's name, for one request. Clones belong to the same request.
+/// A handle to the service that acts on behalf of one caller for one request. Clones of the handle
+/// belong to the same request.
 #[derive(Clone)]
 pub struct Authorized {
-    /// The service itself, which authorizes nothing.
+    /// The underlying service. Calling it directly bypasses the checks of this handle.
     pub service: Arc<dyn Service>,
-    /// The caller.
+    /// The caller on whose behalf the request runs.
     pub caller: Arc<Caller>,
     admission: Arc<Admission>,
     origin: Origin,
@@ -45,16 +48,17 @@ pub struct Authorized {
     weight: Arc<Weights>,
 }
 
-/// Weights of a request's actions, in small actions.
+/// The total weights of a request's actions, where a small action weighs 1.
 #[derive(Default)]
 struct Weights {
-    /// Those that were valid and permitted.
+    /// The weight of the actions that were valid and permitted.
     admissible: AtomicU32,
-    /// Those of them that were not shed.
+    /// The weight of the admissible actions that reached the cluster instead of being shed.
     passed: AtomicU32,
 }
 
-/// Charges a request's CPU time when it is dropped, so that a client gains nothing by leaving early.
+/// A guard that charges a request's CPU time on drop, so that a client cannot avoid the charge by
+/// disconnecting early.
 struct CpuMeter<'a> {
     request: &'a Authorized,
     used: Duration,
@@ -71,7 +75,7 @@ impl Drop for CpuMeter<'_> {
 }
 
 impl Authorized {
-    /// Binds the service to a caller.
+    /// Creates a handle for a request from `caller`.
     pub fn new(service: &Arc<dyn Service>, admission: &Arc<Admission>, caller: Arc<Caller>, origin: Origin) -> Self {
         let service = service.clone();
         let admission = admission.clone();
@@ -79,15 +83,15 @@ impl Authorized {
         Self { service, caller, admission, origin, account, weight: Arc::default() }
     }
 
-    /// Returns the same caller's handle for another request.
+    /// Returns a handle for a new request from the same caller.
     pub fn next_request(&self) -> Self {
         Self { weight: Arc::default(), ..self.clone() }
     }
 
-    /// Waits until the caller has CPU time left.
+    /// Waits until the caller has CPU time available.
     ///
     /// # Errors
-    /// `overloaded`.
+    /// Returns `overloaded` if the wait times out.
     pub async fn throttle(&self) -> Result<(), Problem> {
         if self.admission.cpu.delay(&self.account).is_none() {
             return Ok(());
@@ -96,10 +100,10 @@ impl Authorized {
         self.admission.cpu.admit(&self.account).await
     }
 
-    /// Fails if the caller may not use the address, because that is blocked.
+    /// Checks that `address` is not on the block list, or that the caller is exempt from blocks.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// Returns `forbidden` if the address is blocked.
     pub fn check_address(&self, address: IpAddr) -> Result<(), Problem> {
         if self.admission.is_exempt_from_blocks(&self.caller, address) {
             Ok(())
@@ -108,11 +112,12 @@ impl Authorized {
         }
     }
 
-    /// Runs a request, and charges its CPU time to the caller. If it is refused, leaves a trace of
-    /// that under `request_id`.
+    /// Runs a request and charges its CPU time to the caller. If the request is refused, the
+    /// refusal is recorded under `request_id`.
     pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
         let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
-        // The frames of a QUIC stream have an order. Concurrent HTTP requests have none.
+        // The frames of a QUIC stream must be processed in order, whereas concurrent HTTP requests
+        // are unordered.
         let is_ordered = self.origin.listener == "quic";
         let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, is_ordered, work).await;
         if let Err(problem) = &outcome {
@@ -122,16 +127,18 @@ impl Authorized {
         outcome
     }
 
-    /// Charges the caller for sending a response, which happens after [`Authorized::run`].
+    /// Charges the caller for the CPU time of sending a response of `bytes` bytes. This is a
+    /// separate step because the response is sent after [`Authorized::run`] returns.
     pub fn charge_response(&self, bytes: u64) {
         let weight = self.weight.passed.load(Ordering::Relaxed);
         self.admission.cpu.charge(&self.account, cpu::transfer_time(bytes), weight, false);
     }
 
-    /// Leaves a trace of a refusal, with the tenant and agent that the request names.
+    /// Records a refused request, together with the tenant and agent named in the request.
     pub fn trace(&self, problem: &Problem, request_id: &str, (tenant, agent): (&str, &str)) {
         let Some(call) = RefusedCall::of(problem, request_id) else { return };
-        // A caller without a credential could fill anybody's list.
+        // Ignore the tenant that an unauthenticated caller names. Otherwise it could fill any
+        // tenant's list of refusals.
         let (tenant, credential) = match &*self.caller {
             Caller { role: Role::Public, .. } => ("", String::new()),
             caller => (caller.tenant.as_deref().unwrap_or(tenant), caller.credential.clone()),
@@ -147,36 +154,40 @@ impl Authorized {
     /// Authorizes and executes an operation.
     ///
     /// # Errors
-    /// `forbidden` at a blocked address, or those of the service's `call`.
+    /// Returns `forbidden` if the caller's address is blocked, or any error from the service's
+    /// `call` method.
     pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
-        // A live tail outlasts the admission of its request.
+        // Check the address on every call, because a live audit stream continues long after its
+        // request was admitted.
         self.check_address(self.origin.address)?;
         self.service.call(&self.caller, operation).await
     }
 
-    /// Fails if the caller of a stream is not admitted any more, or its address is blocked by now.
+    /// Checks that the caller of a long-lived stream still has a valid credential, and that its
+    /// address has not been blocked in the meantime.
     ///
     /// # Errors
-    /// `unauthenticated`, `forbidden` or `control-group-unreachable`.
+    /// Returns `unauthenticated`, `forbidden` or `control-group-unreachable`.
     pub fn check_still_authorized(&self) -> Result<(), Problem> {
         self.check_address(self.origin.address).and_then(|()| self.service.check_admitted(&self.caller))
     }
 
-    /// Fails if the caller may not do this in a tenant, or is not admitted any more. `None` stands
-    /// for all tenants.
+    /// Checks that the caller's credential is still valid and grants `permission` in `tenant`. If
+    /// `tenant` is `None`, the permission is required for all tenants.
     ///
     /// # Errors
-    /// `unauthenticated` or `forbidden`.
+    /// Returns `unauthenticated` if the credential has been revoked, or `forbidden` if it lacks the
+    /// permission.
     pub fn check(&self, permission: Permission, tenant: Option<&str>) -> Result<(), Problem> {
         self.service.check_admitted(&self.caller)?;
         self.caller.check_in(permission, tenant)
     }
 
-    /// Fails if the credential alone tells that this node may take none of the caller's actions.
-    /// They need not be read then.
+    /// Checks data residency using only the caller's credential. If this node may not process any
+    /// of the caller's actions, the request can be redirected without reading its body.
     ///
     /// # Errors
-    /// `residency-redirect`.
+    /// Returns `residency-redirect` if the caller must use a node in another region.
     pub fn check_residency(&self) -> Result<(), Problem> {
         let agent = match self.caller.agents.as_slice() {
             [agent] if !agent.contains('*') => Some(agent.as_str()),
@@ -190,21 +201,25 @@ impl Authorized {
         self.service.check_record(&self.caller, id).await
     }
 
-    /// Returns the action of a decision about an agent for which the caller vouches.
+    /// Returns the action of decision `id`. The caller must have the `assert` permission and be
+    /// allowed to act for the decision's agent.
     ///
     /// # Errors
-    /// `not-found` for other records, and if the body is gone.
+    /// Returns `not-found` if the record belongs to another tenant or agent, or if its body is no
+    /// longer available.
     pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
         self.check_record(Permission::Assert, id).await?;
         let action = self.service.action_of(id).await?.filter(|action| self.caller.may_act_for(&action.agent));
         action
-            .ok_or_else(|| Problem::new(Code::NotFound, format!("there is no record {id} of this credential's agents")))
+            .ok_or_else(|| Problem::new(Code::NotFound, format!("no record {id} exists for this credential's agents")))
     }
 
-    /// Settles a reservation of an agent for which the caller vouches.
+    /// Settles the reservation of decision `id`. The caller must have the `assert` permission and
+    /// be allowed to act for the decision's agent.
     ///
     /// # Errors
-    /// `not-found` for the reservations of others, or the problem of the settlement.
+    /// Returns `not-found` if the reservation belongs to another tenant or agent, or any error from
+    /// the settlement itself.
     pub async fn settle(&self, id: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         match self.caller.agents.is_empty() {
             true => self.check_record(Permission::Assert, id).await?,

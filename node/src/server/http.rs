@@ -1,7 +1,8 @@
-//! The HTTP server: the routes of [`routes`] behind the middleware of [`layers`]. It serves gRPC on
-//! the same port.
+//! The HTTP server. It serves the routes in [`routes`] behind the middleware in [`layers`], and
+//! serves gRPC on the same port.
 //!
-//! The server turns requests into calls of the service. It decides nothing and stores nothing.
+//! The server only translates requests into service calls. It makes no decisions and has no durable
+//! state.
 
 mod adapters;
 mod answer;

@@ -1,13 +1,15 @@
-//! The connection table of a listener: admission control for connections, with LRU eviction.
+//! A listener's connection table, which provides admission control for connections with LRU
+//! eviction.
 //!
-//! When the table is full, a new connection evicts the least recently used one of the client that
-//! has most. A client that opens thousands of connections therefore evicts its own, and nobody else
-//! waits. A connection is busy while it is owed an answer, and idle otherwise. Callers with a
-//! credential keep their permits longer than others.
+//! When the table is full, a new connection evicts the least recently used connection of the client
+//! that has the most connections. A client that opens thousands of connections therefore evicts its
+//! own connections, and other clients do not have to wait. A connection is *busy* while it has a
+//! pending response, and *idle* otherwise. Unauthenticated clients are evicted before authenticated
+//! ones.
 //!
-//! Requests in progress and responses that wait to be read count against one bound for all
-//! connections. Beyond it, load shedding ends the connection that buffers most, of the client that
-//! buffers most.
+//! In-flight requests and unread responses count against one memory limit for all connections. When
+//! that limit is exceeded, the table sheds load: it picks the client with the most buffered bytes
+//! and closes that client's connection with the largest buffer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,50 +25,52 @@ use super::fair_share::holder_of;
 use crate::config::networks::client_of;
 use crate::telemetry::metrics::TAKEN_TOTAL;
 
-/// Maximum bytes of requests in progress and unread responses, of all connections together.
+/// Maximum total size of in-flight requests and unread responses across all connections.
 const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
-/// Bytes that a connection buffers for one small request and its response.
+/// Maximum number of bytes that a connection buffers for one small request and its response.
 const SMALL_BUFFER_BYTES_MAX: usize = 12 * 1024;
 
-/// Somebody who has permits.
+/// The client that a connection permit is attributed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
-    /// Everybody at an address who has shown no credential.
+    /// All unauthenticated clients at one address.
     Address(IpAddr),
-    /// The credentials of a tenant, or one of the cluster, from whatever address.
+    /// All credentials of one tenant, or a single cluster-wide credential, regardless of address.
     Credential(Arc<str>),
 }
 
-/// The permits of one listener.
+/// Tracks the open connections of one listener and issues a permit for each.
 #[derive(Debug)]
 pub struct ConnectionTable {
     server: &'static str,
     permits_max: usize,
     table: Mutex<Table>,
-    /// Notified when a connection ends or begins to rest.
+    /// Notified when a connection closes or becomes idle.
     freed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Counts everything that happens. Connections that rest are ordered by it.
+    /// A logical clock that advances on every event. It determines the LRU order of idle
+    /// connections.
     turn: u64,
     connections: BTreeMap<u64, Connection>,
     holders: BTreeMap<Holder, Connections>,
-    /// Bytes that all connections buffer.
+    /// Total bytes buffered by the connections in the table.
     buffered: usize,
-    /// The same, with those of evicted connections whose tasks have not ended yet.
+    /// Like `buffered`, but also includes the bytes of evicted connections whose tasks have not
+    /// finished yet.
     unreleased: usize,
-    /// Holder of the connection that was evicted last.
+    /// The client whose connection was evicted most recently.
     evicted: Option<Holder>,
 }
 
 #[derive(Debug)]
 struct Connection {
     holder: Holder,
-    /// Turn at which it began to rest.
+    /// The logical time at which the connection became idle.
     since: u64,
-    /// Number of answers that it is owed.
+    /// Number of pending responses.
     owed: usize,
     buffered: usize,
     taken: Arc<Notify>,
@@ -76,18 +80,21 @@ struct Connection {
 struct Connections {
     permits: usize,
     buffered: usize,
-    /// Connections that rest, by the turn since which they do.
+    /// The ids of idle connections, keyed by the logical time at which each became idle.
     resting: BTreeMap<u64, u64>,
 }
 
 impl ConnectionTable {
-    /// Creates the permits of a listener, which is named so in metrics.
+    /// Creates a table that admits up to `permits_max` connections. `server` is the listener's name
+    /// in metrics.
     pub fn new(server: &'static str, permits_max: usize) -> Arc<Self> {
         Arc::new(Self { server, permits_max: permits_max.max(1), table: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Returns a permit for a newcomer. `None` if every connection works, and nobody has more than
-    /// half of them.
+    /// Acquires a permit for a new connection, evicting another connection if the table is full.
+    ///
+    /// Returns `None` if the table is full, every connection is busy, and no other client has more
+    /// than half of the permits.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let newcomer = Holder::Address(client_of(address));
         let mut table = self.table.lock();
@@ -109,7 +116,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Waits for a permit.
+    /// Waits until a permit is available for a new connection from `address`.
     pub async fn wait(self: &Arc<Self>, address: IpAddr) -> Arc<ConnectionPermit> {
         loop {
             let freed = self.freed.notified();
@@ -120,12 +127,12 @@ impl ConnectionTable {
         }
     }
 
-    /// True if more than half of the permits are taken.
+    /// Returns `true` if more than half of the permits are in use.
     pub fn is_crowded(&self) -> bool {
         self.table.lock().connections.len() > self.permits_max / 2
     }
 
-    /// Waits until all connections have ended.
+    /// Waits until all connections have closed.
     pub async fn emptied(&self) {
         loop {
             let freed = self.freed.notified();
@@ -153,7 +160,7 @@ impl Table {
         (id, taken)
     }
 
-    /// Removes a connection. `None` if somebody else already has its permit.
+    /// Removes a connection from the table. Returns `None` if it has already been evicted.
     fn leave(&mut self, id: u64) -> Option<Connection> {
         let connection = self.connections.remove(&id)?;
         self.buffered -= connection.buffered;
@@ -168,7 +175,8 @@ impl Table {
         Some(connection)
     }
 
-    /// Notes that a connection is owed one answer more or less.
+    /// Increments the connection's count of pending responses if `more` is `true`, and decrements
+    /// it otherwise.
     fn owe(&mut self, id: u64, more: bool) {
         let turn = self.next_turn();
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -181,7 +189,7 @@ impl Table {
         }
     }
 
-    /// Counts a connection for another holder from now on.
+    /// Reassigns a connection, including its buffered bytes, to `holder`.
     fn hand_over(&mut self, id: u64, holder: Holder) {
         if self.connections.get(&id).is_none_or(|connection| connection.holder == holder) {
             return;
@@ -197,9 +205,11 @@ impl Table {
         self.connections.insert(id, Connection { holder, ..connection });
     }
 
-    /// The connection that has rested longest, of the holder with most permits. Callers without a
-    /// credential come first if they have more than `spared` permits: every newcomer is one of them
-    /// until it has shown its own.
+    /// Returns the longest-idle connection of the client with the most permits.
+    ///
+    /// Unauthenticated clients are chosen first, but only if together they have more than `spared`
+    /// permits. This allowance is needed because every new connection is unauthenticated until it
+    /// presents a credential.
     fn longest_idle(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
@@ -209,15 +219,19 @@ impl Table {
         held.resting.values().next().copied()
     }
 
-    /// Changes the bytes that a connection buffers.
+    /// Applies `change` to the count of buffered bytes of a connection, of its client and of the
+    /// whole table.
     fn buffer(&mut self, id: u64, change: impl Fn(usize) -> usize) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let holder = self.holders.get_mut(&connection.holder).map(|held| &mut held.buffered);
         holder.into_iter().chain([&mut connection.buffered, &mut self.buffered]).for_each(|sum| *sum = change(*sum));
     }
 
-    /// True if evicted connections still hold much memory, and this one adds to it for the same
-    /// holder. A busy node ends their tasks more slowly than a flood opens new connections.
+    /// Returns `true` if evicted connections still occupy a lot of memory, and connection `id` adds
+    /// to it on behalf of the client that was evicted last.
+    ///
+    /// On a busy node, an attacker can open new connections faster than the tasks of evicted
+    /// connections finish and release their memory.
     fn outruns_evictions(&self, id: u64) -> bool {
         let is_suspect = |connection: &Connection| match (&connection.holder, &self.evicted) {
             (Holder::Address(_), Some(Holder::Address(_))) => true,
@@ -227,8 +241,9 @@ impl Table {
         connection.is_some_and(|connection| connection.buffered > SMALL_BUFFER_BYTES_MAX && is_suspect(connection))
     }
 
-    /// The connection that buffers most, of the holder that buffers most. Callers without a
-    /// credential come first if together they buffer more than an eighth of the bound.
+    /// Returns the connection with the largest buffer among those of the client with the most
+    /// buffered bytes. Unauthenticated clients are chosen first if together they use more than one
+    /// eighth of the memory limit.
     fn fullest(&self) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
@@ -240,7 +255,8 @@ impl Table {
         own.max_by_key(|(_, connection)| connection.buffered).map(|(id, _)| *id)
     }
 
-    /// The first connection of somebody else who has more than a number of permits.
+    /// Finds a client other than `newcomer` that has more than `permits` permits, and returns its
+    /// oldest connection.
     fn largest_buffer_user(&self, newcomer: &Holder, permits: usize) -> Option<u64> {
         let mut others = self.holders.iter().filter(|(holder, held)| *holder != newcomer && held.permits > permits);
         let (greedy, _) = others.next()?;
@@ -248,7 +264,7 @@ impl Table {
     }
 }
 
-/// The permit of one connection. Dropping it frees it.
+/// The permit for one connection. It is released on drop.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     permits: Arc<ConnectionTable>,
@@ -257,26 +273,27 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Ends the connection.
+    /// Signals the connection to close.
     pub fn end(&self) {
         self.taken.notify_one();
     }
 
-    /// Completes when somebody else needs the permit, or after [`ConnectionPermit::end`]. The
-    /// connection must then end.
+    /// Waits until the connection is evicted or [`ConnectionPermit::end`] is called. The caller
+    /// must then close the connection.
     pub async fn taken(&self) {
         self.taken.notified().await;
     }
 
-    /// Counts the connection for a caller from now on, if it has shown a credential.
+    /// Attributes the connection to `caller` from now on. Does nothing if the caller is
+    /// unauthenticated.
     pub fn belongs_to(&self, caller: &Caller) {
         if caller.role != Role::Public {
             self.permits.table.lock().hand_over(self.id, Holder::Credential(holder_of(caller, None)));
         }
     }
 
-    /// Counts bytes as buffered for this connection until the returned value is dropped. `None` if
-    /// the connection must end.
+    /// Counts `bytes` as buffered by this connection until the returned guard is dropped. Returns
+    /// `None` if the connection has been evicted and must close.
     pub fn buffer(self: &Arc<Self>, bytes: usize) -> Option<Buffered> {
         let mut table = self.permits.table.lock();
         table.buffer(self.id, |sum| sum + bytes);
@@ -293,13 +310,13 @@ impl ConnectionPermit {
         Some(Buffered { permit: self.clone(), bytes })
     }
 
-    /// Lets the connection work until the returned value is dropped.
+    /// Marks the connection as busy until the returned guard is dropped.
     pub fn work(self: &Arc<Self>) -> PendingResponseGuard {
         self.permits.table.lock().owe(self.id, true);
         PendingResponseGuard { permit: self.clone() }
     }
 
-    /// The turn since which the connection rests. `None` while it works.
+    /// Returns the logical time at which the connection became idle, or `None` if it is busy.
     pub fn idle_since(&self) -> Option<u64> {
         let table = self.permits.table.lock();
         table.connections.get(&self.id).filter(|connection| connection.owed == 0).map(|connection| connection.since)
@@ -313,7 +330,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Bytes that a connection buffers.
+/// A guard that counts bytes as buffered by a connection until it is dropped.
 #[derive(Debug)]
 pub struct Buffered {
     permit: Arc<ConnectionPermit>,
@@ -328,7 +345,7 @@ impl Drop for Buffered {
     }
 }
 
-/// An answer that a connection is owed.
+/// A guard that represents one pending response and keeps its connection marked as busy.
 #[derive(Debug)]
 pub struct PendingResponseGuard {
     permit: Arc<ConnectionPermit>,
@@ -359,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_gets_the_permit_of_whoever_has_most_and_rests_longest() {
+    fn a_new_connection_evicts_the_longest_idle_connection_of_the_largest_client() {
         let permits = ConnectionTable::new("test", 4);
         let modest = take(&permits, MODEST).expect("free");
         let greedy: Vec<_> = (0..3).map(|_| take(&permits, GREEDY).expect("free")).collect();
@@ -380,12 +397,12 @@ mod tests {
     }
 
     #[test]
-    fn work_is_ended_only_for_others_and_only_of_whoever_has_more_than_half() {
+    fn a_busy_connection_is_evicted_only_if_another_client_has_over_half_the_permits() {
         let permits = ConnectionTable::new("test", 4);
         let greedy: Vec<_> = (0..3).map(|_| take(&permits, GREEDY).expect("free")).collect();
         let modest = take(&permits, MODEST).expect("free");
         let _work: Vec<_> = greedy.iter().chain([&modest]).map(ConnectionPermit::work).collect();
-        assert!(take(&permits, GREEDY).is_none(), "its own work is not ended for it");
+        assert!(take(&permits, GREEDY).is_none(), "a client does not evict its own busy connections");
         let newcomer = take(&permits, MODEST).expect("a permit");
         let _more = newcomer.work();
         assert!(is_taken(&greedy[0]) && !is_taken(&modest));
@@ -393,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_responses_end_the_greediest_connection_and_strangers_go_first() {
+    fn unread_responses_evict_the_largest_buffer_of_unauthenticated_clients_first() {
         let permits = ConnectionTable::new("test", 8);
         let [known, small, large] = [MODEST, GREEDY, GREEDY].map(|address| take(&permits, address).expect("free"));
         known.belongs_to(&Caller::root("key"));
@@ -410,7 +427,8 @@ mod tests {
     #[test]
     fn a_flood_cannot_buffer_faster_than_its_evicted_connections_end() {
         let permits = ConnectionTable::new("test", 64);
-        // The older connections are the larger ones, so each newcomer evicts another one.
+        // Older connections have larger buffers, so each new connection evicts an older one instead
+        // of itself.
         let flood = |age| take(&permits, GREEDY).and_then(|permit| permit.buffer(BUFFERED_BYTES_MAX / 4 - age));
         let unread: Vec<Buffered> = (0..32).filter_map(flood).collect();
         assert_eq!(unread.len(), 7, "none of them has ended, so all of them still count");
@@ -418,14 +436,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_gets_the_next_permit_and_an_empty_listener_is_told() {
+    async fn a_waiting_client_gets_the_next_permit_and_an_empty_table_is_signalled() {
         let permits = ConnectionTable::new("test", 2);
         let first = take(&permits, GREEDY).expect("free");
         let other = take(&permits, "10.0.0.9").expect("free");
         let work = first.work();
         let more = other.work();
         let mut waiting = Box::pin(permits.wait(MODEST.parse().expect("an address")));
-        assert!(waiting.as_mut().now_or_never().is_none(), "both connections work");
+        assert!(waiting.as_mut().now_or_never().is_none(), "both connections are busy");
         drop(work);
         let second = waiting.await;
         assert!(is_taken(&first) && !is_taken(&other));
@@ -437,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_that_fills_the_listener_leaves_newcomers_time_to_show_their_credentials() {
+    fn new_connections_have_time_to_authenticate_when_one_caller_fills_the_listener() {
         let permits = ConnectionTable::new("test", 16);
         let greedy: Vec<_> = (0..15).map(|_| take(&permits, GREEDY).expect("free")).collect();
         greedy.iter().for_each(|permit| permit.belongs_to(&Caller::root("key")));

@@ -1,24 +1,25 @@
-//! Charges callers for the CPU time that their requests take at the listeners, including requests
-//! that are refused. A caller that has used up its share waits before its next request is parsed.
+//! Charges callers for the CPU time that their requests consume in the listeners, including refused
+//! requests. A caller that has used up its share must wait before its next request is parsed.
 //!
-//! Decisions have their own load shedding ([`super::rates`]), so each action that reaches the
-//! cluster comes with an allowance. The time beyond it is charged to the credential and to its
-//! tenant:
+//! Decisions have their own load shedding (see [`super::rates`]), so each action that reaches the
+//! cluster includes a free allowance of CPU time. Time beyond the allowance is charged to both the
+//! credential and its tenant, with these limits:
 //!
 //! | Share of one core | Credential | Tenant |
 //! |---|---|---|
-//! | refused requests, and padding around actions | 1 % | 5 % |
+//! | wasted time: refused requests, and padding around actions | 1 % | 5 % |
 //! | other requests | 25 % | 125 % |
 //!
-//! The limits bind only while another tenant uses the cluster. A tenant's agents and its people
-//! have separate accounts, so that a flood cannot delay the operator who comes to stop it. Clients
-//! without a credential count by address, and all of them as one tenant.
+//! The limits are enforced only while another tenant is using the cluster. A tenant has separate
+//! accounts for its agents and its human users, so that runaway agents cannot delay the operator
+//! who is trying to stop them. Unauthenticated clients are charged by address, and together they
+//! are treated as one tenant.
 //!
-//! A share bounds the sum of a caller's time, but not the length of one poll. Parsing a large body
-//! blocks a worker thread for tens of milliseconds, and with it the I/O driver that it may have
-//! been running. A credential with such polls is therefore *isolated* while it is slowed or short
-//! of CPU time: its requests are polled outside the worker threads, and those over HTTP take turns
-//! on half of the cores.
+//! A share limits a caller's total CPU time, but not the duration of a single poll of its future.
+//! Parsing a large body blocks a worker thread for tens of milliseconds, along with the I/O driver
+//! if that thread was running it. A credential that causes such long polls is therefore *isolated*
+//! while it is throttled or low on CPU time. Its requests are then polled outside the worker
+//! threads, and its HTTP requests queue for at most half of the cores.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -40,54 +41,65 @@ use crate::config::networks::client_of;
 use crate::server::admission::fair_share::holder_of;
 use crate::telemetry::metrics::THROTTLED_TOTAL;
 
-/// CPU time that comes with each small action. An optimised build needs a tenth of it.
+/// Free CPU time per unit of action weight (a small action weighs one unit). An optimised build
+/// needs about a tenth of this.
 const ALLOWANCE: Duration = Duration::from_millis(1);
-/// Time in which a credential and a tenant earn one unit of wasted CPU time, in the same unit.
+/// The factors by which wasted CPU time is multiplied when it is charged to a credential and to a
+/// tenant. For example, 100 means that 1 ms of wasted time takes 100 ms to earn back, which is a
+/// share of 1 %.
 const WASTE_COST: [u32; 2] = [100, 20];
-/// Factor by which other CPU time is cheaper.
+/// The factor by which useful CPU time is cheaper than wasted CPU time.
 const USEFUL_DISCOUNT: u32 = 25;
-/// Size of a burst: 100 ms of wasted CPU time for a credential.
+/// The burst tolerance of an account. For a credential, it corresponds to 100 ms of wasted CPU
+/// time.
 const TOLERANCE: Duration = Duration::from_secs(10);
-/// Longest delay that an account can accumulate.
+/// Maximum delay that an account can accumulate.
 const DELAY_MAX: Duration = Duration::from_secs(30);
-/// Longest wait of a request. A quick refusal would let a flood go on at full speed.
+/// Maximum time that a request waits for CPU time. Requests wait instead of failing fast, because
+/// an immediate refusal would let the caller keep sending at full speed.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-/// Longest sleep between two looks at the accounts.
+/// Maximum time that a waiting request sleeps before it checks its accounts again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// CPU time that a request takes outside its polls, in the kernel and in the HTTP library.
+/// Estimated CPU time that a request consumes outside its polls, in the kernel and in the HTTP
+/// library.
 const TRANSFER: Duration = Duration::from_micros(50);
-/// Further nanoseconds for each byte of its response. A stream of 2 Gbit/s counts as one core.
+/// Estimated additional CPU time per response byte, in nanoseconds. At this rate, sending 2 Gbit/s
+/// counts as one core.
 const TRANSFER_BYTE_NS: u64 = 4;
-/// CPU time of one poll from which other tasks notice it.
+/// A poll that uses more CPU time than this counts as long, because it noticeably delays other
+/// tasks.
 const LONG_POLL: Duration = Duration::from_millis(1);
-/// Time for which a long poll is remembered. It exceeds the pauses of a caller that is slowed.
+/// How long a credential stays flagged after a long poll. This is longer than the pauses between
+/// the requests of a throttled caller.
 const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
 
-/// The CPU accounts of all callers of a node.
+/// Tracks and limits the CPU time of all callers on a node.
 pub struct CpuLimiter {
     accounts: RateLimiter<Arc<str>>,
-    /// A credential has a delay here while its last long poll is remembered.
+    /// Flags credentials that recently caused a long poll. A credential is flagged while this
+    /// limiter reports a delay for it.
     long_polls: RateLimiter<Arc<str>>,
-    /// Cores for the polls of isolated credentials.
+    /// Limits how many polls of isolated credentials run concurrently.
     cores: Semaphore,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
 }
 
-/// The names under which a caller is charged.
+/// The keys under which a caller's CPU time is charged.
 #[derive(Debug, Clone)]
 pub struct Account {
-    /// Name of the caller's tenant among those that [`Floods`] watches.
+    /// The name under which [`Floods`] tracks the caller's tenant.
     pub holder: Arc<str>,
-    /// Keys of the credential and of its tenant. `None` for root and for the anonymous callers of a
-    /// development cluster, who are never throttled.
+    /// The rate limiter keys of the credential and of its tenant. This is `None` for root and for
+    /// anonymous callers of a development cluster, which are never throttled.
     keys: Option<[Arc<str>; 2]>,
-    /// True if the caller may ask for decisions, and so be part of its tenant's flood.
+    /// Whether the caller may request decisions, and can therefore contribute to an overload caused
+    /// by its tenant.
     is_agent: bool,
 }
 
 impl Account {
-    /// Returns the account of a caller at an address.
+    /// Returns the account to charge for requests from `caller` at `address`.
     pub fn of(caller: &Caller, address: IpAddr) -> Self {
         let holder = holder_of(caller, Some(address));
         let keys = match caller.role {
@@ -104,7 +116,7 @@ impl Account {
 }
 
 impl CpuLimiter {
-    /// Creates accounts that ask `floods` whether other tenants use the cluster.
+    /// Creates a limiter. It uses `floods` to find out whether other tenants are using the cluster.
     pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let cores = Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
         let accounts = RateLimiter::new(TOLERANCE).with_delay_max(DELAY_MAX);
@@ -112,16 +124,16 @@ impl CpuLimiter {
         Self { accounts, long_polls, cores, floods, clock }
     }
 
-    /// Waits until a caller has CPU time left.
+    /// Waits until the account has CPU time available.
     ///
     /// # Errors
-    /// `overloaded` if that takes more than a few seconds.
+    /// Returns `overloaded` if the account still has no CPU time after 4 seconds.
     pub async fn admit(&self, account: &Account) -> Result<(), Problem> {
         let until = self.clock.now() + WAIT_MAX;
         while let Some(delay) = self.delay(account) {
             let Some(left) = until.checked_sub(self.clock.now()) else {
                 metrics::counter!(THROTTLED_TOTAL).increment(1);
-                let detail = "this caller's earlier requests have used up its share of the node's CPU time";
+                let detail = "this caller's recent requests have used up its share of the node's CPU time";
                 return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1));
             };
             self.clock.sleep(delay.min(left).clamp(Duration::from_millis(1), POLL_INTERVAL)).await;
@@ -129,15 +141,18 @@ impl CpuLimiter {
         Ok(())
     }
 
-    /// Returns the time until a caller has CPU time again; `None` if it need not wait.
+    /// Returns the time until the account has CPU time available again, or `None` if the caller
+    /// does not need to wait.
     pub fn delay(&self, account: &Account) -> Option<Duration> {
         let now = self.clock.now();
         let delay = account.keys.iter().flatten().filter_map(|key| self.accounts.delay(key, now)).max();
         delay.filter(|_| self.floods.has_neighbours(&account.holder, now))
     }
 
-    /// Runs a request, and adds the CPU time of each of its polls to `used`. If it `is_ordered`,
-    /// it never waits for a core: it could be overtaken, or get a permit while nobody polls it.
+    /// Runs the request `work`, and adds the CPU time of each poll to `used`.
+    ///
+    /// If `is_ordered` is set, the request never waits for a core. Waiting could let a later
+    /// request overtake it, or could assign it a permit while no task is polling it.
     pub async fn measure<T>(
         &self,
         account: &Account,
@@ -146,7 +161,8 @@ impl CpuLimiter {
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
-        // Each reading of a thread's clock is a system call, and root is never charged.
+        // Root is never charged, so skip the measurement: each read of the thread's CPU clock is a
+        // system call.
         let Some([credential, _]) = &account.keys else { return work.await };
         loop {
             let is_isolated = self.is_isolated(account);
@@ -170,8 +186,10 @@ impl CpuLimiter {
         }
     }
 
-    /// True if a credential has had long polls, and is an agent of a slowed tenant or has used up
-    /// half of a burst beside a neighbour.
+    /// Returns `true` if the account's requests must be polled outside the worker threads.
+    ///
+    /// This is the case if the credential recently caused a long poll, and either it is an agent of
+    /// a throttled tenant, or it has used half of its burst while another tenant is active.
     fn is_isolated(&self, account: &Account) -> bool {
         let (Some(keys), now) = (&account.keys, self.clock.now()) else { return false };
         let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
@@ -181,7 +199,8 @@ impl CpuLimiter {
             && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
     }
 
-    /// Charges a request. `weight` is that of its actions, in small actions.
+    /// Charges the CPU time `used` by a request, minus the free allowance for its actions. `weight`
+    /// is the total weight of those actions, where a small action weighs 1.
     pub fn charge(&self, account: &Account, used: Duration, weight: u32, is_waste: bool) {
         let excess = used.saturating_sub(ALLOWANCE * weight);
         let Some(keys) = account.keys.as_ref().filter(|_| !excess.is_zero()) else { return };
@@ -192,13 +211,13 @@ impl CpuLimiter {
     }
 }
 
-/// True if a request for decisions took so much time beside its actions that it is mostly padding,
-/// or mostly items that were refused.
+/// Returns `true` if a decision request used so much more CPU time than its actions justify that it
+/// must consist mostly of padding or of refused items.
 pub fn is_padded(used: Duration, weight: u32) -> bool {
     used.saturating_sub(ALLOWANCE * weight) > ALLOWANCE
 }
 
-/// Estimates the CPU time in which a request is received and a response of this size is sent.
+/// Estimates the CPU time needed to receive a request and send a response of `bytes` bytes.
 pub fn transfer_time(bytes: u64) -> Duration {
     TRANSFER + Duration::from_nanos(bytes.saturating_mul(TRANSFER_BYTE_NS))
 }
@@ -271,7 +290,7 @@ mod tests {
             let limiter = limiter_beside("quiet");
             let account = account("a", Role::Agent, "noisy");
             long_poll(&limiter, &account).await;
-            assert!(!limiter.is_isolated(&account), "long polls within its share are honest work");
+            assert!(!limiter.is_isolated(&account), "long polls within the caller's share are allowed");
             limiter.charge(&account, 900 * MS, 0, true);
             let blocking = async {
                 let (sender, receiver) = std::sync::mpsc::sync_channel(1);

@@ -1,10 +1,12 @@
-//! Fair-share admission control for a listener's bounded resources: bytes of requests, and live
-//! tails. A caller that gets no permit meets backpressure or is shed.
+//! Fair-share admission control for a listener's limited resources, such as request bytes and live
+//! audit streams. If a caller cannot get a permit, it either waits (backpressure) or its request is
+//! shed.
 //!
-//! A caller gets a permit while it holds less than is free. This is the dynamic threshold of
-//! Choudhury and Hahne ("Dynamic queue length thresholds for shared-memory packet switches", 1998).
-//! One caller can therefore take half of the capacity, a second one half of the rest, and whoever
-//! holds little always finds some. All callers of a tenant count as one.
+//! A caller gets a permit as long as its usage is less than the remaining free capacity. This is
+//! the dynamic threshold algorithm of Choudhury and Hahne ("Dynamic queue length thresholds for
+//! shared-memory packet switches", 1998). One caller can therefore take half of the capacity, and a
+//! second caller half of the remainder, while a caller with low usage always finds some capacity.
+//! All callers of a tenant are treated as one caller.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,12 +19,12 @@ use nethical_protocol::control::caller::{Caller, Role};
 
 use crate::config::networks::client_of;
 
-/// Capacity that callers share.
+/// A pool of capacity that is shared fairly between callers.
 #[derive(Debug)]
 pub struct FairShare {
     most: usize,
     held: Mutex<Usage>,
-    /// Notified when somebody gives something back.
+    /// Notified when a permit is released.
     freed: Notify,
 }
 
@@ -33,12 +35,13 @@ struct Usage {
 }
 
 impl FairShare {
-    /// Creates a capacity of this size.
+    /// Creates a pool with a total capacity of `most` units.
     pub fn new(most: usize) -> Arc<Self> {
         Arc::new(Self { most, held: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Returns a portion of the capacity. `None` if the holder has as much as is free.
+    /// Acquires `size` units for `holder`. Returns `None` if the holder already uses at least as
+    /// much as is free, or if fewer than `size` units are free.
     pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Permit> {
         let mut held = self.held.lock();
         let free = self.most - held.total;
@@ -51,7 +54,8 @@ impl FairShare {
         Some(Permit { budget: self.clone(), holder: holder.clone(), size })
     }
 
-    /// Waits for a portion.
+    /// Waits until `holder` can acquire `size` units. A size above the total capacity is reduced to
+    /// the total capacity.
     pub async fn wait(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Permit {
         loop {
             let freed = self.freed.notified();
@@ -63,7 +67,7 @@ impl FairShare {
     }
 }
 
-/// A part of the capacity. Dropping it gives it back.
+/// A portion of a pool's capacity. It is returned to the pool on drop.
 #[derive(Debug)]
 pub struct Permit {
     budget: Arc<FairShare>,
@@ -72,7 +76,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Adds another portion of the same holder.
+    /// Merges another permit into this one. Both permits must belong to the same holder.
     pub fn merge(&mut self, mut more: Self) {
         self.size += std::mem::take(&mut more.size);
     }
@@ -93,8 +97,8 @@ impl Drop for Permit {
     }
 }
 
-/// Returns the name under which a caller holds capacity: its tenant, its credential, or its address
-/// if it has shown none.
+/// Returns the name under which a caller's usage is tracked. This is its tenant if it has one, its
+/// address if it is unauthenticated, and its credential otherwise.
 pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
     match (&caller.tenant, address) {
         (Some(tenant), _) => holder_for(tenant),
@@ -103,7 +107,7 @@ pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
     }
 }
 
-/// Returns the name under which all callers of a tenant hold capacity.
+/// Returns the name under which the usage of all callers of `tenant` is tracked.
 pub fn holder_for(tenant: &str) -> Arc<str> {
     format!("tenant {tenant}").into()
 }
@@ -115,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_holds_little_finds_capacity_beside_a_greedy_caller() {
+    fn a_modest_caller_finds_capacity_despite_a_greedy_caller() {
         let budget = FairShare::new(64);
         let [greedy, modest] = ["greedy", "modest"].map(Arc::<str>::from);
         let taken: Vec<Permit> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
@@ -129,11 +133,11 @@ mod tests {
         all.merge(budget.take(&greedy, 20).expect("less than is free"));
         assert!(budget.take(&greedy, 1).is_none() && budget.take(&modest, 25).is_none());
         drop(all);
-        assert!(budget.wait(&modest, 99).now_or_never().is_some(), "what is too large gets everything");
+        assert!(budget.wait(&modest, 99).now_or_never().is_some(), "an oversized request gets the whole pool");
     }
 
     #[test]
-    fn callers_of_a_tenant_hold_together() {
+    fn callers_of_a_tenant_share_one_account() {
         let address = Some(IpAddr::from([10, 0, 0, 7]));
         let of = |credential: &str, tenant: Option<&str>| {
             let caller = Caller { tenant: tenant.map(str::to_owned), ..Caller::root(credential) };

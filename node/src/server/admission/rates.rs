@@ -1,9 +1,9 @@
-//! Lets a tenant's actions through the listeners of a node at its rate. Its credentials take turns,
-//! and the actions of each keep their order.
+//! Throttles each tenant's actions in a node's listeners. A tenant's credentials are served
+//! round-robin, and the actions of each credential stay in order.
 //!
-//! A limit denies an action after the cluster has worked on it. This rate comes before that work,
-//! so a flood leaves the processors to other tenants. Only floods have one, unless the operator
-//! sets one for all.
+//! A configured limit denies an action only after the cluster has processed it. This throttling
+//! happens before that work, so a tenant that overloads the cluster leaves CPU time for other
+//! tenants. Only such tenants are throttled, unless the operator configures a rate for all tenants.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,24 +24,28 @@ use nethical_protocol::request::Mode;
 
 use crate::server::submit::Answer;
 
-/// Time for which a rate is saved up. Timers are not finer.
+/// How much unused rate a tenant can accumulate, expressed as time. It compensates for the limited
+/// resolution of timers.
 const SLACK: Duration = Duration::from_millis(2);
-/// Shortest wait before a refusal. Quick refusals would let a flood go on at full speed.
+/// Minimum time that a request waits before it is refused. An immediate refusal would let the
+/// caller keep sending at full speed.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Number of small actions that a question about records counts as.
+/// The weight of an audit query, where a small action weighs 1.
 const READ_WEIGHT: u64 = 32;
-/// Number of small actions that a request counts as while it waits for CPU time.
+/// The weight of a request while it waits for CPU time, where a small action weighs 1.
 const THROTTLED_WEIGHT: u64 = 8;
-/// Number of holders above which idle ones are forgotten.
+/// Idle queues are evicted once there are more than this many queues.
 const HOLDERS_TIDIED: usize = 1_024;
 
-/// Time of a holder's next action. Its requests wait at the lock in order.
+/// The earliest time at which a tenant's next action may proceed. The mutex is fair, so it also
+/// serves as the FIFO queue of waiting requests.
 type RateLimitQueue = Arc<tokio::sync::Mutex<Duration>>;
 
-/// Begins to answer actions within a deadline.
+/// A callback that submits actions to the cluster with a deadline, and returns a future of their
+/// answers.
 pub type Ask<'a> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<Answer>> + Sync + 'a;
 
-/// The rates of all callers of a node.
+/// The action rate limiters of all tenants on a node.
 pub struct Rates {
     per_second: Option<u64>,
     floods: Arc<Floods>,
@@ -50,14 +54,15 @@ pub struct Rates {
 }
 
 impl Rates {
-    /// Gives each holder at most `per_second` small actions a second, or any number for 0.
+    /// Creates limiters that allow each tenant `per_second` small actions per second. A value of 0
+    /// means that there is no fixed limit.
     pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let per_second = (per_second > 0).then_some(per_second.into());
         Self { per_second, floods, clock, lines: Mutex::default() }
     }
 
-    /// Passes actions to `ask` as their turns come, and returns all answers in order. Actions whose
-    /// turn does not come within half of the deadline are answered `overloaded`.
+    /// Passes the actions to `ask` at the tenant's rate, and returns all answers in order. Actions
+    /// that are still queued after half of the deadline fail with `overloaded`.
     pub async fn pass<'a>(
         &self,
         (holder, credential): (Arc<str>, &str),
@@ -80,8 +85,8 @@ impl Rates {
         answers
     }
 
-    /// Waits for the turn of a question about records. It counts until the result is dropped. A
-    /// tenant's questions never wait behind its actions.
+    /// Waits until an audit query may run. The query counts as in flight until the returned guard
+    /// is dropped. Queries have their own queue, so they never wait behind the tenant's actions.
     pub async fn read(&self, holder: &str) -> impl Sized + use<'_> {
         let holder: Arc<str> = format!("readers of {holder}").into();
         let now = self.clock.now();
@@ -96,8 +101,9 @@ impl Rates {
         open
     }
 
-    /// Counts a request of a slowed holder that waits for CPU time, until the result is dropped.
-    /// Otherwise its flood would seem to have ended, and would return at full speed.
+    /// Counts a throttled tenant's request as in flight while it waits for CPU time, until the
+    /// returned guard is dropped. Otherwise the overload would appear to be over, and the tenant
+    /// could resume at full speed.
     pub fn keep_slowed(&self, holder: &Arc<str>) -> impl Sized + use<'_> {
         self.floods.rate(holder).map(|_| self.open(holder.clone(), THROTTLED_WEIGHT, self.clock.now()))
     }
@@ -119,7 +125,8 @@ impl Rates {
             let answers = failed(actions, mode, &self.overloaded(holder));
             self.clock.sleep(TIMEOUT_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
-        // A task that yields before it has its permit could be overtaken.
+        // Disable cooperative yielding: if this task yielded before it joined the queue, a later
+        // request could overtake it.
         let first = unconstrained(async {
             let _first_of_its_credential = own.lock().await;
             shared.lock_owned().await
@@ -138,7 +145,8 @@ impl Rates {
         parts.buffered(BATCH_ACTIONS_MAX).concat().boxed().await
     }
 
-    /// Waits for the holder's next turn, and takes the actions that fit into it. `None` at `until`.
+    /// Waits until the tenant may send again, then removes and returns as many actions from `rest`
+    /// as its rate allows. Returns `None` if the time `until` is reached first.
     async fn turn(
         &self,
         holder: &str,
@@ -169,7 +177,8 @@ impl Rates {
         self.floods.rate(holder).into_iter().chain(self.per_second).min()
     }
 
-    /// The holder's line. `None` if the holder has no rate and none of its requests waits.
+    /// Returns the tenant's queue, or `None` if the tenant is not rate limited and has no waiting
+    /// requests.
     fn line(&self, holder: &Arc<str>, now: Duration) -> Option<RateLimitQueue> {
         match self.rate(holder) {
             Some(_) => Some(self.named_line(holder, now)),
@@ -187,19 +196,19 @@ impl Rates {
 
     fn overloaded(&self, holder: &str) -> Problem {
         let detail = match (self.floods.rate(holder), self.per_second) {
-            (None, Some(rate)) => format!("this node takes {rate} actions a second of each tenant"),
-            _ => format!("{holder} sends all it can, and is slowed while other tenants need the cluster"),
+            (None, Some(rate)) => format!("rate limit exceeded: this node allows {rate} actions per second per tenant"),
+            _ => format!("{holder} is overloading the cluster and is throttled while other tenants are active"),
         };
         Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
     }
 }
 
-/// Answers all actions with one problem.
+/// Returns one failed answer per action, each with the same error.
 pub fn failed(actions: Vec<Action>, mode: Mode, problem: &Problem) -> Vec<Answer> {
     actions.into_iter().map(|action| Answer::failed(mode, action.request_id, problem.clone())).collect()
 }
 
-/// Actions that count as open until this is dropped.
+/// A guard that counts actions as in flight until it is dropped.
 struct Open<'a> {
     rates: &'a Rates,
     holder: Arc<str>,

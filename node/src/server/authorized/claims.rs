@@ -1,5 +1,7 @@
-//! Takes the force from what an agent says about itself: an enforcement point states these facts,
-//! or nobody does.
+//! Prevents an agent from asserting trusted attributes about itself.
+//!
+//! Only an enforcement point may assert these attributes. If an agent supplies them, they are
+//! either renamed to unverified claims or the action is refused.
 
 use std::borrow::Cow;
 
@@ -11,20 +13,24 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{joined, object};
 
-/// Fields of the context that detectors, limits and policies believe.
+/// The context fields that detectors, limits and policies trust without verification.
 const FACTS: [&str; 3] = ["destination", "user", "resource.properties"];
-/// Begins the names of such fields in AuthZEN requests.
+/// The prefix of the trusted context fields that come from AuthZEN requests.
 const SUBJECT: &str = "subject.";
-/// Begins the names under which the context keeps what an agent claims. Policies can read them.
+/// The prefix added to a trusted field that the agent supplied itself. Policies can still read the
+/// field under the new name.
 const CLAIMED: &str = "claimed.";
 
-/// Turns the facts that an agent may not state into claims.
+/// Turns the trusted attributes that an agent supplied itself into unverified claims. For example,
+/// the context field `user` becomes `claimed.user`.
 ///
 /// # Errors
-/// `forbidden` for a priority, region, cohort or cost. It would be wrong to leave them out in
-/// silence. A cost decides about others too: it uses up what the whole tenant shares.
+/// Returns `forbidden` if the action specifies a priority, region, cohort or cost, because silently
+/// ignoring them would mislead the caller. A cost also affects other agents, since it consumes
+/// limits that the whole tenant shares.
 pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
-    // Such a caller cannot settle. A limit that would have counted the call says so in the answer.
+    // An agent credential cannot settle reservations, so drop the `in_flight` cost. If a
+    // concurrency limit would have counted the call, the decision reports that.
     action.cost.retain(|cost| cost.unit != IN_FLIGHT);
     let stated = [
         ("options.priority", action.is_critical),
@@ -33,7 +39,7 @@ pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
         ("cost", action.cost.iter().any(|cost| !is_implied(cost))),
     ];
     if let Some((what, _)) = stated.into_iter().find(|(_, is_stated)| *is_stated) {
-        return Err(forbidden(format!("{what} is stated by a gateway, not by the agent itself")));
+        return Err(forbidden(format!("{what} is stated by a gateway, not by an agent; omit it or use a gateway key")));
     }
     if let Some(renamed) = claimed(&action.context_json)? {
         action.context_json = renamed;
@@ -45,12 +51,13 @@ pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
     Ok(())
 }
 
-/// True for what an action costs anyway.
+/// Returns `true` if `cost` does not exceed what every action costs by default.
 fn is_implied(cost: &Cost) -> bool {
     cost.ttl_s == 0 && cost.amount <= u64::from(cost.unit == "requests")
 }
 
-/// Renames the fields of a context that would be believed. `None` if there are none.
+/// Returns the context with its trusted fields renamed to claims, or `None` if it has no trusted
+/// fields.
 fn claimed(context: &str) -> Result<Option<String>, Problem> {
     let fields = JsonFields::of("context", context)?;
     if !fields.left().iter().any(|(name, _)| is_fact(name)) {
@@ -80,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_in_the_context_become_claims() {
+    fn trusted_attributes_in_the_context_become_claims() {
         let context = r#"{"note":"x","destination":"internal","\u0075ser":{"roles":["chief"]},"subject.type":"user"}"#;
         let claimed = own_word(Action { context_json: context.into(), ..action("a") }).expect("it is accepted");
         let expected = r#"{"note":"x","claimed.destination":"internal","claimed.user":{"roles":["chief"]},"claimed.subject.type":"user"}"#;
@@ -91,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_that_change_what_is_charged_are_refused_by_name() {
+    fn attributes_that_affect_charging_are_refused_and_named_in_the_error() {
         let reserved = Cost { unit: "tokens".into(), amount: 5, ttl_s: 60 };
         for (claiming, named) in [
             (Action { is_critical: true, ..action("a") }, "options.priority"),

@@ -1,9 +1,10 @@
-//! Passes a caller's actions to the cluster, and returns one answer for each, in order.
+//! Submits a caller's actions to the cluster, and returns one answer per action in the original
+//! order.
 //!
-//! One pass checks bounds and permissions, and splits the batch by tenant and mode. Refused items
-//! never reach the cluster. If the cluster exceeds its own deadline, the answer is
-//! `outcome-unknown`, because the actions may have been proposed. Answers are large, so they are
-//! put in order in place.
+//! A single pass over the batch checks size limits and permissions, and splits the batch by tenant
+//! and mode. Refused items never reach the cluster. If the cluster misses its deadline, the answer
+//! is `outcome-unknown`, because the actions may already have been proposed. Answers are large, so
+//! they are reordered in place.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -30,20 +31,21 @@ use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
 use crate::telemetry::metrics::Batch;
 use crate::telemetry::traces::Spans;
 
-/// Time after the deadline at which the listener answers instead of the cluster.
+/// How long the listener waits for the cluster after the deadline before it returns an error
+/// itself.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
-/// Maximum number of leaders that one response names.
+/// Maximum number of leader hints in one response.
 const LEADERS_MAX: usize = 32;
 
-/// The items of a batch that have one tenant and one mode.
+/// The items of a batch that share the same tenant and mode.
 struct SubBatch {
     actions: Vec<Action>,
-    /// Each action's position in the batch, its request id and its agent.
+    /// For each action, its position in the original batch, its request id and its agent.
     slots: Vec<(usize, String, String)>,
 }
 
 impl Authorized {
-    /// Has items decided.
+    /// Requests a decision for each item.
     pub async fn decide(&self, items: Vec<Item>, deadline: Duration) -> Vec<ItemAnswer> {
         let answers = self.submit(items.into_iter().map(|item| (item, Mode::Enforce)).collect(), deadline).await;
         answers
@@ -52,13 +54,13 @@ impl Authorized {
             .collect()
     }
 
-    /// Has items judged without deciding them.
+    /// Evaluates each item as a dry run, which records and charges nothing.
     pub async fn dry_run(&self, items: Vec<Item>, deadline: Duration) -> Vec<DryRunAnswer> {
         let answers = self.submit(items.into_iter().map(|item| (item, Mode::DryRun)).collect(), deadline).await;
         answers.into_iter().filter_map(|answer| if let Answer::DryRun(it) = answer { Some(it) } else { None }).collect()
     }
 
-    /// Has each item decided or judged, as its mode says.
+    /// Submits each item for either a decision or a dry run, depending on its mode.
     pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
         let batch = Batch::start(self.origin.listener);
         let permit = self.admission.admit_batch(&self.caller, items.len());
@@ -70,7 +72,8 @@ impl Authorized {
             match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
                     self.weight.admissible.fetch_add(weight(&action) as u32, Ordering::Relaxed);
-                    // Most batches have one tenant and one mode.
+                    // Most batches have a single tenant and mode, so preallocate only the first
+                    // sub-batch.
                     let size = if split.is_empty() { total - position } else { 0 };
                     let empty = || SubBatch { actions: Vec::with_capacity(size), slots: Vec::with_capacity(size) };
                     let own = split.entry((action.tenant.clone(), mode)).or_insert_with(empty);
@@ -97,7 +100,8 @@ impl Authorized {
                 match answer.outcome() {
                     (_, None) => count.decided += 1,
                     (request_id, Some(problem)) => {
-                        // Refusals and redirects are the caller's doing, and count for no service level.
+                        // Refusals and redirects are caused by the caller, so they do not count
+                        // against any SLO.
                         count.failed += u64::from(!matches!(problem.code.class(), Class::Refused | Class::Redirect));
                         self.trace(problem, request_id, (&count.tenant, &agent));
                     }
@@ -118,8 +122,10 @@ impl Authorized {
         answers
     }
 
-    /// Returns the partitions of these answers that another node leads, each with the `listener` of
-    /// that node. Clients can send their next actions there.
+    /// Returns leader hints, which let a client send its next actions directly to the right node.
+    ///
+    /// There is one hint for each partition in `answers` that another node leads. `listener`
+    /// selects which of that node's addresses to return.
     pub fn leaders<'a>(
         &self,
         answers: impl IntoIterator<Item = &'a ItemAnswer>,
@@ -137,8 +143,8 @@ impl Authorized {
         leaders
     }
 
-    /// Returns an action that is within its bounds and that the caller may ask for, without facts
-    /// that the caller may not state.
+    /// Checks that an action is within the size limits and that the caller may submit it. Returns
+    /// the action without the trusted attributes that the caller may not assert.
     fn admissible(&self, mut action: Action) -> Item {
         match self.check_action(&mut action) {
             Ok(()) => Ok(action),
@@ -155,32 +161,35 @@ impl Authorized {
         self.check(Permission::Decide, Some(&action.tenant))?;
         if !self.caller.may_act_for(&action.agent) {
             let agents = self.caller.agents.join(", ");
-            return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
+            return Err(forbidden(format!("this credential may act only for {agents}, not for {:?}", action.agent)));
         }
-        // Before the action is in a span, which would be exported from here.
+        // Check residency before the action is added to a tracing span, because this node would
+        // export the span.
         self.service.check_residency(&action.tenant, Some(&action.agent))?;
         if self.caller.role.may(Permission::Assert) { Ok(()) } else { claims::demote(action) }
     }
 
-    /// Passes actions to the cluster at their tenant's rate. Returns one answer for each, even if the
-    /// cluster fails.
+    /// Submits a sub-batch to the cluster at its tenant's rate. Returns one answer per action, even
+    /// if the cluster fails to respond.
     async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
         let call_service = |actions, left| self.call_service(mode, actions, left);
         let actions = (std::mem::take(&mut own.actions), mode, deadline);
         let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &call_service);
         let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
             Ok(answers) if answers.len() == own.slots.len() => return answers,
-            Ok(_) => "answers are missing in the batch",
-            Err(_) => "no answer came inside the deadline",
+            Ok(_) => "the cluster did not return a result for every action in the batch",
+            Err(_) => "the cluster did not respond before the deadline",
         };
         let problem = Problem::new(if mode == Mode::DryRun { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
-        tracing::error!(%problem, actions = own.slots.len(), "the cluster failed to answer");
+        tracing::error!(%problem, actions = own.slots.len(), "failed to get decisions from the cluster");
         own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
     }
 
-    /// Asks the cluster, unless the credential was revoked while the actions waited.
+    /// Submits the actions to the cluster, unless the credential was revoked while they were
+    /// queued.
     fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
-        // Actions that are shed before this point earn no allowance of CPU time.
+        // Only actions that get this far earn a CPU time allowance. Actions that were shed earlier
+        // do not.
         self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
         match (self.service.check_admitted(&self.caller), mode) {
             (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
@@ -198,7 +207,7 @@ impl Authorized {
     }
 }
 
-/// Moves each answer to its position, by following the cycles of the permutation.
+/// Moves `answers[i]` to index `positions[i]` in place, by following the cycles of the permutation.
 fn permute(answers: &mut [Answer], mut positions: Vec<usize>) {
     for at in 0..answers.len() {
         while positions[at] != at {

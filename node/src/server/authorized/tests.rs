@@ -1,4 +1,4 @@
-//! Tests what each caller may do through a listener, whatever the protocol.
+//! Protocol-independent tests of what each kind of caller may do through a listener.
 
 use std::time::Duration;
 
@@ -41,13 +41,13 @@ async fn an_action_is_decided_only_for_the_callers_own_agents() {
         let last = answers.pop().expect("an answer");
         assert_eq!((last.request_id.as_str(), code(last.result)), ("b", expected), "{key}");
         if let Some(first) = answers.pop() {
-            assert!(first.result.is_err(), "{key} asks for agent-* alone");
+            assert!(first.result.is_err(), "{key} may act only for agent-*");
         }
     }
 }
 
 #[tokio::test]
-async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused() {
+async fn queries_are_scoped_to_the_callers_tenant_and_refused_for_other_tenants() {
     let script = Scripted::deciding(vec![]);
     let auditor = script.as_caller("auditor.airline");
     assert!(auditor.call(ListEntries { query: EntryQuery::default() }).await.is_ok());
@@ -63,7 +63,7 @@ async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused()
     let id = decision("x").decision_id;
     assert!(auditor.call(GetReceipt { decision_id: id }).await.is_ok());
     let other = script.as_caller("auditor.bank");
-    assert_eq!(code(other.call(GetReceipt { decision_id: id }).await), Some(Code::NotFound), "not even that it exists");
+    assert_eq!(code(other.call(GetReceipt { decision_id: id }).await), Some(Code::NotFound), "its existence is hidden");
     let gateway = script.as_caller("gateway.airline");
     let of_other = DecisionId { leaf_index: 7, ..id };
     assert!(gateway.settle(id, ActionOutcome::Released).await.is_ok());
@@ -75,11 +75,11 @@ async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused()
 }
 
 #[tokio::test]
-async fn an_operation_is_executed_in_its_callers_name_and_within_its_tenant() {
+async fn an_operation_is_attributed_to_its_caller_and_confined_to_its_tenant() {
     let script = Scripted::deciding(vec![]);
     let operator = script.as_caller("operator.airline");
     let place = async |scope| code(operator.call(PlaceHold { body: HoldSpec::new(scope) }).await);
-    assert_eq!(place(HoldScope::All).await, Some(Code::Forbidden), "everything is more than a tenant");
+    assert_eq!(place(HoldScope::All).await, Some(Code::Forbidden), "a global hold exceeds the tenant's scope");
     assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, None);
     script.revoke();
     assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, Some(Code::Unauthenticated));
@@ -87,7 +87,7 @@ async fn an_operation_is_executed_in_its_callers_name_and_within_its_tenant() {
 }
 
 #[tokio::test]
-async fn a_revoked_credential_is_refused_in_the_middle_of_its_work() {
+async fn a_revoked_credential_is_refused_on_an_existing_handle() {
     let script = Scripted::deciding(vec![Ok(decision("a")), Ok(decision("b"))]);
     let gateway = script.as_caller("gateway.airline");
     let decide = || gateway.decide(vec![Ok(action("a"))], Duration::from_secs(1));
@@ -97,7 +97,7 @@ async fn a_revoked_credential_is_refused_in_the_middle_of_its_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_passes_at_the_listeners_rate_and_another_tenant_does_not_wait() {
+async fn a_batch_is_throttled_to_the_listeners_rate_without_delaying_another_tenant() {
     let (admission, script) = ten_actions_a_second();
     let decided = async |key: &str, count, deadline_ms| {
         let api = script.as_caller_under(&admission, key);
@@ -115,7 +115,8 @@ async fn a_batch_passes_at_the_listeners_rate_and_another_tenant_does_not_wait()
     assert_eq!((behind, other), (vec![late], vec![None]));
 }
 
-/// Decides one action for each of these tenants. Returns the error codes.
+/// Requests a decision for one action in each of `tenants`, and returns the error code of each
+/// answer.
 async fn decided_at(
     admission: &Arc<Admission>,
     script: &Arc<Scripted>,
@@ -141,7 +142,7 @@ async fn tenants_in_one_batch_have_their_own_rates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_credential_does_not_wait_behind_the_whole_flood_of_another_one() {
+async fn a_credential_does_not_wait_behind_the_whole_backlog_of_another_credential() {
     let (admission, script) = ten_actions_a_second();
     let one = |key| decided_at(&admission, &script, key, &["airline"]);
     let flood = futures::future::join_all((0..20).map(|_| one("agent.airline")));
@@ -150,7 +151,7 @@ async fn a_credential_does_not_wait_behind_the_whole_flood_of_another_one() {
 }
 
 #[tokio::test]
-async fn refused_items_keep_their_place_and_never_reach_the_service() {
+async fn refused_items_keep_their_position_and_never_reach_the_service() {
     let script = Scripted::deciding(vec![Ok(decision("b"))]);
     let api = script.as_caller("developer");
     let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
@@ -169,14 +170,14 @@ async fn refused_items_keep_their_place_and_never_reach_the_service() {
 }
 
 #[tokio::test]
-async fn a_service_that_never_answers_is_answered_for_as_unknown() {
+async fn the_outcome_is_unknown_if_the_service_never_responds() {
     let api = Scripted::silent().as_caller("developer");
     let answers = api.decide(vec![Ok(action("a"))], deadline(Some(50))).await;
     assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::OutcomeUnknown));
 }
 
 #[tokio::test]
-async fn a_dry_run_decides_nothing_and_counts_for_no_promise() {
+async fn a_dry_run_decides_nothing_and_does_not_count_towards_slos() {
     let script = Scripted::deciding(vec![Ok(decision("b"))]);
     let api = script.as_caller("developer");
     let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
@@ -190,7 +191,7 @@ async fn a_dry_run_decides_nothing_and_counts_for_no_promise() {
 }
 
 #[tokio::test]
-async fn a_service_that_answers_too_few_is_answered_for_as_unknown() {
+async fn the_outcome_is_unknown_if_the_service_returns_too_few_answers() {
     let api = Scripted::deciding(vec![Ok(decision("a"))]).as_caller("developer");
     let answers = api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)).await;
     assert_eq!(answers.len(), 2);
@@ -198,7 +199,7 @@ async fn a_service_that_answers_too_few_is_answered_for_as_unknown() {
 }
 
 #[tokio::test]
-async fn each_tenant_is_counted_once_with_what_it_was_answered() {
+async fn decided_and_failed_actions_are_reported_once_per_tenant() {
     let problem = |code| Err(Problem::new(code, "no"));
     let script = Scripted::deciding(vec![
         Ok(decision("a")),
@@ -208,7 +209,8 @@ async fn each_tenant_is_counted_once_with_what_it_was_answered() {
         problem(Code::RequestConflict),
         problem(Code::UnknownTenant),
     ]);
-    // The service is asked tenant by tenant.
+    // The service is called once per tenant, so the scripted results above are consumed in tenant
+    // order.
     let of = |tenant: &str, id| Ok(Action { tenant: tenant.into(), ..action(id) });
     let items = vec![of("t", "a"), of("u", "b"), of("v", "c"), of("t", "d"), of("t", "e"), of("u", "f")];
     let api = script.as_caller("developer");
@@ -232,7 +234,7 @@ async fn a_shed_batch_counts_as_failed() {
 }
 
 #[tokio::test]
-async fn refused_items_count_for_nobody() {
+async fn refused_items_do_not_count_towards_slos() {
     let script = Scripted::deciding(vec![]);
     let api = script.as_caller("developer");
     let long = Action { name: "x".repeat(300), ..action("c") };
@@ -241,7 +243,7 @@ async fn refused_items_count_for_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_kept_for_exports_is_refused_to_agents() {
+async fn agents_cannot_use_the_names_reserved_for_exports() {
     let script = Scripted::deciding(vec![]);
     let api = script.as_caller("developer");
     let as_exporter = Action { agent: EXPORT_SUBJECT.into(), ..action("a") };
@@ -253,7 +255,7 @@ async fn what_is_kept_for_exports_is_refused_to_agents() {
     assert_eq!(script.actions(), []);
 }
 
-/// Returns a caller of the tenant `airline`, while another tenant uses the cluster for ten seconds.
+/// Returns a caller of the tenant `airline`, and makes another tenant appear active for 10 seconds.
 fn beside_a_neighbour() -> (Authorized, Arc<Floods>, Arc<RealClock>) {
     let floods = Arc::<Floods>::default();
     let clock = Arc::new(RealClock::new());
@@ -274,7 +276,7 @@ async fn large_responses_use_up_cpu_time_however_cheap_they_are_to_make() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_stays_slowed_while_its_requests_wait_for_cpu_time() {
+async fn a_tenant_stays_throttled_while_its_requests_wait_for_cpu_time() {
     let (api, floods, clock) = beside_a_neighbour();
     let holder = holder_for("airline");
     let rounds = async |count: u32| {
@@ -301,5 +303,5 @@ async fn only_actions_that_reach_the_cluster_earn_cpu_time() {
     let api = script.as_caller_under(&admission, "gateway.airline");
     api.decide(vec![Ok(action("a")); 100], Duration::from_millis(700)).await;
     assert_eq!((api.weight.passed.load(Ordering::Relaxed), script.actions().len()), (4, 4));
-    assert_eq!(api.weight.admissible.load(Ordering::Relaxed), 100, "shed actions are no padding");
+    assert_eq!(api.weight.admissible.load(Ordering::Relaxed), 100, "shed actions are not padding");
 }

@@ -1,7 +1,8 @@
-//! Protocols of other systems. Each one asks for the same decisions in its own form.
+//! Adapters for the protocols of other systems. Each adapter offers the same decisions in a
+//! different wire format.
 //!
-//! An adapter decodes a request and encodes the answer. It judges nothing: whether an action may
-//! pass is said by `nethical_client::ruling` alone.
+//! An adapter only decodes requests and encodes responses. Whether a decision allows the action to
+//! run is determined solely by `nethical_client::ruling`.
 
 use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::Problem;
@@ -22,8 +23,8 @@ mod mcp;
 mod proxied;
 mod ruling;
 
-/// Returns the reply to a request that failed, for clients that would go on after a problem
-/// document. `None` for all others.
+/// Returns a protocol-specific error response for clients that would ignore a problem document and
+/// run the action anyway. Returns `None` for all other routes.
 pub fn refusal(route: &Route, problem: &Problem, request_id: &str) -> Option<Reply> {
     if route.body == BodyKind::Grpc {
         return Some(grpc::refusal(problem));
@@ -31,7 +32,7 @@ pub fn refusal(route: &Route, problem: &Problem, request_id: &str) -> Option<Rep
     hooks::refusal(route.path, problem, request_id)
 }
 
-/// Returns a time as in RFC 3339.
+/// Formats Unix nanoseconds as an RFC 3339 timestamp.
 fn timestamp(at_ns: u64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
 }

@@ -1,7 +1,8 @@
-//! OpenID AuthZEN Authorization API 1.0: one evaluation, or many in a request.
+//! Implements the OpenID AuthZEN Authorization API 1.0, with single and batch evaluations.
 //!
-//! An evaluation decides an action, with a record and everything that follows. In the mode
-//! `dry_run` it only asks what the decision would be. A denial is a 200 with `decision: false`.
+//! An evaluation is a full decision, with an audit record and all other side effects. In `dry_run`
+//! mode, it only reports what the decision would be. A denial is returned with status 200 and
+//! `decision: false`.
 
 use serde::Serialize;
 
@@ -31,65 +32,69 @@ use schema::*;
 endpoints! {
     "adapters";
 
-    /// Decide one action in the form of OpenID AuthZEN.
+    /// Request a decision for one action with the OpenID AuthZEN API.
     ///
-    /// Unknown fields are accepted, as AuthZEN 1.0 demands, and become part of the action's
-    /// context. Without `subject.properties.tenant`, the tenant is the caller's, or `default`; the
-    /// answer says so.
+    /// Unknown fields are accepted, as AuthZEN 1.0 requires, and become part of the action's
+    /// context. If `subject.properties.tenant` is absent, the caller's tenant is used, or `default`
+    /// if the caller has none. The response states which tenant was used.
     EvaluateAuthZen: POST "/access/v1/evaluation" Json, Decide => evaluation,
         |description| {
             description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).header("Prefer", PREFER_STRICT);
-            description.body::<AuthZenEvaluation>().json::<AuthZenDecision>(200, "The evaluation.");
+            description.body::<AuthZenEvaluation>().json::<AuthZenDecision>(200, "The decision.");
         };
 
-    /// Decide several actions in the form of OpenID AuthZEN.
+    /// Request decisions for several actions with the OpenID AuthZEN API.
     ///
-    /// Fields beside `evaluations` complete those that lack them.
+    /// Top-level fields other than `evaluations` are defaults for every evaluation that omits them.
     EvaluateManyAuthZen: POST "/access/v1/evaluations" Json, Decide => evaluations,
         |description| {
             description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).body::<AuthZenEvaluations>();
-            description.json::<AuthZenDecisions>(200, "The evaluations in order, or one if the request lists none.");
+            description.json::<AuthZenDecisions>(200, "The decisions in order, or one decision if there is no list.");
         };
 
-    /// Find the subjects that would be allowed now.
+    /// Find the subjects that would currently be allowed to perform an action on a resource.
     ///
-    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
-    /// this node have named since it started.
+    /// A search is a dry run: it charges no limits, writes no audit records and creates no
+    /// approvals. If `candidates` is absent, it considers the subjects that clients have sent to
+    /// this node since it started.
     SearchSubjects: POST "/access/v1/search/subject" Json, Decide => search::subject,
         |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
 
-    /// Find the resources that would be allowed now.
+    /// Find the resources on which a subject would currently be allowed to perform an action.
     ///
-    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
-    /// this node have named since it started.
+    /// A search is a dry run: it charges no limits, writes no audit records and creates no
+    /// approvals. If `candidates` is absent, it considers the resources that clients have sent to
+    /// this node since it started.
     SearchResources: POST "/access/v1/search/resource" Json, Decide => search::resource,
         |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
 
-    /// Find the actions that would be allowed now.
+    /// Find the actions that a subject would currently be allowed to perform on a resource.
     ///
-    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
-    /// this node have named since it started.
+    /// A search is a dry run: it charges no limits, writes no audit records and creates no
+    /// approvals. If `candidates` is absent, it considers the actions that clients have sent to
+    /// this node since it started.
     SearchActions: POST "/access/v1/search/action" Json, Decide => search::action,
         |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
 
-    /// List the endpoints for OpenID AuthZEN.
+    /// List the OpenID AuthZEN endpoints of this node.
     AuthZenConfiguration: GET "/.well-known/authzen-configuration" None, Open => discovery::configuration,
-        |description| { description.json::<Object>(200, "Addresses under the name that the client used."); };
+        |description| { description.json::<Object>(200, "The endpoint URLs, with the host name of this request."); };
 }
 
-/// Describes the query parameter `mode`.
-const MODE_IN_QUERY: &str = "The same as `options.mode`, for clients that cannot change the body.";
+/// OpenAPI description of the `mode` query parameter.
+const MODE_IN_QUERY: &str = "An alternative to `options.mode`, for clients that cannot change the body.";
 
-/// An evaluation that could be read, or the reason why not.
+/// A parsed evaluation, or the error from parsing it.
 type Read = Result<EvaluationRequest, Problem>;
 
-/// `POST /access/v1/evaluation`
+/// Handles `POST /access/v1/evaluation`.
 pub async fn evaluation(call: Call) -> Handled {
     let request = Request::read(&call, false)?;
     one(&call, request.mode, &request.texts[0]).await
 }
 
-/// `POST /access/v1/evaluations`. A request that lists none is itself the evaluation.
+/// Handles `POST /access/v1/evaluations`. A request without a list of evaluations is treated as a
+/// single evaluation.
 pub async fn evaluations(call: Call) -> Handled {
     #[derive(Serialize)]
     struct Many {
@@ -109,7 +114,7 @@ pub async fn evaluations(call: Call) -> Handled {
     Ok(Reply::json_of_batch(&Many { evaluations }, count)?.header("x-request-id", echo(&call)))
 }
 
-/// Judges evaluations one after another, up to the first with this decision.
+/// Processes evaluations sequentially, and stops after the first one whose decision equals `last`.
 async fn until(call: &Call, mode: Mode, read: impl Iterator<Item = Read>, last: bool) -> Vec<Evaluation> {
     let mut done = Vec::new();
     for question in read {
@@ -132,7 +137,8 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
     let answer = decide(call, &read).await.remove(0);
     let evaluation = Evaluation::decided(&question, &answer);
     match &answer.result {
-        // A leader repeats a denial from memory. Clients need not know.
+        // The leader has repeated a denial from its cache. To an AuthZEN client, this is an
+        // ordinary denial and not an error.
         Err(problem) if problem.code == Code::DenialRepeated => {
             Ok(Reply::json(&evaluation)?.header("x-request-id", echo(call)))
         }
@@ -140,7 +146,8 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
     }
 }
 
-/// Judges evaluations. One that cannot be read is denied, with the reason in its context.
+/// Decides or dry-runs a list of evaluations. An evaluation that could not be parsed is denied,
+/// with the error in its context.
 async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
     let or_failed = |read: &Read, write: &dyn Fn(&EvaluationRequest) -> Evaluation| match read {
         Ok(question) => write(question),
@@ -156,14 +163,15 @@ async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
     all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::decided(asked, answer))).collect()
 }
 
-/// Has actions decided.
+/// Requests decisions for the evaluations.
 async fn decide(call: &Call, read: &[Read]) -> Vec<ItemAnswer> {
     let answers = call.api.decide(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
     answers
 }
 
-/// Asks what would be decided. Charges, records and opens nothing.
+/// Dry-runs the evaluations, which charges no limits, writes no audit records and creates no
+/// approvals.
 async fn dry_run(call: &Call, read: &[Read]) -> Vec<DryRunAnswer> {
     let answers = call.api.dry_run(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
@@ -182,7 +190,8 @@ fn deadline(read: &[Read]) -> std::time::Duration {
     submit::deadline(read.iter().flatten().filter_map(|question| question.deadline_ms).min())
 }
 
-/// Remembers subjects, actions and resources of evaluations that were answered, for searches.
+/// Caches the subjects, actions and resources of the evaluations that did not fail, as candidates
+/// for searches.
 fn remember(call: &Call, read: &[Read], answered: impl Iterator<Item = bool>) {
     if !shares_names(call) {
         return;
@@ -193,13 +202,15 @@ fn remember(call: &Call, read: &[Read], answered: impl Iterator<Item = bool>) {
     }
 }
 
-/// True if the caller asks for all agents of a tenant. Only such callers read and write the memory
-/// of names, which holds what any of those agents has touched.
+/// Returns `true` if the caller is a trusted enforcement point for all agents of a tenant. Only
+/// such callers may read or write the name cache, because it reveals the entities that any of the
+/// tenant's agents have used.
 fn shares_names(call: &Call) -> bool {
     call.caller.role.may(Permission::Assert) && call.caller.agents.is_empty()
 }
 
-/// Returns the client's X-Request-ID as it is, because the standard wants the same text back.
+/// Returns the client's `X-Request-ID` unmodified, because AuthZEN requires the response to echo
+/// the exact value.
 fn echo(call: &Call) -> &str {
     let given = call.headers.get("x-request-id").and_then(|value| value.to_str().ok());
     given.filter(|id| !id.is_empty()).unwrap_or(&call.correlation)

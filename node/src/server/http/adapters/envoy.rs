@@ -1,5 +1,5 @@
-//! Envoy's services for external authorization and rate limits, version 3, by gRPC. Many gateways
-//! speak them as well.
+//! Envoy's gRPC services for external authorization (`ext_authz`) and rate limiting, API version 3.
+//! Many other gateways support these protocols too.
 
 use super::super::endpoint::endpoints;
 use super::grpc::unary;
@@ -10,11 +10,11 @@ mod limit;
 endpoints! {
     "adapters";
 
-    /// Decide a request that Envoy holds back.
+    /// Authorize a request before Envoy forwards it.
     EnvoyCheck: POST "/envoy.service.auth.v3.Authorization/Check" Grpc, Decide
         => |call| unary(call, &check::REQUEST, check::check), |_| ();
 
-    /// Count a request against limits.
+    /// Count a request against the configured limits.
     EnvoyRateLimit: POST "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" Grpc, Decide
         => |call| unary(call, &limit::REQUEST, limit::should_rate_limit), |_| ();
 }

@@ -1,7 +1,8 @@
-//! The external service of agentgateway for the Model Context Protocol, by gRPC: judges calls, and
-//! what servers answer.
+//! agentgateway's external gRPC service for the Model Context Protocol (MCP). It authorizes MCP
+//! calls and inspects the responses of MCP servers.
 //!
-//! An answer is content from outside. It is judged as an observation before the agent sees it.
+//! A server's response is untrusted content, so it is evaluated as an observation before the agent
+//! reads it.
 
 use std::borrow::Cow;
 
@@ -21,22 +22,22 @@ use super::mcp::{self, CALL};
 use super::proxied::{Line, UNNAMED};
 use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approval};
 
-/// Codes of a refusal.
+/// Error codes for `AuthorizationError`.
 const PERMISSION_DENIED: i32 = 1;
 const RESOURCE_EXHAUSTED: i32 = 2;
 
 /// The layout of [`Passing`].
 static PASSING: Layout = Layout(&[(3, &STRUCT)]);
 
-/// `McpRequest` and `McpResponse`
+/// The protobuf messages `McpRequest` and `McpResponse`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Passing {
-    /// Names of the servers.
+    /// The names of the MCP servers.
     #[prost(string, repeated, tag = "1")]
     pub services: Vec<String>,
     #[prost(string, tag = "2")]
     pub method: String,
-    /// The gateway's knowledge of the client.
+    /// Metadata that the gateway has about the client.
     #[prost(message, optional, tag = "3")]
     pub known: Option<Struct>,
     /// The parameters of a request, or the result of a response, as JSON.
@@ -46,7 +47,7 @@ pub struct Passing {
     pub headers: Vec<Header>,
 }
 
-/// `McpHeader`
+/// The protobuf message `McpHeader`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Header {
     #[prost(string, tag = "1")]
@@ -55,7 +56,8 @@ pub struct Header {
     pub value: Vec<u8>,
 }
 
-/// `McpRequestResult` and `McpResponseResult`. It has one of the three fields.
+/// The protobuf messages `McpRequestResult` and `McpResponseResult`. Exactly one of the three
+/// fields is set.
 #[derive(Clone, PartialEq, Message)]
 pub struct Outcome {
     #[prost(message, optional, tag = "1")]
@@ -66,11 +68,11 @@ pub struct Outcome {
     pub error: Option<Refusal>,
 }
 
-/// `Pass`
+/// The protobuf message `Pass`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Pass {}
 
-/// `AuthorizationError`
+/// The protobuf message `AuthorizationError`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Refusal {
     #[prost(int32, tag = "1")]
@@ -82,16 +84,16 @@ pub struct Refusal {
 endpoints! {
     "adapters";
 
-    /// Judge a call of the Model Context Protocol.
+    /// Authorize a Model Context Protocol call.
     McpCheckRequest: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest" Grpc, Decide
         => |call| unary(call, &PASSING, request), |_| ();
 
-    /// Judge a server's answer.
+    /// Inspect the response of an MCP server.
     McpCheckResponse: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckResponse" Grpc, Decide
         => |call| unary(call, &PASSING, response), |_| ();
 }
 
-/// Judges a call.
+/// Authorizes an MCP call.
 async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let params = passing.json()?;
     let method = Cow::Borrowed(passing.method.as_str());
@@ -100,7 +102,8 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     };
     let ruled = judge(&call, asked.on(passing.line())).await;
     outcome(ruled, |args| {
-        // Of any other method, all parameters were judged as the arguments.
+        // For methods other than `tools/call`, the whole `params` object was evaluated as the
+        // arguments, so replace all of it.
         if passing.method != CALL {
             return Some(args.to_owned());
         }
@@ -112,7 +115,7 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     })
 }
 
-/// Judges what a server answers.
+/// Evaluates the response of an MCP server as an observation.
 async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     #[derive(Serialize)]
     struct Observed<'a> {
@@ -139,7 +142,8 @@ impl Passing {
         serde_json::from_slice(content).map(Some).map_err(refuse)
     }
 
-    /// Begins a line with the agent: as the gateway knows it, or else by the usual header.
+    /// Returns an action in which only the agent and tenant are set. The agent is taken from the
+    /// gateway's metadata, or otherwise from the `X-Agent-Id` header.
     fn line(&self) -> Line<'_> {
         let known = |name: &str| string_field(self.known.as_ref()?, name);
         let header = self.headers.iter().find(|header| header.key.eq_ignore_ascii_case("x-agent-id"));
@@ -154,7 +158,8 @@ async fn judge(call: &Call, line: Line<'_>) -> EnforcedDecision {
     enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }
 
-/// Writes a ruling. `replace` puts redacted arguments back into their place.
+/// Converts a ruling into the gRPC result. `replace` builds the mutated message content from the
+/// redacted arguments.
 fn outcome(ruled: EnforcedDecision, replace: impl FnOnce(&str) -> Option<String>) -> Result<Outcome, Problem> {
     let refuse = |code| Ok(Outcome { error: Some(Refusal { code, reason: ruled.text.clone() }), ..Outcome::default() });
     match &ruled.ruling {

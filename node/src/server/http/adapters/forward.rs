@@ -1,7 +1,8 @@
-//! `GET /auth`: lets nginx, Caddy and Traefik ask before they forward a request.
+//! `GET /auth`: forward authentication for nginx, Caddy and Traefik, which request a decision
+//! before they forward a request.
 //!
-//! The proxy says in headers what the request was. A tool's call of the Model Context Protocol is
-//! decided by the tool, if the client names it in the protocol's headers.
+//! The proxy describes the original request in headers. A Model Context Protocol (MCP) tool call is
+//! decided by its tool name if the client sends that name in the MCP headers.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -17,46 +18,49 @@ use super::proxied::{Line, ProxiedRequest, UNNAMED};
 use super::ruling::Ruling;
 use crate::server::submit::deadline;
 
-/// Header in which a proxy names the agent, unless the address that it calls says another one.
+/// The default header for the agent name. The `agent_header` query parameter selects a different
+/// header.
 const AGENT: &str = "x-agent-id";
-/// Headers with the request's method and its path with query, by proxy.
+/// The headers in which the different proxies send the original method (`METHOD`) and the original
+/// path and query (`TARGET`).
 const METHOD: [&str; 2] = ["x-original-method", "x-forwarded-method"];
 const TARGET: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-original-url"];
-/// Header with the host, which Caddy and Traefik overwrite and nginx passes on from the visitor.
+/// The header with the original host. Caddy and Traefik overwrite it, but nginx passes on whatever
+/// the visitor sent.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 
 endpoints! {
     "adapters";
 
-    /// Decide a request that nginx, Caddy or Traefik holds back.
+    /// Authorize a request before nginx, Caddy or Traefik forwards it.
     ///
-    /// The method is the action and the path is the resource. A tool that `mcp-name` names is
-    /// decided by its own name.
+    /// The original method is used as the action name, and the original path as the resource. If
+    /// the `mcp-name` header specifies an MCP tool, the request is decided as a call to that tool.
     AuthorizeForward: GET "/auth" None, Decide => auth,
         |description| {
-            description.query::<Query>().header("X-Agent-Id", "The agent.");
-            description.header("X-Original-URI", "Path and query, from nginx.");
-            description.header("X-Original-Method", "Method, from nginx.");
-            description.header("X-Forwarded-Uri", "Path and query, from Caddy and Traefik.");
-            description.header("X-Forwarded-Method", "Method, from Caddy and Traefik.");
-            description.text(200, "It may pass.").text(403, "It may not.");
-            description.text(429, "A limit is full. nginx gets 403.");
+            description.query::<Query>().header("X-Agent-Id", "The agent name.");
+            description.header("X-Original-URI", "The original path and query, sent by nginx.");
+            description.header("X-Original-Method", "The original method, sent by nginx.");
+            description.header("X-Forwarded-Uri", "The original path and query, sent by Caddy and Traefik.");
+            description.header("X-Forwarded-Method", "The original method, sent by Caddy and Traefik.");
+            description.text(200, "The request is allowed.").text(403, "The request is denied.");
+            description.text(429, "A limit is exceeded. nginx receives 403 instead.");
         };
 }
 
-/// Settings in the address that the proxy calls.
+/// The query parameters that are configured in the proxy's authorization URL.
 #[derive(Deserialize, ToSchema)]
 struct Query {
-    /// Agent of requests that name none. Default: `unnamed`.
+    /// The agent to use if the request has no agent header. Default: `unnamed`.
     agent: Option<String>,
-    /// Header that names the agent, in place of `X-Agent-Id`.
+    /// The header that contains the agent name. Default: `X-Agent-Id`.
     agent_header: Option<String>,
-    /// The tenant, if the caller's key has none.
+    /// The tenant, if the credential does not belong to one.
     tenant: Option<String>,
 }
 
-/// Answers 200 if the request may pass, and 403 if not; 429 if a limit is full and the proxy takes
-/// it.
+/// Handles `GET /auth`. Responds with 200 if the request is allowed and with 403 if it is denied.
+/// An exceeded limit returns 429 instead, except to nginx, which does not support that status.
 pub async fn auth(call: Call) -> Handled {
     let Query { agent, agent_header, tenant } = call.query()?;
     let header = |names: &[&str]| names.iter().find_map(|name| text(call.headers.get(*name)?));
@@ -85,7 +89,7 @@ pub async fn auth(call: Call) -> Handled {
     let (status, wait_ms) = match ruled.ruling {
         Ruling::Fault(problem) => return Err(problem),
         Ruling::Go => (StatusCode::OK, None),
-        // nginx takes any other status for a fault of ours.
+        // nginx treats a 429 from its authorization service as an internal error, so it gets a 403.
         Ruling::No { retry_after_ms: Some(ms) } if !is_nginx => (StatusCode::TOO_MANY_REQUESTS, Some(ms)),
         _ => (StatusCode::FORBIDDEN, None),
     };
@@ -97,12 +101,13 @@ fn text(value: &HeaderValue) -> Option<&str> {
     std::str::from_utf8(value.as_bytes()).ok().filter(|text| !text.is_empty())
 }
 
-/// Returns the host from the one place that the asking proxy sets itself.
+/// Returns the original host. It only uses the source that the calling proxy sets itself, so that a
+/// visitor cannot choose the host.
 fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Problem> {
     let [original_uri, forwarded_uri, original_url] = TARGET.map(|name| headers.contains_key(name));
     if forwarded_uri && headers.contains_key(FORWARDED_HOST) {
         if original_uri || original_url {
-            let detail = "headers of two kinds of proxy are mixed, so the host is not certain: remove the others";
+            let detail = "the host is ambiguous: send either X-Forwarded-Uri or an X-Original-URI/URL header, not both";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         return agreed(headers, &[FORWARDED_HOST]);
@@ -112,22 +117,22 @@ fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Probl
     Ok(in_url.or_else(|| headers.get("host").and_then(text)).unwrap_or_default())
 }
 
-/// Returns the one value of these headers. A proxy sets its own, and passes those of other proxies
-/// on as the client has chosen them.
+/// Returns the value of the headers in `names`, and fails if they disagree. A proxy overwrites its
+/// own header but passes on the headers of other proxies, so a client could forge those.
 fn agreed<'a>(headers: &'a HeaderMap, names: &[&str]) -> Result<&'a str, Problem> {
     let mut given = names.iter().flat_map(|name| headers.get_all(*name));
     let first = given.next();
     if given.any(|other| Some(other) != first) {
-        let detail = format!("the headers {} differ: let the proxy send one of them", names.join(", "));
+        let detail = format!("the headers {} conflict: configure the proxy to send only one of them", names.join(", "));
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     first.and_then(text).ok_or_else(|| missing(&format!("the header {}", names.join(" or "))))
 }
 
-/// Returns a tool's name, which MCP lets a client write as `=?base64?…?=`.
+/// Decodes a tool name. MCP allows clients to encode it as `=?base64?…?=`.
 fn decoded(name: &str) -> Result<String, Problem> {
     let Some(rest) = name.strip_prefix("=?") else { return Ok(name.to_owned()) };
     let digits = rest.strip_prefix("base64?").and_then(|rest| rest.strip_suffix("?="));
     let name = digits.and_then(|digits| String::from_utf8(BASE64_STANDARD.decode(digits).ok()?).ok());
-    name.ok_or_else(|| Problem::new(Code::MalformedRequest, "the header mcp-name cannot be decoded"))
+    name.ok_or_else(|| Problem::new(Code::MalformedRequest, "the mcp-name header has an invalid base64 encoding"))
 }

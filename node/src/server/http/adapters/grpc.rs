@@ -1,5 +1,5 @@
-//! Unary gRPC calls on the HTTP port. tonic frames the messages. Admission control and callers are
-//! those of every other route.
+//! Unary gRPC calls on the HTTP port. tonic handles the message framing. Admission control and
+//! authentication work the same as for all other routes.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -22,21 +22,25 @@ use nethical_protocol::limits::DEADLINE_DEFAULT_MS;
 use super::super::call::{Call, Handled, Reply};
 use crate::server::admission::fair_share::{Permit, holder_of};
 
-/// Number of fields that a small message may have: 1 MB at 256 bytes each. An empty entry of a list
-/// or a map takes 2 bytes on the wire, and up to that much once it is decoded.
+/// Base limit on the number of fields in a message; larger messages may have more. An empty list or
+/// map entry takes 2 bytes on the wire, but up to 256 bytes once decoded, so this limit amounts to
+/// 1 MB.
 const FIELDS_MAX: usize = 4_096;
-/// Bytes of a message that pay for one more field.
+/// The field limit grows by one for every this many bytes of the message.
 const BYTES_PER_FIELD: usize = 32;
-/// Maximum nesting of messages, as in prost.
+/// Maximum nesting depth of messages, the same as in prost.
 const DEPTH_MAX: usize = 100;
 
-/// The fields of a message type that are messages with lists or maps somewhere in them, by number.
+/// Describes which fields of a protobuf message must be searched when fields are counted. Each
+/// entry has the number and the layout of a nested message that contains lists or maps at any
+/// depth.
 ///
-/// The wire format does not tell such a message from a string. Guessing would either refuse a proxied
-/// body that looks like one, or let a message pass that is broken only at its end.
+/// The layout is needed because the wire format does not distinguish nested messages from strings.
+/// Guessing would either refuse a proxied body that happens to look like a message, or fail to
+/// count the fields of a message that is malformed only at its end.
 pub struct Layout(pub &'static [(usize, &'static Layout)]);
 
-/// The layout of a message without such fields.
+/// The layout of a message in which no nested message needs to be searched.
 pub static FLAT: Layout = Layout(&[]);
 /// The layout of `google.protobuf.Struct`.
 pub static STRUCT: Layout = Layout(&[(1, &STRUCT_ENTRY)]);
@@ -45,7 +49,8 @@ static VALUE: Layout = Layout(&[(5, &STRUCT), (6, &LIST)]);
 static LIST: Layout = Layout(&[(1, &VALUE)]);
 
 impl Layout {
-    /// Counts the fields of an encoded message, at any depth. `None` if it is malformed.
+    /// Counts the fields of an encoded message at all depths. Returns `None` if the message is
+    /// malformed or nested too deeply.
     fn count_fields(&self, mut bytes: &[u8], depth: usize) -> Option<usize> {
         let varint = |bytes: &mut &[u8]| prost::decode_length_delimiter(bytes).ok();
         let mut count = 0;
@@ -68,18 +73,20 @@ impl Layout {
     }
 }
 
-/// Decodes a message, unless it would take far more memory than its bytes.
+/// Decodes a protobuf message. Refuses a message that would need far more memory when decoded than
+/// it does on the wire.
 fn decode<Q: Message + Default>(bytes: &[u8], layout: &Layout) -> Result<Q, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let fields = layout.count_fields(bytes, DEPTH_MAX);
-    let fields = fields.ok_or_else(|| malformed("the message is not a protocol buffer".to_owned()))?;
+    let fields = fields.ok_or_else(|| malformed("the message is not valid protobuf".to_owned()))?;
     if fields > FIELDS_MAX + bytes.len() / BYTES_PER_FIELD {
         return Err(Problem::new(Code::TooLarge, "the message has too many fields"));
     }
     Q::decode(bytes).map_err(|error| malformed(error.to_string()))
 }
 
-/// A codec that encodes answers, and leaves requests as their decompressed bytes for [`decode`].
+/// A codec that encodes responses with prost, but passes requests on as decompressed bytes for
+/// [`decode`].
 struct RawRequests<A>(PhantomData<fn(A)>);
 
 impl<A: Message + 'static> Codec for RawRequests<A> {
@@ -115,7 +122,7 @@ pub fn string_field<'a>(object: &'a Struct, name: &str) -> Option<&'a str> {
     }
 }
 
-/// Decodes a call's message, runs a method on it, and encodes the method's answer.
+/// Handles a unary gRPC call: decodes the request message, calls `method` and encodes its response.
 pub async fn unary<Q, A, F>(mut call: Call, layout: &'static Layout, method: fn(Call, Q) -> F) -> Handled
 where
     Q: Message + Default + 'static,
@@ -152,14 +159,14 @@ where
     failure.lock().take().or(undecoded).map_or_else(|| Ok(Reply::live(response.map(Body::new))), Err)
 }
 
-/// Counts the bytes by which decompression has enlarged a message against the caller's share.
+/// Charges the `bytes` that decompression added to a message to the caller's fair share of memory.
 fn reserve(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> {
     let take = || call.server.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
-    let refuse = || Problem::new(Code::Overloaded, "this caller's messages take up its share of the node's memory");
+    let refuse = || Problem::new(Code::Overloaded, "this caller has used up its share of the node's memory");
     if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }
 }
 
-/// Returns the gRPC status that says the same as a problem.
+/// Converts an error into a response with the equivalent gRPC status.
 pub fn refusal(problem: &Problem) -> Reply {
     let code = match (problem.code, problem.code.class()) {
         (Code::Unauthenticated, _) => GrpcCode::Unauthenticated,
@@ -173,8 +180,9 @@ pub fn refusal(problem: &Problem) -> Reply {
     Reply::live(Status::new(code, problem.to_string()).into_http())
 }
 
-/// Returns the time that the client waits, by `grpc-timeout`: at most eight digits and a unit. tonic
-/// does not show its own reading to handlers.
+/// Returns the client's timeout from the `grpc-timeout` header (at most eight digits followed by a
+/// unit), capped at the default deadline. The header is parsed here because tonic does not expose
+/// its parsed value to handlers.
 pub fn timeout(headers: &HeaderMap) -> Duration {
     let given = headers.get("grpc-timeout").and_then(|value| value.to_str().ok());
     let read = given.and_then(|text| {
@@ -219,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_timeout_is_read_and_bounded() {
+    fn the_grpc_timeout_header_is_parsed_and_capped() {
         let of = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("grpc-timeout", HeaderValue::from_bytes(text.as_bytes()).expect("a value"));

@@ -1,7 +1,8 @@
-//! The guardrail webhook of agentgateway: judges what goes to a model, and what comes back.
+//! The guardrail webhook for agentgateway, which checks the prompts sent to a model and the model's
+//! responses.
 //!
-//! A prompt is an action of the kind `model_call`, an answer a `message`. Where policy redacts, the
-//! gateway gets the text without what must not pass.
+//! A prompt is decided as an action of kind `model_call`, and a response as an action of kind
+//! `message`. If the policy requires redaction, the gateway receives the redacted content.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -20,43 +21,45 @@ use crate::server::submit::deadline;
 endpoints! {
     "adapters";
 
-    /// Judge a prompt for agentgateway's guardrail webhook.
+    /// Check a prompt before it is sent to a model (agentgateway guardrail webhook).
     GuardPrompt: POST "/request" Json, Decide => request, describe;
 
-    /// Judge a model's answer for agentgateway's guardrail webhook.
+    /// Check a model's response before it is returned to the client (agentgateway guardrail
+    /// webhook).
     GuardAnswer: POST "/response" Json, Decide => response, describe;
 }
 
 nethical_protocol::schemas! {
     struct GuardrailRequest {
-        /// The messages or choices, as the gateway has them.
+        /// The prompt's messages or the response's choices, in the gateway's format.
         body: Object,
     }
 
     struct GuardrailAnswer {
-        /// Has a `reason`. To mask, it also has the `body` to use in place of the original. To
-        /// reject, it has a `status_code`, and the `body` for the client.
+        /// The instruction to the gateway, which always contains a `reason`. To mask content, it
+        /// also contains the `body` that replaces the original. To reject the request, it contains
+        /// the `status_code` and `body` to send to the client.
         action: Object,
     }
 }
 
 fn describe(description: &mut Description) {
-    description.parameter::<Name>("query", "agent", "Agent of requests that name none. Default: `unnamed`.");
-    description.parameter::<Name>("query", "tenant", "The tenant, if the caller's key has none.");
-    description.body::<GuardrailRequest>().json::<GuardrailAnswer>(200, "Pass, mask or reject.");
+    description.parameter::<Name>("query", "agent", "The agent, if `X-Agent-Id` is absent. Default: `unnamed`.");
+    description.parameter::<Name>("query", "tenant", "The tenant, if the credential does not belong to one.");
+    description.body::<GuardrailRequest>().json::<GuardrailAnswer>(200, "Whether to pass, mask or reject the content.");
 }
 
-/// `POST /request`: a prompt, before the model sees it.
+/// Handles `POST /request`, which checks a prompt before the model receives it.
 pub async fn request(call: Call) -> Handled {
     judge(&call, "model_call", "prompt").await
 }
 
-/// `POST /response`: a model's answer, before the client sees it.
+/// Handles `POST /response`, which checks a model's response before the client receives it.
 pub async fn response(call: Call) -> Handled {
     judge(&call, "message", "answer").await
 }
 
-/// The gateway's duty with the text.
+/// What the gateway must do with the content.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Action<'a> {

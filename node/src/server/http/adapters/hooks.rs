@@ -1,8 +1,9 @@
-//! Hooks of coding agents: they ask before a tool runs, and report what their model is shown.
+//! Endpoints for the hooks of coding agents. A hook requests a decision before a tool runs, and
+//! reports the content that the model is about to read.
 //!
-//! All of them send nearly the same. They differ in the answers that stop them: some go on as if
-//! there were no hook after an error status or an unknown field. Each has a file of its own, which
-//! says what it understands.
+//! All agents send nearly the same requests, but they need different responses to stop a tool. Some
+//! of them fail open: after an error status or an unknown field, they continue as if there were no
+//! hook. Each agent has its own submodule, which documents the responses that it understands.
 
 use std::time::Duration;
 
@@ -38,40 +39,40 @@ pub use event::Event;
 use event::HookPhase;
 use follow_up::FollowUp;
 
-/// Time for a decision. Hooks wait for ten seconds, and an approved action needs two decisions.
+/// Deadline for one decision. Hooks time out after 10 seconds, and an approved action needs two
+/// decisions.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// Header that says how Claude Code was started: `sdk-cli` with `-p`, and `cli` for a person.
+/// Header that indicates how Claude Code was started: `sdk-cli` for `claude -p`, and `cli` for an
+/// interactive session.
 const ENTRYPOINT: &str = "x-claude-entrypoint";
 
 endpoints! {
     "decisions";
 
-    /// Decide a tool call of Claude Code before it runs, or take its report of what the model is
-    /// shown.
+    /// Authorize a Claude Code tool call, or inspect content that its model is about to read.
     ///
-    /// Every answer has the status 200, because Claude Code goes on after all others unless its
-    /// settings say `"onFailure": "block"`.
+    /// The response status is always 200. After any other status, Claude Code runs the tool anyway
+    /// unless its settings contain `"onFailure": "block"`.
     HookClaudeCode: POST "/hooks/claude-code" Json, Decide => |call| answer(&claude_code::PROTOCOL, call),
         |description| { describe(description); };
 
-    /// Decide a tool call of Codex before it runs, or take its report of what the model is shown.
+    /// Authorize a Codex tool call, or inspect content that its model is about to read.
     ///
-    /// The answer is `{}` or has exactly three fields, because Codex goes on if it does not know
-    /// one.
+    /// The response to a tool call is either `{}` or an output with exactly three fields, because
+    /// Codex runs the tool anyway if it sees an unknown field.
     HookCodex: POST "/hooks/codex" Json, Decide => |call| answer(&codex::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 
-    /// Decide a tool call of GitHub Copilot before it runs, or take its report of what the model is
-    /// shown.
+    /// Authorize a GitHub Copilot tool call, or inspect content that its model is about to read.
     ///
-    /// Every answer has the status 200, because Copilot goes on after failed hooks.
+    /// The response status is always 200, because Copilot runs the tool anyway if a hook fails.
     HookCopilot: POST "/hooks/copilot" Json, Decide => |call| answer(&copilot::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 
-    /// Decide a tool call of Gemini CLI before it runs, or take its report of what the model is
-    /// shown.
+    /// Authorize a Gemini CLI tool call, or inspect content that its model is about to read.
     ///
-    /// After an error status, let the hook's command exit with 2.
+    /// If the response has an error status, the hook command must exit with code 2 to stop the
+    /// tool.
     HookGemini: POST "/hooks/gemini" Json, Decide => |call| answer(&gemini::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 }
@@ -80,42 +81,47 @@ fn describe(description: &mut Description) -> &mut Description {
     description.query::<Setup>().body::<Event<'static>>();
     description.json::<Object>(
         200,
-        "The answer in the agent's own form; `{}` lets the tool run. `Nethical-Decision` names the decision.",
+        "The response in the agent's hook format, in which `{}` lets the tool run. The `Nethical-Decision` header \
+         contains the decision id.",
     );
-    description.response::<Object>("default", "application/json", "Nothing was decided. The answer stops the tool.")
+    description.response::<Object>("default", "application/json", "The request failed, and the tool must not run.")
 }
 
-/// The protocol of one coding agent.
+/// The hook protocol of one coding agent.
 struct Protocol {
-    /// Path of its route.
+    /// The path of the hook's route.
     path: &'static str,
-    /// Name of agents that have no other.
+    /// The default agent name, used if neither the credential nor the URL specifies one.
     agent: &'static str,
-    /// True if it can hold an action back until a person has decided.
+    /// `true` if the agent can pause a tool call until a person has approved it.
     waits: bool,
-    /// True if a hook can put another text in the place of a tool's result.
+    /// `true` if a hook can replace a tool's result.
     changes: bool,
-    /// True if it goes on after an error status, so that problems need the status 200 too.
+    /// `true` if the agent runs the tool after an error status, so that errors must be sent with
+    /// status 200 too.
     needs_ok: bool,
-    /// Says whether a tool may run.
+    /// Builds the response that allows or denies a tool call.
     before: fn(&EnforcedDecision, &Setup) -> Json,
-    /// Says what became of a report.
+    /// Builds the response to a reported prompt or tool result.
     after: fn(&Event<'_>, &Ruling, &str) -> Json,
 }
 
 const PROTOCOLS: [&Protocol; 4] = [&claude_code::PROTOCOL, &codex::PROTOCOL, &copilot::PROTOCOL, &gemini::PROTOCOL];
 
-/// The query of a hook's URL, as its user has set it up.
+/// The query parameters that the user has configured in the hook URL.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 struct Setup {
-    /// The agent; by default the coding agent's name. A credential for a single agent names it
-    /// instead.
+    /// The agent name. It defaults to the name of the coding agent. If the credential is restricted
+    /// to a single agent, that agent is used instead.
     agent: Option<String>,
-    /// The tenant; by default `default`. A credential for a single tenant names it instead.
+    /// The tenant. It defaults to `default`. If the credential is restricted to a single tenant,
+    /// that tenant is used instead.
     tenant: Option<String>,
-    /// `1` for `claude -p`: a run that needs a person stops, and can be resumed.
+    /// Set this to `1` for `claude -p`. A run that needs approval then stops, and can be resumed
+    /// later.
     headless: Option<String>,
-    /// Obligations that the agent's surroundings fulfil, separated by commas: `sandbox`.
+    /// A comma-separated list of the obligations that the agent's environment fulfils, such as
+    /// `sandbox`.
     obligations: Option<String>,
 }
 
@@ -130,7 +136,8 @@ impl Setup {
     }
 }
 
-/// Returns the reply to a hook whose request failed. It stops the tool.
+/// Returns a response that stops the tool, for a hook request that failed. Returns `None` if `path`
+/// is not a hook route.
 pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
     let protocol = PROTOCOLS.into_iter().find(|protocol| protocol.path == path)?;
     let answer = ItemAnswer::from(refuse(request_id, problem.clone()));
@@ -139,7 +146,8 @@ pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply>
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
     let mut setup: Setup = call.query()?;
-    // The same settings serve sessions with a person, in which a deferred tool would run.
+    // Interactive sessions use the same hook settings as headless runs, but they would run a
+    // deferred tool. Ignore `headless` for them.
     if call.headers.get(ENTRYPOINT).is_some_and(|entrypoint| !entrypoint.as_bytes().starts_with(b"sdk")) {
         setup.headless = None;
     }
@@ -151,7 +159,8 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
             let wait = protocol.waits && (setup.is_headless() || !event.may_skip_prompts());
             let can = Capabilities { obligations: setup.obligations(), transform: event.has_arguments(), wait };
             let mut ruled = decide(&call, event.action(identity), &can).await;
-            // Whoever sits at the keyboard need not be one of the approvers that a rule names.
+            // If the rule requires specific approvers, do not ask at the terminal, because the user
+            // there may not be one of them.
             let mut reasons = ruled.answer.result.iter().flat_map(|decision| &decision.reasons);
             let wait = wait && (setup.is_headless() || reasons.all(|reason| reason.code != Reason::APPROVERS));
             if can.wait && !wait {
@@ -180,8 +189,11 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     }
 }
 
-/// Decides a tool call. The repeat of an allowed one gets its first answer only if the agent may
-/// still act: a hold placed since then must stop it.
+/// Decides a tool call.
+///
+/// A repeated call normally gets its original decision again. If that decision allowed the call, a
+/// dry run first checks that the agent may still act, so that a hold placed in the meantime stops
+/// the call.
 async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDecision {
     let ruled = enforce_with_approval(call, Ok(action.clone()), DEADLINE, can).await;
     if !ruled.answer.result.as_ref().is_ok_and(|decision| decision.replayed && decision.allowed) {
@@ -196,7 +208,8 @@ async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDeci
     }
 }
 
-/// Names the first decision behind a reply, so that a hook can tell it from another program's.
+/// Adds a header with the id of the first decision, or `failed` if there is none. The header lets a
+/// hook distinguish Nethical's responses from responses of another program.
 fn with_decision(reply: Reply, answers: &[ItemAnswer]) -> Reply {
     let decided = answers.iter().find_map(|answer| answer.result.as_ref().ok());
     let value = decided.map_or_else(|| "failed".to_owned(), |decision| decision.decision_id.to_string());
@@ -214,8 +227,8 @@ impl Protocol {
     }
 }
 
-/// Returns an action with its tenant and agent. A credential for one tenant or one agent says who
-/// it is. Otherwise the hook's URL does.
+/// Returns an action in which only the tenant and the agent are set. Each is taken from the
+/// credential if the credential is restricted to a single value, and otherwise from the hook URL.
 fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
     let own = match call.caller.agents.as_slice() {
         [agent] if !agent.contains('*') => Some(agent),
@@ -226,8 +239,10 @@ fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
     Action { tenant: tenant.to_owned(), agent: agent.to_owned(), ..Action::default() }
 }
 
-/// Answers a report for agents whose model reads the reason of a denial in place of the tool's
-/// result. A redacted result is given as that reason. `denial` is the agent's word for it.
+/// Builds the response to a reported prompt or tool result, for agents that show the model a
+/// denial's reason instead of the tool's result. A redacted result is therefore delivered as the
+/// reason of a denial. `denial` is the value of the `decision` field that the agent treats as a
+/// denial.
 fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
     match ruling {
         Ruling::Go => raw("{}"),
@@ -237,19 +252,20 @@ fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
     }
 }
 
-/// Returns the content in the redacted arguments of a report, as a text for a model.
+/// Extracts the content from the redacted arguments of an observation, and formats it as a message
+/// for the model.
 fn redacted_result(args: &str) -> String {
     let Some(content) = content_in(args) else { return NOT_REPLACED.to_owned() };
     let text = serde_json::from_str::<String>(content).unwrap_or_else(|_| content.to_owned());
     format!("The tool has run. This is its result, with sensitive values redacted:\n{text}")
 }
 
-/// Tells the user that a report has failed.
+/// Builds a response that warns the user that an observation could not be recorded.
 fn unrecorded(problem: &Problem) -> Json {
-    Json::of(&json!({ "systemMessage": format!("Nethical has no record of this: {problem}") }))
+    Json::of(&json!({ "systemMessage": format!("Nethical could not record this event: {problem}") }))
 }
 
-/// A JSON text as a value, or null if it is none.
+/// Parses a JSON string. Returns null if it is not valid JSON.
 fn raw(json: &str) -> Json {
     serde_json::from_str(json).unwrap_or_else(|_| Json::of(&()))
 }

@@ -1,11 +1,13 @@
-//! `GET /.well-known/authzen-configuration`: tells AuthZEN's clients which endpoints there are.
+//! `GET /.well-known/authzen-configuration`: the discovery document that lists the AuthZEN
+//! endpoints.
 
 use serde_json::json;
 
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{CUSTOM, STOP};
 
-/// Describes this node under the address that the client used.
+/// Returns the discovery document. Its URLs use the scheme and host that the client used to reach
+/// this node.
 pub async fn configuration(call: Call) -> Handled {
     let base = base(&call);
     let at = |path: &str| format!("{base}/access/v1/{path}");
@@ -20,11 +22,11 @@ pub async fn configuration(call: Call) -> Handled {
     }))
 }
 
-/// Returns the address under which the client reached this node. A proxy that terminates TLS says
-/// so in `X-Forwarded-Proto`.
+/// Returns the base URL that the client used to reach this node. If a proxy terminates TLS, the
+/// scheme is taken from `X-Forwarded-Proto`.
 fn base(call: &Call) -> String {
     let scheme = if call.link.has_tls || call.header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
-    // HTTP/2 has the name in the address.
+    // HTTP/2 carries the host in the URI authority instead of a `Host` header.
     let host = call.header("host").or_else(|| call.uri.authority().map(|authority| authority.as_str()));
     format!("{scheme}://{}", host.unwrap_or("localhost"))
 }

@@ -1,6 +1,8 @@
-//! Writes answers as AuthZEN's decisions: a boolean, and everything else in its context.
+//! Encodes decision results as AuthZEN decisions, which consist of a boolean and a context with all
+//! other information.
 //!
-//! The context has the whole decision, and what AuthZEN's profile for obligations asks for.
+//! The context contains the complete Nethical decision, and the fields that the AuthZEN obligations
+//! profile requires.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -16,20 +18,20 @@ use nethical_protocol::request::object;
 use super::super::timestamp;
 use super::question::EvaluationRequest;
 
-/// Type of obligations whose meaning both sides have agreed on.
+/// The AuthZEN obligation type for obligations whose meaning the client and server have agreed on.
 pub const CUSTOM: &str = "custom";
-/// Type of the obligation to end the subject's sessions.
+/// The AuthZEN obligation type for terminating the subject's sessions.
 pub const STOP: &str = "session_termination";
 
-/// A decision in AuthZEN's form.
+/// A decision in AuthZEN format.
 #[derive(Debug, Serialize)]
 pub struct Evaluation {
-    /// True if the action may go ahead.
+    /// `true` if the action is allowed.
     pub decision: bool,
     context: Box<RawValue>,
 }
 
-/// Fields of the context beside those of our own decision.
+/// The context fields that are added to the fields of the Nethical decision.
 #[derive(Default, Serialize)]
 struct ExtraContext<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -38,7 +40,7 @@ struct ExtraContext<'a> {
     evaluation_id: Option<DecisionId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     evaluated_at: Option<String>,
-    /// Code of the first reason.
+    /// The code of the first reason.
     #[serde(skip_serializing_if = "str::is_empty")]
     reason: &'a str,
     reason_admin: LocalizedReason,
@@ -54,7 +56,7 @@ struct LocalizedReason {
     en: String,
 }
 
-/// An obligation in the form of AuthZEN's profile.
+/// An obligation in the format of the AuthZEN obligations profile.
 #[derive(Serialize)]
 pub struct AuthZenObligation<'a> {
     id: &'a str,
@@ -77,7 +79,7 @@ struct Failure<'a> {
 }
 
 impl Evaluation {
-    /// Writes a decision.
+    /// Converts the result of a decision request into an AuthZEN decision.
     pub fn decided(question: &EvaluationRequest, answer: &ItemAnswer) -> Self {
         let decision = match &answer.result {
             Ok(decision) => decision,
@@ -102,7 +104,7 @@ impl Evaluation {
         Self { decision: ruling.allows(), context: with(&beside, decision) }
     }
 
-    /// Writes the answer to a question.
+    /// Converts the result of a dry run into an AuthZEN decision.
     pub fn of_dry_run(question: &EvaluationRequest, answer: &DryRunAnswer) -> Self {
         let dry_run = match &answer.result {
             Ok(dry_run) => dry_run,
@@ -119,7 +121,7 @@ impl Evaluation {
         Self { decision: would_permit(question, dry_run), context: with(&beside, dry_run) }
     }
 
-    /// Denies an evaluation that failed.
+    /// Builds the denial for an evaluation that failed with an error.
     pub fn failed(problem: &Problem) -> Self {
         let english = || LocalizedReason { en: problem.to_string() };
         let error = Some(Failure { status: problem.code.status(), message: &problem.detail });
@@ -130,13 +132,14 @@ impl Evaluation {
     }
 }
 
-/// True if the client would be permitted to act, with the obligations that it has taken on.
+/// Returns `true` if the dry run would allow the action and the client can fulfil all of its
+/// obligations.
 pub fn would_permit(question: &EvaluationRequest, dry_run: &DryRunResult) -> bool {
     dry_run.would_allow && fulfils(&dry_run.obligations, &capabilities(question, &dry_run.obligations))
 }
 
-/// Returns what the client can do. A stock client reads `decision` alone, so it fulfils obligations
-/// only if it lists their type in `supported_obligations`.
+/// Returns the client's capabilities. A standard client only reads `decision`, so a client is
+/// assumed to fulfil obligations only if it lists their type in `supported_obligations`.
 fn capabilities(question: &EvaluationRequest, duties: &[Obligation]) -> Capabilities {
     let knows = question.supported.iter().flatten().any(|kind| kind == CUSTOM);
     let obligations = if knows { duties.iter().map(|duty| duty.id.clone()).collect() } else { Vec::new() };
@@ -148,7 +151,8 @@ fn duties(decision: &Decision) -> impl Iterator<Item = AuthZenObligation<'_>> {
     custom(&decision.obligations).filter(move |duty| !duty.id.starts_with("redact") || decision.transform.is_some())
 }
 
-/// Returns obligations in the profile's form, without those that the cluster fulfils.
+/// Converts obligations to the format of the AuthZEN obligations profile. Obligations that the
+/// cluster fulfils itself are omitted.
 pub fn custom(obligations: &[Obligation]) -> impl Iterator<Item = AuthZenObligation<'_>> {
     let own = obligations.iter().map(|duty| duty.id.as_str()).filter(|id| !FULFILLED.contains(id));
     own.map(|id| AuthZenObligation { id, kind: CUSTOM, properties: Properties::Name(id) })
@@ -160,10 +164,11 @@ fn code(reasons: &[Reason]) -> &str {
 
 fn describe_reasons(reasons: &[Reason]) -> String {
     let all: Vec<String> = reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect();
-    if all.is_empty() { "no rule objects".to_owned() } else { all.join("; ") }
+    if all.is_empty() { "no rule denies this action".to_owned() } else { all.join("; ") }
 }
 
-/// Returns an object with the fields of both. Where both have one, the first one's counts.
+/// Merges the fields of two JSON objects. If both contain a field, the value in `first` takes
+/// precedence.
 fn with(first: &impl Serialize, second: &impl Serialize) -> Box<RawValue> {
     let first = written(first);
     let second = written(second);

@@ -1,5 +1,5 @@
-//! Reads AuthZEN's requests. Fields that the standard requires must be there. Unknown ones become
-//! part of the action's context, because the standard forbids refusing them.
+//! Parses AuthZEN requests. All fields that the standard requires must be present. Unknown fields
+//! become part of the action's context, because the standard does not allow refusing them.
 
 use std::borrow::Cow;
 
@@ -17,27 +17,29 @@ use nethical_protocol::request::{Strictness, missing, object};
 use super::super::super::call::Call;
 use crate::server::http::memory::names::{Entity, Parts};
 
-/// Bytes by which the copies of what evaluations share may exceed their request.
+/// Shared fields are copied into every evaluation of a request. This is the maximum number of bytes
+/// by which all copies together may exceed the size of the request.
 const EXPANSION_BYTES_MAX: usize = 384 * 1024;
-/// Options of `/v1/decisions` that an evaluation may have as well. Others are ignored.
+/// The options of `/v1/decisions` that an evaluation supports too. Other options are ignored.
 const OPTIONS: [&str; 5] = ["deadline_ms", "explain", "approval", "priority", "receipt"];
-/// Fields of a context that serve AuthZEN's profiles, or tell the time. An approved action may
-/// come again with others.
+/// Context fields that carry the time or belong to AuthZEN profiles. They are removed from the
+/// action's context, because they may have different values when an approved action is retried.
 const PASSING: [&str; 7] =
     ["time", "approval", "access_request", "evaluation_id", "evaluated_at", "reason", "supported_obligations"];
 
-/// Purpose of an evaluation.
+/// Whether an evaluation is a real decision or a dry run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// The action is about to happen: decide it.
+    /// The action is about to run and needs a decision.
     #[default]
     Enforce,
-    /// Somebody wants to know what the decision would be.
+    /// The client only wants to know what the decision would be.
     DryRun,
 }
 
-/// Rule for the number of evaluations that are judged.
+/// AuthZEN's `evaluations_semantic`, which determines whether a batch stops at the first denial, at
+/// the first permit or not at all.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Semantic {
@@ -47,7 +49,7 @@ pub enum Semantic {
     PermitOnFirstPermit,
 }
 
-/// A part of an evaluation.
+/// One of the three entities in an evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntityKind {
     Subject,
@@ -56,17 +58,17 @@ pub enum EntityKind {
 }
 
 impl EntityKind {
-    /// All parts, in the order of [`Parts`].
+    /// All entity kinds, in the same order as in [`Parts`].
     pub const ALL: [Self; 3] = [Self::Subject, Self::Action, Self::Resource];
 
-    /// The part's field in a request.
+    /// Returns the name of the request field that contains this entity.
     pub fn field(self) -> &'static str {
         ["subject", "action", "resource"][self as usize]
     }
 }
 
-/// Reads the parts of a request. `sought` is the one that a search looks for: its id or name may be
-/// missing.
+/// Parses the subject, action and resource of a request. For a search, `sought` is the entity that
+/// is searched for, which may omit its id or name.
 pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem> {
     #[derive(Deserialize)]
     struct Given {
@@ -88,29 +90,30 @@ pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem
     if let Some((what, ..)) = needed.iter().find(|one| lacks(one)) {
         return Err(missing(what));
     }
-    // The id of a resource is not a name.
+    // The resource id is exempt from this check, because it is not a name.
     if let Some((what, ..)) = needed[..4].iter().find(|(_, text, _)| text.contains(char::is_control)) {
-        let detail = format!("{what} has a control character, which no name needs");
+        let detail = format!("{what} must not contain control characters");
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     Ok([subject, action, resource])
 }
 
-/// One evaluation.
+/// One parsed evaluation.
 #[derive(Debug, Clone)]
 pub struct EvaluationRequest {
-    /// Subject, action and resource, as the client wrote them.
+    /// The subject, action and resource as the client sent them.
     pub parts: Parts,
-    /// The action.
+    /// The Nethical action that the evaluation maps to.
     pub action: Action,
-    /// Milliseconds that the client waits, if given.
+    /// The client's deadline in milliseconds, if it specified one.
     pub deadline_ms: Option<u64>,
-    /// Types of obligations that the client fulfils. `None` if it does not say.
+    /// The obligation types that the client can fulfil, or `None` if it did not declare any.
     pub supported: Option<Vec<String>>,
 }
 
 impl EvaluationRequest {
-    /// Reads one evaluation. `own` is the tenant that the client means if it names none.
+    /// Parses one evaluation. `own` is the caller's tenant, which is used if the evaluation does
+    /// not specify a tenant.
     pub fn read(text: &str, own: Option<&str>) -> Result<Self, Problem> {
         let mut fields = JsonFields::of("", text)?;
         let parts = parts_of(text, None)?;
@@ -133,7 +136,8 @@ impl EvaluationRequest {
     }
 }
 
-/// Returns the approval that the client presents, as in AuthZEN's profile for access requests.
+/// Returns the approval id that the client presents in `context.approval.id`, as defined by the
+/// AuthZEN access request profile.
 fn approval_in(passing: &[JsonField<'_>]) -> Option<DecisionId> {
     #[derive(Deserialize)]
     struct Approval {
@@ -147,20 +151,20 @@ fn raw(fields: &[JsonField<'_>]) -> Box<RawValue> {
     RawValue::from_string(object(fields)).expect("fields are JSON")
 }
 
-/// A request with one evaluation or many.
+/// A request that contains one or more evaluations.
 pub struct Request {
-    /// Purpose of the evaluations.
+    /// Whether the evaluations are real decisions or dry runs.
     pub mode: Mode,
-    /// Rule for the number of them that are judged.
+    /// Determines after which evaluation processing stops.
     pub semantic: Semantic,
-    /// False if the request is itself the evaluation.
+    /// `false` if the request has no list of evaluations and is itself a single evaluation.
     pub is_many: bool,
-    /// Each evaluation as a whole; at least one.
+    /// The JSON text of each evaluation, with the shared fields filled in. There is at least one.
     pub texts: Vec<String>,
 }
 
 impl Request {
-    /// Reads a request. `takes_many` is true if it may have a list of evaluations.
+    /// Parses a request. `takes_many` specifies whether the route accepts a list of evaluations.
     pub fn read(call: &Call, takes_many: bool) -> Result<Self, Problem> {
         #[derive(Deserialize)]
         struct Query {
@@ -177,7 +181,7 @@ impl Request {
         let many: Vec<&RawValue> =
             if takes_many { fields.read("evaluations")?.unwrap_or_default() } else { Vec::new() };
         if many.len() > BATCH_ACTIONS_MAX {
-            let detail = format!("{} evaluations; at most {BATCH_ACTIONS_MAX} are accepted", many.len());
+            let detail = format!("the request has {} evaluations; the maximum is {BATCH_ACTIONS_MAX}", many.len());
             return Err(Problem::new(Code::TooLarge, detail));
         }
         check_expansion(call, many.len(), fields.left())?;
@@ -187,19 +191,20 @@ impl Request {
     }
 }
 
-/// Refuses a request whose `count` evaluations share so much that their copies would be far larger
-/// than the request.
+/// Refuses a request if copying the `shared` fields into each of its `count` evaluations would need
+/// far more memory than the request itself.
 pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> Result<(), Problem> {
     let shared_bytes: usize = shared.iter().map(|(name, raw)| name.len() + raw.get().len()).sum();
     let fit = (call.body.len() + EXPANSION_BYTES_MAX) / shared_bytes.max(1);
     if count <= fit {
         return Ok(());
     }
-    let detail = format!("{count} evaluations share {shared_bytes} bytes; send at most {fit} of them in one request");
+    let detail = format!("{count} evaluations share {shared_bytes} bytes of fields; send at most {fit} per request");
     Err(Problem::new(Code::TooLarge, detail))
 }
 
-/// Adds the fields that an evaluation lacks. Leaves one that is not an object; it fails by itself.
+/// Adds the fields in `defaults` that an evaluation omits. An evaluation that is not a JSON object
+/// is returned unchanged, and fails later when it is parsed.
 fn with_defaults(one: &str, defaults: &[JsonField<'_>]) -> String {
     let Ok(own) = JsonFields::of("", one) else { return one.to_owned() };
     let lacks = |name: &str| !own.left().iter().any(|(given, _)| given == name);

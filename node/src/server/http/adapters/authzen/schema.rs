@@ -1,19 +1,20 @@
-//! Describes AuthZEN's bodies in the OpenAPI document, as far as this implementation reads and
-//! writes them. Every object of a request may have further fields.
+//! OpenAPI schemas of the AuthZEN request and response bodies. They cover the fields that this
+//! implementation reads and writes. Any object in a request may contain additional fields.
 
 use serde_json::Value;
 
 use nethical_protocol::schema::{EvaluationMode, Name, Object};
 
 nethical_protocol::schemas! {
-    /// An evaluation of the
-    /// [AuthZEN Authorization API](https://openid.net/specs/authorization-api-1_0.html).
+    /// An evaluation request of the [AuthZEN Authorization
+    /// API](https://openid.net/specs/authorization-api-1_0.html).
     pub struct AuthZenEvaluation {
         subject: AuthZenEntity,
         action: AuthZenAction,
         resource: AuthZenEntity,
-        /// `time` and fields of AuthZEN's profiles are not part of what a person approves.
-        /// `approval.id` presents an approval.
+        /// The context of the action. Set `approval.id` to present an approval. `time` and the
+        /// fields of AuthZEN profiles are not covered by an approval, so they may change when an
+        /// approved action is retried.
         context: Option<Object>,
         options: Option<AuthZenOptions>,
     }
@@ -21,47 +22,51 @@ nethical_protocol::schemas! {
     /// A subject or a resource.
     struct AuthZenEntity {
         r#type: Name,
-        /// A search leaves it out of what it looks for. A resource's id has at most 2,048 bytes.
+        /// The id of the subject or resource. In a search, omit it from the entity that you are
+        /// searching for. A resource id may be at most 2,048 bytes long.
         id: String,
-        /// Policies read them.
+        /// Attributes that policies can read.
         properties: Option<Object>,
     }
 
     struct AuthZenAction {
         name: Name,
-        /// The arguments.
+        /// The arguments of the action.
         properties: Option<Object>,
     }
 
-    /// The options of `/v1/decisions` are accepted too.
+    /// Options for an evaluation. The options of `/v1/decisions` are also accepted.
     struct AuthZenOptions {
-        /// `dry_run` only asks: nothing is charged, recorded or opened, and the answer is not
-        /// permission to act.
+        /// With `dry_run`, the evaluation charges no limits, writes no audit record and creates no
+        /// approval. The result of a dry run is not permission to act.
         mode: Option<EvaluationMode>,
         evaluations_semantic: Option<AuthZenSemantic>,
     }
 
-    /// Says after which evaluation to stop. Default: `execute_all`.
+    /// Determines after which evaluation a batch stops. Default: `execute_all`.
     #[serde(rename_all = "snake_case")]
     enum AuthZenSemantic { ExecuteAll, DenyOnFirstDeny, PermitOnFirstPermit }
 
-    /// Several evaluations. Without a list, the request is itself the evaluation.
+    /// A batch of evaluations. If `evaluations` is absent or empty, the request is treated as a
+    /// single evaluation.
     pub struct AuthZenEvaluations {
         subject: Option<AuthZenEntity>,
         action: Option<AuthZenAction>,
         resource: Option<AuthZenEntity>,
         context: Option<Object>,
         options: Option<AuthZenOptions>,
-        /// Each has what differs from the request. A wrong one is answered in its place.
+        /// The evaluations. Each item only needs the fields that differ from the top-level fields.
+        /// An invalid item gets an error at its position in the response.
         #[schema(max_items = 1000)]
         evaluations: Option<Vec<Object>>,
     }
 
     pub struct AuthZenDecision {
         decision: bool,
-        /// The [decision](#decision), with `tenant`, `evaluation_id`, `evaluated_at`, `reason` (the
-        /// code of the first one, or `approval_required`), `reason_user`, `reason_admin`, and with
-        /// `obligations` and `error` in the form of AuthZEN's profiles.
+        /// The [decision](#decision), extended with `tenant`, `evaluation_id`, `evaluated_at`,
+        /// `reason`, `reason_user` and `reason_admin`. `reason` is the code of the first reason, or
+        /// `approval_required`. The fields `obligations` and `error` use the formats of the AuthZEN
+        /// profiles.
         context: Object,
     }
 
@@ -70,27 +75,29 @@ nethical_protocol::schemas! {
 
     pub struct AuthZenSearch {
         subject: AuthZenEntity,
-        /// Required, except in a search for actions.
+        /// The action. It is required unless you are searching for actions.
         action: Option<AuthZenAction>,
         resource: AuthZenEntity,
         context: Option<Object>,
         page: Option<AuthZenPage>,
-        /// Ids or names to ask about, or objects with one and with `properties`. Default: the names
-        /// that clients have used.
+        /// The candidates to evaluate. Each is an id or name, or an object with an id or name and
+        /// `properties`. The default is the entities that clients have used in earlier evaluations.
         #[schema(max_items = 1000)]
         candidates: Option<Vec<Value>>,
     }
 
     struct AuthZenPage {
-        /// `next_token` of the previous page.
+        /// The `next_token` from the previous page.
         token: Option<String>,
         limit: Option<u64>,
     }
 
     pub struct AuthZenResults {
-        /// Has `count`, `total` and `next_token`, which is empty on the last page.
+        /// Pagination data: `count`, `total` and `next_token`. `next_token` is empty on the last
+        /// page.
         page: Object,
-        /// Each has `type` and `id`, or `name`, and may have `obligations`.
+        /// The allowed entities. A subject or resource has `type` and `id`, and an action has
+        /// `name`. A result may also contain `obligations`.
         results: Vec<Object>,
     }
 }

@@ -1,8 +1,9 @@
-//! AuthZEN's searches: which subjects, actions or resources would be allowed now.
+//! AuthZEN searches, which find the subjects, actions or resources that would currently be allowed.
 //!
-//! Nethical keeps no directory of people and things. A search therefore asks about candidates:
-//! those that the request lists in `candidates`, or else those that clients of this node have named
-//! before. It only asks, so it charges, records and opens nothing.
+//! Nethical has no directory of subjects and resources, so a search evaluates a list of candidates.
+//! The candidates come from the request's `candidates` field or, if that is absent, from earlier
+//! evaluations on this node. A search is a dry run: it charges no limits, writes no audit records
+//! and creates no approvals.
 
 use std::borrow::Cow;
 
@@ -23,35 +24,35 @@ use super::{dry_run, echo, shares_names};
 use crate::server::http::memory::names::{Entity, Names, Parts};
 use crate::server::submit::check_count;
 
-/// Fields of a search that no evaluation has.
+/// The fields of a search request that are not copied unchanged into each candidate's evaluation.
 const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
 
-/// `POST /access/v1/search/subject`
+/// Handles `POST /access/v1/search/subject`.
 pub async fn subject(call: Call) -> Handled {
     search(&call, EntityKind::Subject).await
 }
 
-/// `POST /access/v1/search/action`
+/// Handles `POST /access/v1/search/action`.
 pub async fn action(call: Call) -> Handled {
     search(&call, EntityKind::Action).await
 }
 
-/// `POST /access/v1/search/resource`
+/// Handles `POST /access/v1/search/resource`.
 pub async fn resource(call: Call) -> Handled {
     search(&call, EntityKind::Resource).await
 }
 
-/// The part of the results that the client wants.
+/// The pagination parameters of a search.
 #[derive(Default, Deserialize)]
 struct Page {
-    /// Name of the last result that the client has.
+    /// The id or name of the last result on the previous page.
     #[serde(default)]
     token: String,
-    /// A whole number.
+    /// Maximum number of results. It must be an integer.
     limit: Option<Box<RawValue>>,
 }
 
-/// One result.
+/// One search result.
 #[derive(Serialize)]
 struct SearchResults<'a> {
     #[serde(flatten)]
@@ -95,7 +96,8 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
             Ok(dry_run) if would_permit(question, dry_run) => {
                 found.push(SearchResults { name, obligations: custom(&dry_run.obligations).collect() })
             }
-            // The caller may not ask about this one.
+            // Fail the search on any error except `forbidden`. That error means that the caller may
+            // not query this candidate, which is then skipped.
             Err(problem) if problem.code != Code::Forbidden => return Err(problem.clone()),
             _ => {}
         }
@@ -103,18 +105,18 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
     Ok(page.reply(found)?.header("x-request-id", echo(call)))
 }
 
-/// Refuses a request that lists too many candidates, before any of them is allocated.
+/// Refuses a request with too many candidates, before memory is allocated for any of them.
 fn check_listed(body: &str) -> Result<(), Problem> {
     #[derive(Deserialize)]
     struct Counted {
-        /// The items have no size, so the vector only counts them.
+        /// `IgnoredAny` is zero-sized, so this vector only counts the items.
         candidates: Option<Vec<IgnoredAny>>,
     }
     let Counted { candidates } = serde_json::from_str(body).map_err(|error| malformed("", &error))?;
     check_count("candidates", candidates.map_or(0, |listed| listed.len()))
 }
 
-/// Reads something to ask about. A text is an id, or the name of an action.
+/// Parses a candidate. A plain string is the id of a subject or resource, or the name of an action.
 fn candidate(raw: &RawValue, sought: EntityKind, parts: &Parts) -> Result<Entity, Problem> {
     let refuse = |error: serde_json::Error| malformed("candidates", &error);
     let entity = match raw.get().starts_with('"') {
@@ -127,7 +129,8 @@ fn candidate(raw: &RawValue, sought: EntityKind, parts: &Parts) -> Result<Entity
     Ok(Entity { kind: parts[sought as usize].kind.clone(), ..entity })
 }
 
-/// Returns the tenant in which a search looks. Names that others have used are theirs.
+/// Returns the tenant to search in, after checking that the caller has access to it. This keeps the
+/// cached names of other tenants private.
 fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
     #[derive(Deserialize)]
     struct Own {
@@ -138,8 +141,10 @@ fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
     Ok(tenant.unwrap_or_else(|| TENANT_DEFAULT.to_owned()))
 }
 
-/// Returns the names that clients have used for the part. Nothing if nobody has used the names of
-/// the other parts: a rule that permits everybody must not invent people.
+/// Returns the cached entities of the kind `sought`.
+///
+/// Returns no candidates if either of the other two entities is not in the cache. Otherwise, a rule
+/// that permits everything would produce results for entities that do not exist.
 fn known(names: &Names, parts: &Parts, sought: EntityKind) -> Vec<Entity> {
     let is_known = |part: EntityKind| names[part as usize].iter().any(|known| known.is(&parts[part as usize]));
     if EntityKind::ALL.into_iter().any(|part| part != sought && !is_known(part)) {
@@ -149,7 +154,7 @@ fn known(names: &Names, parts: &Parts, sought: EntityKind) -> Vec<Entity> {
     names[sought as usize].iter().filter(|known| known.kind == *kind).cloned().collect()
 }
 
-/// Adds the last properties of parts that have none.
+/// Fills in the latest cached properties for each entity that has no properties.
 fn completed(parts: Parts, names: &Names) -> Parts {
     let mut lists = names.iter();
     parts.map(|part| {
@@ -159,7 +164,8 @@ fn completed(parts: Parts, names: &Names) -> Parts {
     })
 }
 
-/// Writes the evaluation of one candidate. `others` are the fields that it shares with the search.
+/// Builds the JSON evaluation for one candidate. `others` contains the fields that are copied from
+/// the search request.
 fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: EntityKind, candidate: &Entity) -> String {
     let written = EntityKind::ALL.map(|part| {
         let entity = if part == sought { candidate } else { &parts[part as usize] };
@@ -169,13 +175,13 @@ fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: EntityKind, candid
     object(&[others.left(), &own].concat())
 }
 
-/// The text by which results are sorted and pages continue.
+/// Returns the sort key of a result, which is also used as the page token.
 fn key(name: &Entity) -> &str {
     if name.name.is_empty() { &name.id } else { &name.name }
 }
 
 impl Page {
-    /// Replies with this page of the results.
+    /// Builds a response with the requested page of `found`.
     fn reply(&self, found: Vec<SearchResults<'_>>) -> Handled {
         let first = found.partition_point(|one| !self.token.is_empty() && key(one.name) <= self.token.as_str());
         let limit = self.limit.as_deref().map(|raw| whole("page.limit", raw)).transpose()?;
@@ -195,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn candidates_are_counted_without_being_read() {
+    fn candidates_are_counted_without_being_parsed() {
         let body = |count: usize| format!(r#"{{"candidates":[{}]}}"#, vec!["0"; count].join(","));
         assert!(check_listed("{}").is_ok() && check_listed(&body(BATCH_ACTIONS_MAX)).is_ok());
         assert_eq!(check_listed(&body(BATCH_ACTIONS_MAX + 1)).expect_err("too many").code, Code::TooLarge);

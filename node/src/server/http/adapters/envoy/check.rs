@@ -1,7 +1,8 @@
-//! `envoy.service.auth.v3.Authorization`: Envoy holds each request back until it is decided.
+//! Implements `envoy.service.auth.v3.Authorization` (`ext_authz`), which Envoy calls before it
+//! forwards a request.
 //!
-//! A body with a call of the Model Context Protocol is decided by the tool that it calls. Any other
-//! request is decided by its method and path.
+//! If the body contains a Model Context Protocol (MCP) call, the request is decided as a call to
+//! that tool. Any other request is decided by its method and path.
 
 use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
 use envoy_types::pb::envoy::config::core::v3::{HeaderValue, HeaderValueOption};
@@ -23,16 +24,17 @@ use super::super::mcp;
 use super::super::proxied::{Line, ProxiedRequest, UNNAMED};
 use super::super::ruling::{EnforcedDecision, Ruling};
 
-/// Metadata of Envoy's filter that verifies tokens.
+/// The metadata namespace of Envoy's JWT authentication filter.
 const TOKENS: &str = "envoy.filters.http.jwt_authn";
-/// Headers that only clients of the Model Context Protocol send.
+/// Headers that only MCP clients send.
 const OF_MCP: [&str; 4] = ["mcp-method", "mcp-name", "mcp-protocol-version", "mcp-session-id"];
-/// Header with the decision's id, for the server and the client.
+/// The header that carries the decision id to the upstream server or, for a denial, to the client.
 const DECISION: &str = "x-nethical-decision";
-/// Part of Envoy's timeout that the cluster may use. The rest is for the way back.
+/// Fraction of Envoy's timeout that the decision may take. The remainder is reserved for delivering
+/// the response.
 const SHARE_USED: f64 = 0.9;
 
-/// The layouts of `CheckRequest` and of the messages in it.
+/// The layouts of `CheckRequest` and its nested messages.
 pub static REQUEST: Layout = Layout(&[(1, &ATTRIBUTES)]);
 static ATTRIBUTES: Layout = Layout(&[(1, &FLAT), (2, &FLAT), (4, &PROXIED_REQUEST), (11, &METADATA), (13, &METADATA)]);
 static PROXIED_REQUEST: Layout = Layout(&[(2, &HTTP_REQUEST)]);
@@ -40,7 +42,7 @@ static HTTP_REQUEST: Layout = Layout(&[(13, &FLAT)]);
 static METADATA: Layout = Layout(&[(1, &METADATA_ENTRY)]);
 static METADATA_ENTRY: Layout = Layout(&[(2, &STRUCT)]);
 
-/// Decides a request.
+/// Handles an authorization check from Envoy.
 pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, Problem> {
     let attributes = request.attributes.unwrap_or_default();
     let Some(http) = attributes.request.as_ref().and_then(|request| request.http.as_ref()) else {
@@ -48,12 +50,12 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     };
     let body = if http.raw_body.is_empty() { http.body.as_bytes() } else { &http.raw_body };
     if is_unread(http, body) {
-        let detail = "the body is not here as a whole: set with_request_body, without partial messages";
+        let detail = "Envoy did not send the complete body: enable with_request_body and disallow partial messages";
         return Ok(failed(&Problem::new(Code::MalformedRequest, detail)));
     }
     if !body.is_empty() && is_encoded(http) {
         return Ok(denied(
-            http_denial(415, "send JSON in UTF-8, without a content-encoding"),
+            http_denial(415, "a JSON body must be UTF-8 and must not have a Content-Encoding"),
             GrpcCode::PermissionDenied,
         ));
     }
@@ -77,15 +79,16 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     Ok(answer(&ruled, tool.as_ref()))
 }
 
-/// True if a call of the Model Context Protocol may be in a body that Envoy did not send as a
-/// whole.
+/// Returns `true` if the request may contain an MCP call, but Envoy sent only part of the body or
+/// none of it.
 fn is_unread(http: &HttpRequest, body: &[u8]) -> bool {
     let is_partial = header(http, "x-envoy-auth-partial-body") == "true" && media(http).contains("json");
     let is_missing = body.is_empty() && OF_MCP.iter().any(|name| !header(http, name).is_empty());
     http.method == "POST" && (is_partial || is_missing)
 }
 
-/// True if a server would read other JSON than these bytes spell.
+/// Returns `true` if a JSON body is compressed or uses a charset other than UTF-8. The upstream
+/// server would then see different JSON than a parser of the raw bytes does.
 fn is_encoded(http: &HttpRequest) -> bool {
     let media = media(http).replace(['"', ' ', '-'], "");
     let has_other_charset = media.split("charset").skip(1).any(|rest| !rest.starts_with("=utf8"));
@@ -96,7 +99,7 @@ fn media(http: &HttpRequest) -> String {
     header(http, "content-type").to_ascii_lowercase()
 }
 
-/// Returns a header; empty if there is none.
+/// Returns a header of the proxied request, or an empty string if it is absent.
 fn header<'a>(http: &'a HttpRequest, name: &str) -> &'a str {
     let raw = || {
         let mut all = http.header_map.iter().flat_map(|map| &map.headers);
@@ -106,20 +109,27 @@ fn header<'a>(http: &'a HttpRequest, name: &str) -> &'a str {
     http.headers.get(name).map(String::as_str).or_else(raw).unwrap_or_default()
 }
 
-/// Returns a setting of the route (`context_extensions`); empty if there is none.
+/// Returns a setting from the Envoy route's `context_extensions`, or an empty string if it is
+/// absent.
 fn setting<'a>(attributes: &'a AttributeContext, name: &str) -> &'a str {
     attributes.context_extensions.get(name).map_or("", String::as_str)
 }
 
-/// Returns the agent: by the header that the route names, a verified token or certificate, the
-/// usual header, or the route's own name for others.
+/// Returns the agent name from the first of these sources that is set:
+///
+/// 1. the header that the route's `agent_header` setting specifies,
+/// 2. the subject of a verified JWT,
+/// 3. the principal of the client certificate,
+/// 4. the `X-Agent-Id` header,
+/// 5. the route's `agent` setting.
 fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a str {
     let tokens = attributes.metadata_context.as_ref().and_then(|metadata| metadata.filter_metadata.get(TOKENS));
     let subjects = tokens.into_iter().flat_map(|tokens| &tokens.fields).filter_map(|(name, token)| match &token.kind {
         Some(Kind::StructValue(claims)) => Some((name, string_field(claims, "sub")?)),
         _ => None,
     });
-    // The map has no order, and the same tokens must always name the same agent.
+    // The map is unordered, so take the minimum to ensure that the same tokens always select the
+    // same agent.
     let subject = subjects.min().map(|(_, subject)| subject);
     let candidates = [
         header(http, setting(attributes, "agent_header")),
@@ -138,11 +148,13 @@ fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckRes
             let ok = OkHttpResponse { headers: vec![stamp], ..OkHttpResponse::default() };
             return respond(GrpcCode::Ok, String::new(), HttpResponse::OkResponse(ok));
         }
-        // A client can cause these, and Envoy may be told to let requests pass after an error.
+        // Deny instead of returning an error. A client can provoke these errors, and Envoy can be
+        // configured to allow requests when the check fails.
         Ruling::Fault(problem) if matches!(problem.code.class(), Class::Refused | Class::Redirect) => None,
         Ruling::Fault(problem) => return failed(problem),
         Ruling::No { retry_after_ms } => *retry_after_ms,
-        // Its body cannot be replaced, and nobody waits.
+        // Deny, because this protocol can neither replace the request body nor wait for an
+        // approval.
         Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::Stop => None,
     };
     let mut response = match tool {
@@ -158,7 +170,8 @@ fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckRes
     denied(response, if retry_after_ms.is_some() { GrpcCode::ResourceExhausted } else { GrpcCode::PermissionDenied })
 }
 
-/// Answers that nobody has decided. Envoy then refuses the request.
+/// Builds the error response for a request that could not be decided. Envoy then refuses the
+/// request.
 fn failed(problem: &Problem) -> CheckResponse {
     let text = problem.to_string();
     let response = HttpResponse::ErrorResponse(http_denial(503, &text));

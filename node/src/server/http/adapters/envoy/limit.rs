@@ -1,8 +1,8 @@
-//! `envoy.service.ratelimit.v3.RateLimitService`: Nethical's limits for any request that passes a
-//! proxy.
+//! Implements `envoy.service.ratelimit.v3.RateLimitService`, which applies Nethical's limits to any
+//! request that passes through a proxy.
 //!
-//! A descriptor names the agent and the tenant. Its hits count as `requests`, and as `hits` for
-//! limits on them alone.
+//! Each descriptor specifies an agent and a tenant. Its hits are charged in two units: `requests`,
+//! and `hits` for limits that should only count this service's traffic.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,18 +26,18 @@ use crate::server::admission::fair_share::holder_of;
 use crate::server::http::memory::blocks::{Counter, TakeResult};
 use crate::server::submit::deadline;
 
-/// Units of a hit.
+/// The units in which each hit is charged.
 const UNITS: [&str; 2] = ["requests", "hits"];
-/// Descriptors of one request.
+/// Maximum number of descriptors in one request.
 const DESCRIPTORS_MAX: usize = 16;
-/// Codes of an answer.
+/// Response codes of the rate limit service.
 const OK: i32 = rate_limit_response::Code::Ok as i32;
 const OVER_LIMIT: i32 = rate_limit_response::Code::OverLimit as i32;
 
 /// The layout of `RateLimitRequest`.
 pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
 
-/// Counts a request under each of its descriptors.
+/// Counts a request against the limits of each of its descriptors.
 pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
     check(&request)?;
     let call = Arc::new(call);
@@ -59,10 +59,11 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
     Ok(response)
 }
 
-/// Refuses a request that cannot be counted as it is meant, before any of its hits are.
+/// Refuses a request that has too many descriptors or uses unsupported features. This runs before
+/// any hits are charged.
 fn check(request: &RateLimitRequest) -> Result<(), Problem> {
     if request.descriptors.len() > DESCRIPTORS_MAX {
-        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are accepted")));
+        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are allowed")));
     }
     if request.descriptors.iter().any(|descriptor| descriptor.is_negative_hits) {
         return Err(Problem::new(Code::MalformedRequest, "is_negative_hits is not supported: hits are never refunded"));
@@ -73,10 +74,10 @@ fn check(request: &RateLimitRequest) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The answer to a request for hits, or the reason why there is none.
+/// The result of fetching hits from the cluster.
 type Fetched = Result<TakeResult, Problem>;
 
-/// The meaning of a descriptor.
+/// The tenant, agent and counter that an Envoy descriptor refers to.
 #[derive(Clone)]
 struct LimitDescriptor {
     tenant: String,
@@ -86,8 +87,9 @@ struct LimitDescriptor {
 }
 
 impl LimitDescriptor {
-    /// Reads a descriptor. One without an agent is an agent of its own, and one without a tenant
-    /// belongs to its domain.
+    /// Parses a descriptor. If it has no `agent` entry, the whole descriptor is used as the agent
+    /// name. If it has no `tenant` entry, the caller's tenant or else the domain is used when hits
+    /// are charged.
     fn of(descriptor: &RateLimitDescriptor, domain: &str) -> Self {
         let entry =
             |key: &str| descriptor.entries.iter().find(|entry| entry.key == key).map(|entry| entry.value.clone());
@@ -115,7 +117,8 @@ impl LimitDescriptor {
     }
 }
 
-/// Takes hits from memory, or else from the cluster. Fetches the next block before it is needed.
+/// Takes hits from the cached block, or fetches a block from the cluster if there is none.
+/// Prefetches the next block when the current one runs low.
 async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<TakeResult, Problem> {
     let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
     let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
@@ -126,12 +129,14 @@ async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<T
         }
         return Ok(taken);
     }
-    let refuse = || Problem::new(Code::Overloaded, "too many counters wait for the cluster");
+    let refuse = || Problem::new(Code::Overloaded, "too many rate limit requests are waiting for the cluster");
     begin(call, counted, counter, hits).ok_or_else(refuse)?.await.unwrap_or_else(|_| Err(refuse()))
 }
 
-/// Begins to fetch a block; `None` if too many are under way. A proxy may give up sooner than the
-/// cluster answers. The block is then there for its next request.
+/// Spawns a task that fetches a block. Returns `None` if too many fetches are in flight.
+///
+/// The task keeps running if the proxy times out before the cluster responds, so the block is
+/// available for the proxy's next request.
 fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
     let permit = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
     let work = fetch(call.clone(), counted, counter, hits);
@@ -141,8 +146,8 @@ fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits
     }))
 }
 
-/// Asks the cluster for a block, of which these hits pass. If there is no capacity for a block,
-/// asks for the hits alone.
+/// Requests a block from the cluster and admits `hits` from it. If the limit has no capacity for a
+/// whole block, requests only `hits`.
 async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Fetched {
     let _turn = counter.turn.lock().await;
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
@@ -163,7 +168,7 @@ async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>,
     }
 }
 
-/// Has hits charged.
+/// Requests a decision that charges `hits` to the descriptor's limits.
 async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> EnforcedDecision {
     let own = call.own_tenant().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
@@ -171,7 +176,7 @@ async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> EnforcedDe
     enforce(call, item, deadline(None), &Capabilities::default()).await
 }
 
-/// Returns the enforced limit with the least capacity.
+/// Returns the enforced limit with the least remaining capacity.
 fn tightest(answer: &ItemAnswer) -> Option<QuotaState> {
     let quota = &answer.result.as_ref().ok()?.quota;
     quota.iter().filter(|limit| limit.mode.is_enforce()).min_by_key(|limit| limit.remaining).cloned()
@@ -191,7 +196,7 @@ fn status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the node's outermost layer forgets hits after a moment")]
+#[allow(clippy::disallowed_methods, reason = "the HTTP layer expires cached hits in real time")]
 fn now() -> Instant {
     Instant::now()
 }
@@ -201,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn negative_hits_and_overrides_of_limits_are_refused_by_name() {
+    fn negative_hits_and_limit_overrides_are_refused_with_specific_errors() {
         let descriptors = vec![RateLimitDescriptor::default(); 2];
         let mut request = RateLimitRequest { descriptors, ..RateLimitRequest::default() };
         check(&request).expect("ordinary hits");

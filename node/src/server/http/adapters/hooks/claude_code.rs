@@ -1,10 +1,12 @@
-//! Claude Code, by its [hooks reference](https://code.claude.com/docs/en/hooks), tried with
-//! 2.1.351.
+//! The hook protocol of Claude Code, based on the [hooks
+//! reference](https://code.claude.com/docs/en/hooks) and tested with version 2.1.351.
 //!
-//! An error status counts as no hook unless its settings have `"onFailure": "block"`, so every
-//! answer has the status 200. `defer` stops a run without a person (`claude -p`), which `--resume`
-//! continues with the same tool call. In a session with a person it is ignored and the tool runs;
-//! there, `ask` shows the question.
+//! Claude Code ignores a hook that returns an error status unless its settings contain
+//! `"onFailure": "block"`, so every response has status 200.
+//!
+//! The decision `defer` stops a headless run (`claude -p`), and `--resume` later continues with the
+//! same tool call. An interactive session ignores `defer` and runs the tool, so it gets `ask`
+//! instead, which prompts the user.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -26,7 +28,8 @@ pub(super) const PROTOCOL: Protocol = Protocol {
     after,
 };
 
-/// Fields of results that name things. Claude Code ignores a result in which they are wrong.
+/// Fields of a tool result that contain identifiers and are not withheld. Claude Code ignores a
+/// replacement result in which these fields are invalid.
 const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
 
 #[derive(Serialize, Default)]
@@ -59,18 +62,20 @@ fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
         Answer { hook_specific_output: output, ..Answer::default() }
     };
     Json::of(&match &ruled.ruling {
-        // A person has approved exactly this. Nobody needs to ask again.
+        // A person has approved this exact call, so Claude Code does not need to prompt again.
         Ruling::Go if is_approved(ruled) => says("allow"),
-        // The agent's own permissions stay.
+        // An empty response leaves Claude Code's own permission checks in effect.
         Ruling::Go => return raw("{}"),
         Ruling::GoWith(args) => {
-            // With `allow`, a restricted call would skip the permissions that an allowed one needs.
+            // Omit the decision unless the call was approved. With `allow`, a restricted call would
+            // skip Claude Code's own permission checks, which even an allowed call must pass.
             let mut answer = says(if is_approved(ruled) { "allow" } else { "" });
             answer.hook_specific_output.updated_input = Some(raw(args));
             answer
         }
         Ruling::Wait(_) if setup.is_headless() => says("defer"),
-        // After a yes at the terminal, the tool would run with its own arguments.
+        // Deny instead of asking, because a confirmation at the terminal would run the tool with
+        // its original, unredacted arguments.
         Ruling::Wait(_) if needs_redaction(ruled, setup) => says("deny"),
         Ruling::Wait(_) => says("ask"),
         Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..says("deny") },
@@ -104,7 +109,9 @@ fn after(event: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
         }
         Ruling::Fault(problem) => return unrecorded(problem),
         _ if event.has_failed() && result.is_none() => {
-            let warning = "Nethical: the model has seen the output of a failed tool, which no hook can change. Policy would have redacted or withheld it. If it has a key, replace that key.";
+            let warning = "Nethical: the policy would have redacted or withheld this output, but the model has \
+                already seen it, because hooks cannot change the output of a failed tool. If the output contains \
+                a secret, rotate that secret.";
             serde_json::json!({ "decision": "block", "reason": text, "systemMessage": warning })
         }
         Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
@@ -114,7 +121,7 @@ fn after(event: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
     })
 }
 
-/// Replaces the texts of a result and keeps its form.
+/// Replaces the strings in a tool result with `[withheld]`, and preserves the result's structure.
 fn withheld(result: Value) -> Value {
     match result {
         Value::String(_) => "[withheld]".into(),

@@ -1,8 +1,10 @@
-//! Codex, by the schemas in its repository (`codex-rs/hooks/schema`), tried with 0.177.3.
+//! The hook protocol of Codex, based on the schemas in its repository (`codex-rs/hooks/schema`) and
+//! tested with version 0.177.3.
 //!
-//! Its hooks are commands; ours is `nethical hook run`. Codex goes on as if there were no hook if it
-//! does not know a field or a word of the answer, and it does not know `ask`. An answer is therefore
-//! `{}`, or has exactly three fields.
+//! Codex hooks are commands, and Nethical's command is `nethical hook run`. If a response contains
+//! an unknown field or value, Codex continues as if there were no hook, and `ask` is such an
+//! unknown value. The response to a tool call is therefore either `{}` or an output with exactly
+//! three fields.
 
 use serde_json::json;
 

@@ -1,9 +1,9 @@
-//! GitHub Copilot's command line and cloud agent, by their
-//! [hooks reference](https://docs.github.com/en/copilot/reference/hooks-reference). Not tried with
-//! the agent itself.
+//! The hook protocol of GitHub Copilot's CLI and cloud agent, based on the [hooks
+//! reference](https://docs.github.com/en/copilot/reference/hooks-reference). It has not been tested
+//! against Copilot itself.
 //!
-//! Failed hooks never stop it, so every answer has the status 200. It ignores what a hook says
-//! after a tool has run.
+//! A failed hook never stops Copilot, so every response has status 200. Copilot ignores hook
+//! responses after a tool has run.
 
 use serde_json::json;
 

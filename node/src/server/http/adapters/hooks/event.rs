@@ -1,4 +1,5 @@
-//! A hook's request. The agents have taken over each other's forms, so one reader serves all.
+//! Parses hook requests. The coding agents have adopted each other's formats, so one parser handles
+//! all of them.
 
 use std::ops::Not;
 
@@ -16,27 +17,31 @@ use nethical_protocol::request::time_in;
 
 use super::tools;
 
-/// Shorter ids of tool calls, such as `call_7`, start over with each turn of a conversation.
+/// Minimum length of a tool call id that is assumed to be unique. Shorter ids, such as `call_7`,
+/// restart with each turn of a conversation.
 const UNIQUE_BYTES_MIN: usize = 16;
-/// Longest arguments that are repeated in the report of their result.
+/// Maximum size of the tool arguments that are attached to the observation of the tool's result.
 const CALL_BYTES_MAX: usize = 16 * 1024;
 
-/// A hook's request. Unknown fields are ignored, because each version of the agents adds some.
+/// A hook request. Unknown fields are ignored, because new versions of the coding agents regularly
+/// add fields.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default)]
 #[schema(as = HookEvent)]
 pub struct Event<'a> {
-    /// `PreToolUse`, `PostToolUse`, `UserPromptSubmit`, or the agent's own words for them.
+    /// The event name: `PreToolUse`, `PostToolUse`, `UserPromptSubmit`, or the agent's equivalent
+    /// of one of them.
     #[serde(alias = "hookEventName")]
     pub hook_event_name: Option<String>,
     #[serde(alias = "sessionId")]
     session_id: Option<String>,
     cwd: Option<String>,
-    /// How Claude Code asks its user.
+    /// Claude Code's permission mode, which controls when it asks its user for confirmation.
     permission_mode: Option<String>,
-    /// The project's root, if it is not `cwd`. `nethical hook run` adds it.
+    /// The project's root directory, if it differs from `cwd`. `nethical hook run` adds this field.
     workspace: Option<String>,
-    /// Directories in the command that were made during the session. `nethical hook run` adds them.
+    /// Directories that appear in the command and were created during the session.
+    /// `nethical hook run` adds this field.
     new_directories: Option<Vec<String>>,
     #[serde(alias = "toolName")]
     tool_name: Option<String>,
@@ -44,22 +49,23 @@ pub struct Event<'a> {
     #[serde(borrow, alias = "toolArgs")]
     #[schema(value_type = Option<Value>)]
     tool_input: Option<&'a RawValue>,
-    /// The same id stands for the same call.
+    /// The id of the tool call. Requests with the same id refer to the same call.
     #[serde(alias = "toolUseId")]
     tool_use_id: Option<String>,
     /// The tool's result.
     #[serde(borrow, alias = "tool_result", alias = "toolResult")]
     #[schema(value_type = Option<Value>)]
     pub tool_response: Option<&'a RawValue>,
-    /// The failure of a tool that has no result.
+    /// The error of a tool that failed without a result.
     #[serde(borrow)]
     #[schema(value_type = Option<Value>)]
     error: Option<&'a RawValue>,
-    /// The user's words.
+    /// The user's prompt.
     #[serde(borrow)]
     #[schema(value_type = Option<Value>)]
     prompt: Option<&'a RawValue>,
-    /// Server and name of an MCP tool, where the tool's name does not tell them.
+    /// The server name and tool name of an MCP tool, for agents that do not encode them in
+    /// `tool_name`.
     #[schema(value_type = Option<Object>)]
     mcp_context: Option<Mcp>,
 }
@@ -70,7 +76,7 @@ struct Mcp {
     tool_name: String,
 }
 
-/// The context of an action, as the analysis reads it.
+/// The fields of an action's context that the analysis uses.
 #[derive(Default, Serialize)]
 struct Context<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -81,7 +87,7 @@ struct Context<'a> {
     call: Option<ReportedCall>,
     #[serde(skip_serializing_if = "Not::not")]
     failed: bool,
-    /// [`nethical_policy::taint::BY_HOOK`].
+    /// Marks the observation as reported by a hook. See [`nethical_policy::taint::BY_HOOK`].
     #[serde(rename = "claimed.hook", skip_serializing_if = "Not::not")]
     by_hook: bool,
 }
@@ -97,33 +103,36 @@ impl Context<'_> {
     }
 }
 
-/// A moment at which agents call hooks.
+/// The point in an agent's work at which a hook is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HookPhase {
     /// A tool is about to run.
     Before,
-    /// The model is about to be shown something.
+    /// The model is about to read a prompt or a tool's result.
     Shown(Source),
-    /// There is nothing to decide.
+    /// Any other event. It needs no decision.
     Other,
 }
 
 impl<'a> Event<'a> {
-    /// True if the agent may run a tool for which a hook has demanded a question. Without its own
-    /// permissions, Claude Code does so when the call also writes a file such as `.vscode/x.json`.
+    /// Returns `true` if the agent might run a tool without asking its user, even though the hook
+    /// requested confirmation. In `bypassPermissions` mode, Claude Code does this when the call
+    /// also writes a file such as `.vscode/x.json`.
     pub fn may_skip_prompts(&self) -> bool {
         self.permission_mode.as_deref() == Some("bypassPermissions")
     }
 
-    /// Reads a request.
+    /// Parses the body of a hook request.
     pub fn read(body: &'a str) -> Result<Self, Problem> {
         serde_json::from_str(body).map_err(|error| malformed(&error))
     }
 
-    /// Returns the moment. An event without a name tells it by its fields.
+    /// Returns the phase of the event. If the event has no name, the phase is inferred from its
+    /// fields.
     ///
     /// # Errors
-    /// `malformed-request` for an unknown event about a tool, which must not pass in silence.
+    /// Returns `malformed-request` for an unknown event that refers to a tool, because such an
+    /// event must not be silently allowed.
     pub fn moment(&self) -> Result<HookPhase, Problem> {
         let name = self.hook_event_name.as_deref().unwrap_or_default();
         let refuse = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
@@ -133,15 +142,16 @@ impl<'a> Event<'a> {
             "pretooluse" | "beforetool" => Ok(HookPhase::Before),
             "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" => Ok(HookPhase::Shown(Source::User)),
             "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(HookPhase::Shown(Source::External)),
-            _ if self.tool_name.is_some() => refuse(format!("the hook event {:?} is not known", shown(name))),
+            _ if self.tool_name.is_some() => refuse(format!("unknown hook event {:?}", shown(name))),
             _ => Ok(HookPhase::Other),
         }
     }
 
-    /// Returns the tool call as an action of `identity`.
+    /// Converts the tool call into an action for the tenant and agent in `identity`.
     pub fn action(&self, identity: Action) -> Action {
         let given = self.tool_use_id.as_deref().unwrap_or_default();
-        // With a time, an id is known for as long as an approval lives.
+        // Attach a timestamp to unique ids, so that the cluster recognizes the id for the whole
+        // lifetime of an approval.
         let now_ms = time_in(&id::mint()).filter(|_| given.len() >= UNIQUE_BYTES_MIN);
         let id = id::resolve(Some(id::shortened(given).to_owned()), now_ms);
         let (kind, name) = self.tool();
@@ -161,7 +171,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Returns `identity` with the session and the source of the content.
+    /// Returns `identity` extended with the session and with the source of the reported content.
     pub fn source(&self, identity: Action) -> Action {
         let name = if self.tool_name.is_some() { self.tool().1 } else { "prompt".to_owned() };
         let (resource_type, resource_id) = self.resource(&name);
@@ -171,15 +181,16 @@ impl<'a> Event<'a> {
         Action { session, name, resource_type, resource_id, context_json: context.to_json(), ..identity }
     }
 
-    /// True for the report of a tool that has failed.
+    /// Returns `true` if the event reports a tool that failed.
     pub fn has_failed(&self) -> bool {
         self.error.is_some() || self.hook_event_name.as_ref().is_some_and(|name| name.ends_with("Failure"))
     }
 
-    /// Returns what is decided about the event: a call, the parts of a report, or nothing.
+    /// Returns the actions to decide for this event: one action for a tool call, the observations
+    /// for reported content, and none for other events.
     ///
     /// # Errors
-    /// As for [`Event::moment`].
+    /// Returns the same errors as [`Event::moment`].
     pub fn actions(&self, identity: Action) -> Result<Vec<Action>, Problem> {
         Ok(match self.moment()? {
             HookPhase::Before => vec![self.action(identity)],
@@ -190,7 +201,8 @@ impl<'a> Event<'a> {
         })
     }
 
-    /// Type and id of what a tool works on: its server, or the working directory.
+    /// Returns the type and id of the resource that a tool operates on: the server and tool for an
+    /// MCP tool, and otherwise the working directory.
     fn resource(&self, tool: &str) -> (String, String) {
         match (tools::server_in(tool), self.cwd.as_ref().filter(|cwd| !cwd.is_empty())) {
             (Some((server, tool)), _) => ("mcp_tool".to_owned(), format!("{server}/{tool}")),
@@ -203,20 +215,23 @@ impl<'a> Event<'a> {
         Context { workspace: self.workspace.as_deref(), ..Context::default() }
     }
 
-    /// The call whose result is reported. It tells where the result came from. Without it, that of
-    /// a command is untrusted.
+    /// Returns the arguments of the tool call whose result is reported. Taint tracking uses them to
+    /// determine where the result came from. Without them, the output of a command is treated as
+    /// untrusted.
     fn call(&self) -> Option<ReportedCall> {
         let args = self.tool_input.map(|_| self.arguments()).filter(|args| args.len() <= CALL_BYTES_MAX)?;
         check_object("args", &format!(r#"{{"call":{{"args":{args}}}}}"#)).ok()?;
         Some(ReportedCall { args: RawValue::from_string(args).ok()? })
     }
 
-    /// Returns what the model is shown: the user's words or a tool's result.
+    /// Returns the content that the model is about to read: a tool's result or error, or the user's
+    /// prompt.
     pub fn content(&self) -> Option<&'a RawValue> {
         self.tool_response.or(self.error).or(self.prompt)
     }
 
-    /// True if the tool's arguments are an object, so that another object can take its place.
+    /// Returns `true` if the tool's arguments are a JSON object, which is required for replacing
+    /// them with redacted arguments.
     pub fn has_arguments(&self) -> bool {
         self.tool_input.is_some_and(|input| input.get().starts_with('{'))
     }
@@ -231,8 +246,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Returns the arguments as one object. Some agents send it as a text; other values become its
-    /// field `input`.
+    /// Returns the arguments as a JSON object. An object that the agent has encoded as a string is
+    /// decoded. Any other value is wrapped as `{"input": value}`.
     fn arguments(&self) -> String {
         let Some(input) = self.tool_input.map(RawValue::get).filter(|input| *input != "null") else {
             return "{}".to_owned();
