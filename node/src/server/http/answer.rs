@@ -1,8 +1,8 @@
-//! Turns answers into replies: statuses, rate-limit headers (IETF
+//! Converts decision results into HTTP responses: status codes, rate-limit headers (IETF
 //! draft-ietf-httpapi-ratelimit-headers) and batch items.
 //!
-//! A denied action is a 200, as in AuthZEN. Only callers that prefer strict statuses get the
-//! verdict as a status.
+//! As in AuthZEN, a denied action returns status 200. The verdict is only mapped to the HTTP status
+//! if the caller sends `Prefer: status=strict`.
 
 use axum::http::StatusCode;
 use serde::Serialize;
@@ -18,12 +18,14 @@ use super::call::{Handled, Reply, retry_after_s};
 use super::problem::{self, Document};
 use crate::server::submit::Answer;
 
-/// Describes the header `Prefer` in the OpenAPI document.
-pub const PREFER_STRICT: &str = "`status=strict` maps verdicts onto 200/200/202/403/403 and quota denials onto 429.";
-/// Largest integer of a structured field (RFC 9651).
+/// OpenAPI description of the `Prefer` header.
+pub const PREFER_STRICT: &str = "Send `status=strict` to map the verdict to the HTTP status: 200 for `allow` and \
+    `restrict`, 202 for `escalate`, 403 for `block` and `terminate`, and 429 for an exceeded limit.";
+/// Largest integer that an HTTP structured field can represent (RFC 9651).
 const FIELD_INTEGER_MAX: u64 = 999_999_999_999_999;
 
-/// The part of a decision that statuses and headers depend on. A dry run has it too.
+/// The fields that determine the HTTP status and headers. Decisions and dry-run results both have
+/// them.
 #[derive(Clone, Copy)]
 pub struct AnswerBody<'a> {
     verdict: Verdict,
@@ -47,16 +49,16 @@ impl<'a> From<&'a DryRunResult> for AnswerBody<'a> {
     }
 }
 
-/// The reply to a batch.
+/// The response to a batch request.
 #[derive(Serialize, ToSchema)]
 #[schema(as = BatchAnswer)]
 pub struct Batch<'a> {
-    /// One for each action, in the order of the request.
+    /// One result per action, in request order.
     #[schema(value_type = Vec<BatchItem<'a>>)]
     answers: BatchItems<'a>,
 }
 
-/// Makes each item of a batch's reply only while it is written.
+/// Builds the items of a batch response lazily, one at a time during serialization.
 struct BatchItems<'a> {
     answers: &'a [Answer],
     strict: bool,
@@ -68,7 +70,7 @@ impl Serialize for BatchItems<'_> {
     }
 }
 
-/// One item of a batch's reply.
+/// The result for one action of a batch.
 #[derive(Serialize, ToSchema)]
 struct BatchItem<'a> {
     request_id: &'a str,
@@ -83,15 +85,16 @@ struct BatchItem<'a> {
     problem: Option<Document>,
 }
 
-/// Returns the status of a decision: 200, or that of its verdict if the caller prefers strict
-/// statuses.
+/// Returns the HTTP status for a decision. It is always 200 unless `strict` is set, in which case
+/// it depends on the verdict.
 pub fn status_of<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool) -> StatusCode {
     let answer = answer.into();
     match answer.verdict {
         _ if !strict => StatusCode::OK,
         Verdict::Allow | Verdict::Restrict => StatusCode::OK,
         Verdict::Escalate => StatusCode::ACCEPTED,
-        // Reasons are sorted by severity. Waiting helps only if the quota is the first one.
+        // Reasons are sorted by severity. Retrying later only helps if the exceeded quota is the
+        // most severe reason.
         Verdict::Block if answer.reasons.first().is_some_and(|reason| reason.code == "quota-exceeded") => {
             StatusCode::TOO_MANY_REQUESTS
         }
@@ -99,7 +102,7 @@ pub fn status_of<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool) -> StatusC
     }
 }
 
-/// Replies to one item. `body` makes the JSON of a decision.
+/// Builds the response for a single action. `body` converts the decision into the response body.
 pub fn single<'a, T: Serialize>(
     answer: &'a ItemAnswer,
     strict: bool,
@@ -113,7 +116,7 @@ pub fn single<'a, T: Serialize>(
     Ok(with_preference(reply.header("x-request-id", echo), strict))
 }
 
-/// Replies to one dry run.
+/// Builds the response for a single dry run.
 pub fn of_dry_run(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
     let reply = match &answer.result {
         Ok(dry_run) => decided(dry_run, strict, dry_run)?,
@@ -122,13 +125,13 @@ pub fn of_dry_run(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
     Ok(with_preference(reply.header("x-request-id", echo), strict))
 }
 
-/// Confirms the preference for strict statuses (RFC 7240).
+/// Adds the `Preference-Applied` header (RFC 7240) if the caller requested strict statuses.
 fn with_preference(reply: Reply, strict: bool) -> Reply {
     if strict { reply.header("preference-applied", "status=strict") } else { reply }
 }
 
-/// Replies with a decision. A denial that fits a registered problem type becomes a document of that
-/// type.
+/// Builds the response for a decision. With strict statuses, a denial that matches a registered
+/// problem type is sent as a problem document of that type.
 fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
     let answer = answer.into();
     let status = status_of(answer, strict);
@@ -138,21 +141,23 @@ fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Seri
             let violated: Vec<&str> = violated.map(|quota| quota.limit.as_str()).collect();
             problem::denial(body, "quota-exceeded", status, &violated)?
         }
-        // The draft has 429 for this type, but waiting does not help: the agent needs a release.
+        // The IETF draft specifies 429 for this problem type. Use 403 instead, because retrying
+        // does not help until the agent is released from quarantine.
         (StatusCode::FORBIDDEN, Some(rule)) => problem::denial(body, "abnormal-usage-detected", status, &[rule])?,
         _ => Reply::json(body)?,
     };
     Ok(with_quota(reply.status(status), answer))
 }
 
-/// Returns the rule of automatic quarantine that holds the agent, set off by this action or an
-/// earlier one. Ignores rules that only restrict, because they deny nothing.
+/// Returns the automatic quarantine rule that quarantined the agent, whether this action or an
+/// earlier one triggered it. Rules that only restrict the agent are ignored, because they do not
+/// deny actions.
 fn abnormal(answer: AnswerBody<'_>) -> Option<&str> {
     let rule = answer.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
     (answer.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
 }
 
-/// Replies to a batch, in the order of the request.
+/// Builds the response for a batch, with the results in request order.
 pub fn batch(answers: &[Answer], strict: bool) -> Handled {
     let reply = Reply::json_of_batch(&Batch { answers: BatchItems { answers, strict } }, answers.len())?;
     Ok(with_preference(reply, strict))
@@ -179,8 +184,8 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
     }
 }
 
-/// Adds RateLimit, RateLimit-Policy and Retry-After. Omits limits that refuse nothing, because
-/// clients stop when a limit has nothing left.
+/// Adds the `RateLimit`, `RateLimit-Policy` and `Retry-After` headers. Limits that are not enforced
+/// are omitted, because clients stop sending when a reported limit has no remaining quota.
 fn with_quota(mut reply: Reply, answer: AnswerBody<'_>) -> Reply {
     let wait_s = answer.retry_after_ms.map(retry_after_s);
     let enforced: Vec<&QuotaState> = answer.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
@@ -194,8 +199,10 @@ fn with_quota(mut reply: Reply, answer: AnswerBody<'_>) -> Reply {
     reply.retry_after(answer.retry_after_ms)
 }
 
-/// Formats a quota as `"per-minute";r=12;t=30`. The `t` of a violated limit is never later than
-/// Retry-After, which takes precedence in the draft. A limit that never resets has no `t`.
+/// Formats an item of the `RateLimit` header, such as `"per-minute";r=12;t=30`.
+///
+/// For a violated limit, the reset time `t` is capped at the `Retry-After` value, because the IETF
+/// draft gives that header precedence. `t` is omitted for a limit that never resets.
 fn rate_limit(quota: &QuotaState, wait_s: Option<u64>) -> String {
     let reset_s =
         if quota.violated { wait_s.map_or(quota.reset_s, |wait_s| wait_s.min(quota.reset_s)) } else { quota.reset_s };
@@ -206,14 +213,16 @@ fn rate_limit(quota: &QuotaState, wait_s: Option<u64>) -> String {
     }
 }
 
-/// Formats a limit as `"per-minute";q=60;qu="requests"`. Units that the draft does not register use
-/// a parameter of our own.
+/// Formats an item of the `RateLimit-Policy` header, such as `"per-minute";q=60;qu="requests"`.
+/// Units other than `requests` are written in the custom parameter `nethical-unit`, because `qu`
+/// only allows the units that the IETF draft registers.
 fn rate_limit_policy(quota: &QuotaState) -> String {
     let unit = if quota.unit == "requests" { "qu" } else { "nethical-unit" };
     format!("{};q={};{unit}={}", field_text(&quota.limit), quota.cap.min(FIELD_INTEGER_MAX), field_text(&quota.unit))
 }
 
-/// Formats a structured field's string: characters other than printable ASCII become `?`.
+/// Formats `text` as a structured field string (RFC 9651). Characters outside printable ASCII are
+/// replaced with `?`.
 fn field_text(text: &str) -> String {
     let mut out = String::from("\"");
     for letter in text.chars() {
@@ -233,7 +242,7 @@ mod tests {
     use crate::server::scripted::{over_quota, with_verdict};
 
     #[test]
-    fn strict_statuses_follow_verdicts_and_others_do_not() {
+    fn the_status_depends_on_the_verdict_only_in_strict_mode() {
         let expected = [200, 200, 202, 403, 403];
         for (verdict, status) in Verdict::ALL.into_iter().zip(expected) {
             assert_eq!(status_of(&with_verdict(verdict), true).as_u16(), status, "{verdict:?}");
@@ -251,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_is_held_for_what_it_did_is_told_so_by_type() {
+    fn an_automatic_quarantine_uses_the_abnormal_usage_problem_type() {
         let body = |decision: &Decision| -> serde_json::Value {
             let reply = decided(decision, true, decision).expect("it serialises");
             serde_json::from_slice(&reply.body()).expect("JSON")
@@ -278,12 +287,12 @@ mod tests {
     }
 
     #[test]
-    fn field_texts_are_escaped() {
+    fn structured_field_strings_are_escaped() {
         assert_eq!(field_text("a\"b\\c é\n"), r#""a\"b\\c ??""#);
     }
 
     #[test]
-    fn rate_limits_read_as_the_draft_writes_them() {
+    fn rate_limit_headers_follow_the_ietf_draft() {
         let quota = &over_quota().quota;
         assert_eq!(rate_limit(&quota[0], Some(2)), r#""per-minute";r=0;t=2"#);
         assert_eq!(rate_limit(&quota[1], Some(2)), r#""daily";r=12;t=55"#);

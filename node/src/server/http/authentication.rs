@@ -1,8 +1,9 @@
-//! Finds out who sends an HTTP request: by its key, by its session's cookie, by its client's
-//! certificate, or by its place on a development cluster.
+//! Authenticates HTTP requests by bearer token, login session cookie or client certificate. On a
+//! development cluster, a request without a credential is identified by its source address.
 //!
-//! A browser sends requests for any page. Its `Origin` header names the page, and pages of others
-//! are refused. A page that has its own name point to this machine is known by `Host`.
+//! Any web page can make a browser send requests to this node. To prevent cross-site request
+//! forgery, a request is refused if its `Origin` header names another origin. To prevent DNS
+//! rebinding, where an attacker points a domain at this host, the `Host` header is checked too.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,23 +23,27 @@ use crate::server::admission::Settings;
 use crate::server::listen::Link;
 use crate::server::token;
 
-/// Headers that only proxies send. A browser does not send them for a foreign page, because no
-/// listener permits it.
+/// Headers that only reverse proxies send. A cross-origin page cannot make a browser send them,
+/// because no listener allows them through CORS.
 const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
-/// Routes that would take a session around its masks.
+/// Routes that do not accept a login session, because they would bypass the masking of sensitive
+/// values.
 const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 
-/// Returns the caller of a request; [`Caller::public`] if there is no credential.
+/// Authenticates a request and returns its caller. Returns [`Caller::public`] if the request has no
+/// credential.
 ///
 /// # Errors
-/// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
+/// Returns `unauthenticated` if the credential is invalid, and `forbidden` for a cross-origin
+/// request.
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
     let may_be_stale = is_served_in_outage(route) || route.name == "CreateSession";
     if let Some(credential) = session(server, route, request) {
         match by_credential(server, &credential, may_be_stale).await {
-            // A session that has ended is no session. It counts toward no ban, and hides no open page.
+            // Treat an expired login session like a missing one, so that it does not count toward a
+            // ban or prevent access to public pages.
             Err(problem) if problem.code == Code::Unauthenticated || route.permission.is_none() && !may_be_stale => {}
             found => return found.map(Arc::new),
         }
@@ -52,7 +57,8 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
             server.service.identify(&proof).or_else(|problem| as_last_known(server, &proof, problem, may_be_stale))
         }
         Some(given) => match by_credential(server, given, may_be_stale).await {
-            // Some clients always send a text. On a development cluster, one that is not a key is none.
+            // Some clients always send a bearer token, even if it is only a placeholder. A
+            // development cluster ignores a token that does not look like a credential.
             Err(_) if settings.admin_token.is_none() && !given.is_empty() && !looks_like_credential(server, given) => {
                 Ok(by_address(settings, request))
             }
@@ -62,14 +68,15 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
     found.map(Arc::new)
 }
 
-/// Returns the caller who logs in with a credential. That works in an outage too, because each
-/// request of the session is checked again.
+/// Authenticates the credential that a user logs in with. Login also works while the control group
+/// is unreachable. That is safe, because every request in the login session is authenticated again.
 pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, Problem> {
     by_credential(server, credential, true).await
 }
 
-/// Returns the caller that a key or a token stands for. Waits a moment for the keys of a token's
-/// issuer, which may be new or may just have changed them.
+/// Returns the caller that an API key or token identifies. For an OIDC token, it may wait briefly
+/// for the signing keys of the identity provider, which may have been added recently or have just
+/// rotated its keys.
 async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> Result<Caller, Problem> {
     let problem = match token::caller_of(&server.service, &server.admission.settings, given) {
         Ok(caller) => return Ok(caller),
@@ -87,8 +94,11 @@ fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_st
     is_outage.then(|| server.service.identify_as_last_known(proof)).flatten().ok_or(problem)
 }
 
-/// Returns the credential in a request's cookie, where one counts. A proxy that asks about its
-/// visitor repeats that visitor's cookies, and its `Origin` is not checked.
+/// Returns the credential in the request's login session cookie, if this request may use a login
+/// session.
+///
+/// Cookies are ignored in authorization requests from a reverse proxy, because the proxy copies its
+/// visitor's cookies and the `Origin` of such requests is not checked.
 fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String> {
     let counts = !matches!(route.permission, Some(Permission::Decide | Permission::Assert))
         && !NOT_FOR_SESSIONS.contains(&route.name)
@@ -96,15 +106,16 @@ fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String
     counts.then(|| server.cookies.session(&request.headers)).flatten()
 }
 
-/// True if a proxy asks about a visitor's request.
+/// Returns `true` if the request comes from a reverse proxy that wants a visitor's request
+/// authorized.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
     PROXIED.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Fails unless a caller has the verb of a route.
+/// Checks that the caller has the permission that a route requires.
 ///
 /// # Errors
-/// `unauthenticated` without a credential, else `forbidden`.
+/// Returns `unauthenticated` if the request has no credential, and `forbidden` otherwise.
 pub fn check_permission(
     server: &HttpServer,
     request: &Parts,
@@ -122,15 +133,15 @@ fn certificate_names(request: &Parts) -> &[String] {
     request.extensions.get::<Link>().map_or(&[], |link| &link.names)
 }
 
-/// True if a text is a credential of this cluster, right or wrong.
+/// Returns `true` if `given` looks like a credential for this cluster, whether or not it is valid.
 fn looks_like_credential(server: &HttpServer, given: &str) -> bool {
     given.starts_with(KEY_PREFIX) || server.service.is_issuer_token(given)
 }
 
-/// Returns the text that a request shows as its credential, if there is one.
+/// Returns the bearer token in the `Authorization` header, or `None` if the header is absent.
 ///
 /// # Errors
-/// `unauthenticated` if it is not sent as a bearer token.
+/// Returns `unauthenticated` if the header does not use the `Bearer` scheme.
 pub fn presented(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(given) = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or("?")) else { return Ok(None) };
     let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
@@ -138,7 +149,7 @@ pub fn presented(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     Ok(Some(bearer.ok_or_else(refuse)?.1.trim()))
 }
 
-/// Returns the caller of a request without a credential.
+/// Identifies the caller of a request that has no credential by its source address.
 fn by_address(settings: &Settings, request: &Parts) -> Caller {
     let address = request.extensions.get::<Link>().map(|link| link.address.ip());
     if names_this_machine(request) { token::without_token(settings, address) } else { Caller::public() }
@@ -148,16 +159,17 @@ fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
     request.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 
-/// Returns the name under which the client reached this node, with its port.
+/// Returns the host name and port that the client used to reach this node.
 fn host(request: &Parts) -> Option<&str> {
-    // HTTP/2 has the name in the address.
+    // HTTP/2 carries the host in the URI authority instead of a `Host` header.
     header(request, HOST.as_str()).or_else(|| request.uri.authority().map(|authority| authority.as_str()))
 }
 
-/// Refuses requests that a browser sends for a page of another origin.
+/// Refuses cross-origin requests from browsers.
 fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     let Some(origin) = header(request, ORIGIN.as_str()) else { return Ok(()) };
-    // A proxy asks about a visitor's request and repeats its headers.
+    // Requests from a reverse proxy are exempt, because the proxy copies its visitor's headers,
+    // including `Origin`.
     let is_public = |url: &String| url.trim_end_matches('/').eq_ignore_ascii_case(origin);
     if is_proxied(&request.headers) || server.options.public_url.as_ref().is_some_and(is_public) {
         return Ok(());
@@ -165,12 +177,14 @@ fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     let authority = origin.split_once("://").map(|(_, authority)| authority);
     match authority.zip(host(request)) {
         Some((authority, host)) if authority.eq_ignore_ascii_case(host) => Ok(()),
-        _ => Err(forbidden("a page of another origin may not use this node")),
+        _ => Err(forbidden("cross-origin requests are not allowed: `Origin` does not match this node")),
     }
 }
 
-/// True if the request names this machine, or nothing. Over HTTP/2 without TLS, which no browser
-/// speaks, the name does not matter: proxies send their own name for this node.
+/// Returns `true` if the request's host is absent, `localhost` or a loopback address.
+///
+/// Any host is accepted over HTTP/2 without TLS. Browsers do not support that protocol, and proxies
+/// that use it send whatever name they have configured for this node.
 fn names_this_machine(request: &Parts) -> bool {
     let is_plain = request.version == Version::HTTP_2 && request.uri.scheme_str() != Some("https");
     is_plain || host(request).is_none_or(names_loopback)
@@ -222,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_token_only_this_machine_may_ask() {
+    async fn without_an_admin_token_only_loopback_requests_are_trusted() {
         let near = "127.0.0.1:9";
         for host in ["localhost:8001", "127.0.0.1:8001", "127.9.9.9", "[::1]:8001", "app.localhost", "LOCALHOST."] {
             assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok(ANONYMOUS), "{host}");
@@ -235,13 +249,13 @@ mod tests {
         assert_eq!(asked(Some("sesame"), near, &[("host", "localhost")]).as_deref(), Ok("public"));
         let showing = |given| asked(None, near, &[("host", "localhost"), ("authorization", given)]);
         assert_eq!(showing("Bearer mine").as_deref(), Ok(DEVELOPER));
-        assert_eq!(showing("Bearer x").as_deref(), Ok(ANONYMOUS), "some clients cannot do without a text");
+        assert_eq!(showing("Bearer x").as_deref(), Ok(ANONYMOUS), "some clients always send a token");
         assert_eq!(showing("Bearer nth_a1_00"), Err(Code::Unauthenticated), "a revoked key stays revoked");
         assert_eq!(showing("Bearer judged"), Err(Code::Unauthenticated), "so does a token of a declared issuer");
     }
 
     #[tokio::test]
-    async fn pages_of_other_origins_are_refused_whatever_they_know() {
+    async fn cross_origin_requests_are_refused_unless_proxied() {
         let near = "127.0.0.1:9";
         let of = |origin| asked(None, near, &[("host", "localhost:8001"), ("origin", origin)]);
         assert_eq!(of("http://localhost:8001").as_deref(), Ok(ANONYMOUS));
@@ -253,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_a_bearer_token_and_nothing_else() {
+    async fn a_token_must_match_exactly_and_use_the_bearer_scheme() {
         let of = |given| asked(Some("sesame"), "10.0.0.7:9", &[("authorization", given)]);
         assert_eq!(of("Bearer sesame").as_deref(), Ok("admin-token"));
         assert_eq!(of("bearer  sesame ").as_deref(), Ok("admin-token"));

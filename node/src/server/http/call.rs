@@ -1,4 +1,4 @@
-//! An HTTP request as handlers receive it, and a reply as they return it.
+//! The request and response types of HTTP handlers.
 
 use std::sync::{Arc, OnceLock};
 
@@ -25,20 +25,21 @@ use super::state::HttpServer;
 use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
 
-/// Maximum nesting around arguments and context: the batch, the item, `action`, `properties` and so
-/// on.
+/// Maximum JSON nesting depth of the envelope around an action's arguments and context: the batch,
+/// the item, `action`, `properties` and so on.
 const ENVELOPE_DEPTH_MAX: usize = 8;
-/// Number of values that a small body may have if it is parsed into a tree: 1 MB at 80 bytes each.
-/// An object counts as eight, for the node of its map.
+/// Base limit on the number of JSON values in a body that is parsed into a tree; larger bodies may
+/// have more. At 80 bytes per value, this amounts to 1 MB. An object counts as eight values,
+/// because its map allocates a node.
 const VALUES_MAX: usize = 12_288;
-/// Size of a usual answer in JSON, rounded up.
+/// Typical size of the JSON result for one action, rounded up.
 const ANSWER_BYTES: usize = 1_024;
-/// Number of headers of a usual response, rounded up.
+/// Typical number of response headers, rounded up.
 const HEADERS: usize = 12;
 
 type Handler = Box<dyn Fn(Call) -> BoxFuture<'static, Handled> + Send + Sync>;
 
-/// A route of a server, with its handler.
+/// A route together with its handler and the server that it belongs to.
 pub struct Routed {
     /// The server's state.
     pub server: Arc<HttpServer>,
@@ -68,14 +69,14 @@ impl Routed {
     }
 }
 
-/// What the middleware knows about a request that it has admitted.
+/// Information that the middleware has collected about an admitted request.
 #[derive(Clone)]
 pub struct Admitted {
     /// The request's route.
     pub routed: Arc<Routed>,
-    /// The service in the caller's name.
+    /// A handle that calls the service on behalf of the caller.
     pub api: Authorized,
-    /// The client's X-Request-ID, or a new one.
+    /// The client's `X-Request-ID`, or a generated id.
     pub correlation: String,
 }
 
@@ -83,25 +84,25 @@ pub struct Admitted {
 pub struct Call {
     /// The server that received the request.
     pub server: Arc<HttpServer>,
-    /// The service in the caller's name.
+    /// A handle that calls the service on behalf of the caller.
     pub api: Authorized,
-    /// The caller.
+    /// The authenticated caller.
     pub caller: Arc<Caller>,
-    /// The client's X-Request-ID, or a new one. Every response repeats it.
+    /// The client's `X-Request-ID`, or a generated id. Every response echoes it.
     pub correlation: String,
     /// The request's headers.
     pub headers: HeaderMap,
-    /// The request's target.
+    /// The request URI.
     pub uri: Uri,
-    /// The parameters of the path, in order.
+    /// The path parameters as name-value pairs, in path order.
     pub params: Vec<(String, String)>,
-    /// The body as text; empty if the route accepts none.
+    /// The body as a string. It is empty if the route accepts no body.
     pub body: String,
     /// The body of a gRPC call.
     pub message: Vec<u8>,
-    /// The WebSocket upgrade, if the client asks for one.
+    /// The WebSocket upgrade, if the client requested one.
     pub socket: Option<Result<WebSocketUpgrade, Problem>>,
-    /// The connection.
+    /// The connection that the request arrived on.
     pub link: Link,
     routed: Arc<Routed>,
 }
@@ -109,7 +110,7 @@ pub struct Call {
 /// The result of a handler.
 pub type Handled = Result<Reply, Problem>;
 
-/// A response of a handler.
+/// The response that a handler returns.
 pub struct Reply(Response);
 
 impl Reply {
@@ -118,8 +119,8 @@ impl Reply {
         Self::json_of_batch(value, 1)
     }
 
-    /// Like [`Reply::json`], for the answers to `count` actions. The buffer rarely has to grow,
-    /// which would copy it.
+    /// Like [`Reply::json`], but preallocates space for the results of `count` actions. This
+    /// usually avoids growing the buffer, which would copy it.
     pub fn json_of_batch<T: Serialize>(value: &T, count: usize) -> Handled {
         let mut body: Vec<u8> = Vec::with_capacity(count * ANSWER_BYTES);
         serde_json::to_writer(&mut body, value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
@@ -134,12 +135,12 @@ impl Reply {
         Self(response)
     }
 
-    /// Creates a reply from a response that a library has made.
+    /// Wraps a response that a library has built, such as a WebSocket upgrade.
     pub fn live(response: Response) -> Self {
         Self(response)
     }
 
-    /// Returns the body of a reply that is not a stream.
+    /// Returns the body. Panics if the reply is a stream.
     #[cfg(test)]
     pub fn body(self) -> bytes::Bytes {
         let body = futures::FutureExt::now_or_never(axum::body::to_bytes(self.0.into_body(), usize::MAX));
@@ -152,7 +153,7 @@ impl Reply {
         self
     }
 
-    /// Adds a header. Ignores values that a header cannot hold.
+    /// Sets a header. Does nothing if `value` is not a valid header value.
     pub fn header(mut self, name: &'static str, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.0.headers_mut().insert(name, value);
@@ -160,7 +161,7 @@ impl Reply {
         self
     }
 
-    /// Adds the header Retry-After, if there is a time to wait.
+    /// Sets the `Retry-After` header if `wait_ms` is given.
     pub fn retry_after(self, wait_ms: Option<u64>) -> Self {
         match wait_ms {
             Some(wait_ms) => self.header("retry-after", &retry_after_s(wait_ms).to_string()),
@@ -169,7 +170,8 @@ impl Reply {
     }
 }
 
-/// Rounds a wait up to the whole seconds of Retry-After, at least one.
+/// Converts a delay in milliseconds to a `Retry-After` value. The result is rounded up to whole
+/// seconds and is at least 1.
 pub fn retry_after_s(wait_ms: u64) -> u64 {
     wait_ms.div_ceil(1_000).max(1)
 }
@@ -181,10 +183,11 @@ impl IntoResponse for Reply {
 }
 
 impl Call {
-    /// Checks the query and the form of the body, which is complete and decompressed.
+    /// Builds a call after validating the query parameters and the format of the body. `body` must
+    /// be complete and already decompressed.
     ///
     /// # Errors
-    /// `malformed-request`, `unsupported-media-type` or `too-large`.
+    /// Returns `malformed-request`, `unsupported-media-type` or `too-large`.
     pub async fn new(admitted: Admitted, mut parts: Parts, body: Vec<u8>) -> Result<Self, Problem> {
         let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
         let Admitted { routed, api, correlation } = admitted;
@@ -207,7 +210,7 @@ impl Call {
         let (body, message) = if route.body == BodyKind::Grpc { (Vec::new(), body) } else { (body, Vec::new()) };
         let body = String::from_utf8(body).map_err(|error| {
             let at = error.utf8_error().valid_up_to();
-            refuse(format!("the body is not UTF-8: byte {at} is not part of a character"))
+            refuse(format!("the request body is not valid UTF-8: invalid byte at offset {at}"))
         })?;
         if route.body != BodyKind::Text && !body.is_empty() {
             check_json_type(&parts.headers, route)?;
@@ -220,17 +223,17 @@ impl Call {
         Ok(Self { server, api, caller, correlation, headers, uri, params, body, message, socket, link, routed })
     }
 
-    /// Returns the tenant that a request means if it names none.
+    /// Returns the caller's tenant, which is the default for requests that do not specify a tenant.
     pub fn own_tenant(&self) -> Option<&str> {
         self.caller.tenant.as_deref()
     }
 
-    /// Returns a header, if it is there and printable.
+    /// Returns the value of a header, if it is present and contains only printable ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Returns a path parameter, which the route must have.
+    /// Returns a path parameter. The route must declare a parameter with this name.
     pub fn param(&self, name: &str) -> &str {
         self.params.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str()).unwrap_or_default()
     }
@@ -245,16 +248,16 @@ impl Call {
         decode_query(self.uri.query().unwrap_or_default())
     }
 
-    /// Refuses a body with duplicate fields, or with fields that the route does not have.
+    /// Refuses a body that contains duplicate fields or fields that the route does not declare.
     pub fn check_fields(&self) -> Result<(), Problem> {
         self.routed.fields().check_body(&self.body)
     }
 
-    /// Refuses a body whose tree of values would take far more memory than its text.
+    /// Refuses a body that would need far more memory as a parsed JSON tree than it does as text.
     pub fn check_size(&self) -> Result<(), Problem> {
         let cost = |byte| usize::from(matches!(byte, b',' | b':' | b'[')) + 8 * usize::from(byte == b'{');
         match self.body.bytes().map(cost).sum::<usize>() > VALUES_MAX + self.body.len() / 8 {
-            true => Err(Problem::new(Code::TooLarge, "the body has too many values")),
+            true => Err(Problem::new(Code::TooLarge, "the request body contains too many JSON values")),
             false => Ok(()),
         }
     }
@@ -265,8 +268,8 @@ impl Call {
         decode_body(BodyKind::Json, self.body.clone())
     }
 
-    /// Returns true if the client wants the verdict as a status (`Prefer: status=strict`, RFC
-    /// 7240).
+    /// Returns `true` if the client wants the verdict mapped to the HTTP status, which it requests
+    /// with `Prefer: status=strict` (RFC 7240).
     pub fn wants_strict_status(&self) -> bool {
         let values = self.headers.get_all("prefer").into_iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|preference| {
@@ -283,12 +286,13 @@ fn check_json_type(headers: &HeaderMap, route: &Route) -> Result<(), Problem> {
     if essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json")) {
         return Ok(());
     }
-    // AuthZEN knows one status for all bad requests.
+    // AuthZEN uses status 400 for all bad requests.
     let code = if route.path.starts_with("/access/") { Code::MalformedRequest } else { Code::UnsupportedMediaType };
-    Err(Problem::new(code, format!("the content type is {essence:?}")))
+    Err(Problem::new(code, format!("unsupported Content-Type {essence:?}; send application/json")))
 }
 
-/// Returns the client's X-Request-ID if it is short and printable, else a new UUIDv7.
+/// Returns the client's `X-Request-ID` if it is short enough and printable, and otherwise a new
+/// UUIDv7.
 pub fn correlation_id(headers: &HeaderMap) -> String {
     let given = headers.get("x-request-id").and_then(|value| value.to_str().ok()).map(str::trim);
     match given.filter(|id| !id.is_empty() && id.len() <= REQUEST_ID_BYTES_MAX) {

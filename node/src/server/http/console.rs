@@ -1,5 +1,5 @@
-//! Serves the console and the documentation from the binary. They need no credential: all data comes
-//! through the API.
+//! Serves the web console and the documentation, which are embedded in the binary. These static
+//! files require no credential, because the console loads all data through the API.
 
 use std::io::Read;
 use std::sync::OnceLock;
@@ -14,11 +14,12 @@ use nethical_protocol::fields::shown;
 use super::call::{Call, Handled, Reply};
 use super::{authentication, not_found};
 
-/// The route under which these requests are admitted.
+/// The route that admission control uses for console and documentation requests.
 pub const ROUTE: Route = Route { name: "Console", ..not_found::ROUTE };
 
-/// The first segments of the console's paths. Any other path stays a 404, so that a proxy which asks
-/// for permission at a wrong path does not get a 200.
+/// The first path segments that belong to the console. All other paths return 404, so that a
+/// reverse proxy whose authorization URL is misconfigured does not receive a 200 and treat it as
+/// permission.
 const SECTIONS: [&str; 14] = [
     "agents",
     "approvals",
@@ -36,21 +37,22 @@ const SECTIONS: [&str; 14] = [
     "spend",
 ];
 
-/// URL paths, and contents in gzip.
+/// The embedded files, as pairs of URL path and gzip-compressed content.
 type Files = &'static [(&'static str, &'static [u8])];
 
 static FILES: OnceLock<Files> = OnceLock::new();
 
-const MISSING: &str =
-    "This binary was built without its console. Install Node.js 20.19 or later, and build it again.\n";
+const MISSING: &str = "This binary was built without the web console. Install Node.js 20.19 or later and rebuild it.\n";
 
-/// Allows this node's own scripts and styles, and no markup that is made from text.
+/// The console's Content Security Policy. It only allows scripts and styles from this node, and
+/// uses Trusted Types to forbid creating markup from strings.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// The policy below `/docs/`. The theme of VitePress needs inline styles and `data:` icons, and
-/// assigns to `innerHTML`, which rules out Trusted Types. Scripts must still come from this node.
+/// The Content Security Policy for paths under `/docs/`. The VitePress theme needs inline styles
+/// and `data:` icons. It also assigns to `innerHTML`, which rules out Trusted Types. Scripts must
+/// still come from this node.
 const DOCS_CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -59,7 +61,7 @@ pub fn install(files: Files) {
     FILES.get_or_init(|| files);
 }
 
-/// True if this binary has the console.
+/// Returns `true` if this binary was built with the console.
 pub fn is_available() -> bool {
     !files().is_empty()
 }
@@ -68,16 +70,17 @@ fn files() -> Files {
     FILES.get().copied().unwrap_or_default()
 }
 
-/// Returns the paths for the router.
+/// Returns the path patterns that the router must send to the console.
 pub fn paths() -> impl Iterator<Item = String> {
     let of = |section| [format!("/{section}"), format!("/{section}/"), format!("/{section}/{{*rest}}")];
     SECTIONS.into_iter().flat_map(of).chain(["/".to_owned()])
 }
 
-/// Answers with a file, or with the page that shows all other paths.
+/// Serves an asset or a documentation file. All other console paths return `index.html`, the
+/// single-page application.
 pub async fn serve(call: Call) -> Handled {
     let asked = call.uri.path();
-    let missing = || Problem::new(Code::NotFound, format!("there is nothing at {}", shown(asked)));
+    let missing = || Problem::new(Code::NotFound, format!("path {} does not exist", shown(asked)));
     if authentication::is_proxied(&call.headers) {
         return Err(missing());
     }
@@ -85,7 +88,7 @@ pub async fn serve(call: Call) -> Handled {
         return Ok(Reply::text("text/plain; charset=utf-8", MISSING));
     }
     let path = match asked {
-        // The documentation's router needs the trailing slash.
+        // The client-side router of the documentation requires the trailing slash.
         "/docs" => return Ok(Reply::text("text/plain", "").status(StatusCode::FOUND).header("location", "/docs/")),
         "/docs/" => "/docs/index.html",
         _ if asked.starts_with("/assets/") || asked.starts_with("/docs/") => asked,
@@ -101,7 +104,7 @@ pub async fn serve(call: Call) -> Handled {
             .map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
         Reply::text(media_type(path), plain)
     };
-    // The name of an asset has a hash of its content.
+    // Assets can be cached indefinitely, because their file names include a content hash.
     let is_asset = path.starts_with("/assets/") || path.starts_with("/docs/assets/");
     let cache = if is_asset { "public, max-age=31536000, immutable" } else { "no-cache" };
     let reply = reply.header("cache-control", cache).header("vary", "accept-encoding");

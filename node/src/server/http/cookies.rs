@@ -1,8 +1,10 @@
-//! The cookies of browsers. Each holds a value that only nodes can read, and the time of its end.
+//! Encrypted browser cookies. Each cookie contains a value and an expiry time, and only the
+//! cluster's nodes can decrypt it.
 //!
-//! All nodes derive the same key from the cluster's keyring, so a cookie counts on every node and no
-//! node stores anything. The session's cookie holds the credential itself, which is checked for each
-//! request like one in a header. A session therefore ends with its credential.
+//! All nodes derive the same key from the cluster's keyring, so a cookie is valid on every node and
+//! no server-side session store is needed. The login session cookie contains the credential itself,
+//! which is validated on every request just like a credential in a header. A login session
+//! therefore ends when its credential expires or is revoked.
 
 use std::time::Duration;
 
@@ -19,19 +21,22 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::bootstrap::files::random;
 
-/// Bytes of a name and its value that browsers keep (RFC 6265 §6.1).
+/// Maximum combined size of a cookie's name and value that browsers are required to store (RFC 6265
+/// §6.1).
 const COOKIE_BYTES_MAX: usize = 4_096;
 
-/// What a cookie is for. One that was made for another purpose does not open.
+/// The purpose of a cookie, which determines its name and lifetime. A cookie that was created for
+/// one purpose cannot be decrypted for another.
 #[derive(Debug, Clone, Copy)]
 pub struct Purpose {
     name: &'static str,
     lifetime: Duration,
 }
 
-/// The credential of a person who has logged in.
+/// The cookie that stores the credential of a logged-in user.
 pub const SESSION: Purpose = Purpose { name: "session", lifetime: Duration::from_secs(12 * 3_600) };
-/// The secrets of a login, while the person is at the issuer.
+/// The cookie that stores the secrets of a pending login while the user is at the identity
+/// provider.
 pub const LOGIN: Purpose = Purpose { name: "login", lifetime: Duration::from_secs(600) };
 
 /// Encrypts and decrypts the cookies of one cluster.
@@ -39,46 +44,51 @@ pub const LOGIN: Purpose = Purpose { name: "login", lifetime: Duration::from_sec
 #[cfg_attr(test, derive(Default))]
 pub struct Cookies {
     key: [u8; KEY_BYTES],
-    /// Part of every name. Browsers send a host's cookies to all of its ports, where other clusters may be.
+    /// A cluster id that is part of every cookie name. Browsers send a host's cookies to all of its
+    /// ports, so clusters that share a host need different cookie names.
     cluster: String,
 }
 
 impl Cookies {
-    /// Derives the key from the cluster's first key-encryption key. `None` if the keyring has none.
+    /// Derives the cookie key from the cluster's first key-encryption key. Returns `None` if the
+    /// keyring has no such key.
     pub fn of(keyring: &Keyring) -> Option<Self> {
         let key = TenantKeys::new(keyring.ring_keys.values().next()?).derive(b"console cookies", &[]);
         Some(Self { key, cluster: hex::encode(&keyring.id[..4]) })
     }
 
-    /// Returns the credential of a request's session. One in the header `Authorization` comes first.
+    /// Returns the credential in the request's login session cookie. Returns `None` if the request
+    /// has an `Authorization` header, because that header takes precedence.
     pub fn session(&self, headers: &HeaderMap) -> Option<String> {
         if headers.contains_key(AUTHORIZATION) { None } else { self.get(SESSION, headers) }
     }
 
-    /// Returns the value of a request's cookie, unless it has ended.
+    /// Returns the decrypted value of a request's cookie, or `None` if the cookie is missing,
+    /// invalid or expired.
     pub fn get<T: DeserializeOwned>(&self, purpose: Purpose, headers: &HeaderMap) -> Option<T> {
         let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
         let found = lines.flat_map(Cookie::split_parse).flatten().find(|cookie| cookie.name() == self.name(purpose))?;
         self.open(purpose, found.value(), now_s())
     }
 
-    /// Returns the header `Set-Cookie` for a value, in answer to a request with these headers.
+    /// Returns a `Set-Cookie` header value that stores `value`. `request` contains the headers of
+    /// the request that is being answered.
     ///
     /// # Errors
-    /// `too-large` if a browser would drop the cookie.
+    /// Returns `too-large` if the cookie exceeds the size that browsers store.
     pub fn set(&self, purpose: Purpose, value: &impl Serialize, request: &HeaderMap) -> Result<String, Problem> {
         let sealed = self.seal(purpose, value, now_s())?;
         if self.name(purpose).len() + sealed.len() > COOKIE_BYTES_MAX {
-            let detail = "the credential does not fit into a cookie; have the issuer put fewer claims into its tokens";
+            let detail = "the token is too large for a cookie; configure the identity provider to send fewer claims";
             return Err(Problem::new(Code::TooLarge, detail));
         }
-        // The page's origin tells of TLS also where a proxy ends it.
+        // Detect HTTPS from the `Origin` header, which also works when a proxy terminates TLS.
         let has_tls = request.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
         let lifetime = cookie::time::Duration::seconds(purpose.lifetime.as_secs() as i64);
         Ok(self.cookie(purpose, sealed).secure(has_tls).max_age(lifetime).to_string())
     }
 
-    /// Returns the header `Set-Cookie` that removes a cookie.
+    /// Returns a `Set-Cookie` header value that deletes a cookie.
     pub fn remove(&self, purpose: Purpose) -> String {
         self.cookie(purpose, String::new()).max_age(cookie::time::Duration::ZERO).to_string()
     }
@@ -113,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cookie_opens_only_unchanged_in_time_for_its_purpose_and_its_cluster() {
+    fn a_cookie_is_rejected_if_expired_truncated_or_for_another_purpose_or_cluster() {
         let cookies = Cookies::default();
         let sealed = cookies.seal(LOGIN, &"secret", 1_000).expect("random numbers");
         let open = |cookies: &Cookies, purpose, sealed: &str, now_s| cookies.open::<String>(purpose, sealed, now_s);

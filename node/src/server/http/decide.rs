@@ -1,4 +1,5 @@
-//! `POST /v1/decisions` and `POST /v1/decisions:batch`, and the outcomes of reservations.
+//! Handlers for decisions (`POST /v1/decisions` and `POST /v1/decisions:batch`), observations and
+//! the settlement of reservations.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,32 +26,33 @@ use crate::server::submit::{self, Answer};
 endpoints! {
     "decisions";
 
-    /// Decide one action.
+    /// Request a decision for one action.
     Decide: POST "/v1/decisions" Json, Decide => one,
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<DecisionRequest>();
-            description.json::<DecisionOrDryRun>(200, "A decision, or the answer to a dry run. Denials are 200 too.");
+            description.json::<DecisionOrDryRun>(200, "The decision or dry-run result. Denials also return 200.");
             let headers = ["Nethical-Leader", "RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"];
             description.response_headers(200, &headers);
         };
 
-    /// Decide up to 1,000 actions. Each gets its own answer, in order.
+    /// Request decisions for up to 1,000 actions. The response has one result per action, in
+    /// request order.
     DecideBatch: POST "/v1/decisions:batch" Json, Decide => batch,
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<BatchRequest>();
-            description.json::<answer::Batch<'static>>(200, "One answer for each action.");
+            description.json::<answer::Batch<'static>>(200, "One result per action.");
             description.response_headers(200, &["Nethical-Leader"]);
         };
 
-    /// Settle the reserved costs of an action, or report what it returned.
+    /// Settle the reserved cost of an action, or report the content that the action returned.
     SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Assert => outcome,
         |description| {
             description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
-            description.json::<OutcomeAnswer>(200, "Settled, now or before in the same way.");
+            description.json::<OutcomeAnswer>(200, "The outcome was accepted, or repeats an earlier settlement.");
         };
 
-    /// Report what an agent is shown, and from where. A denied observation should not reach the
-    /// model.
+    /// Submit content that an agent is about to read, together with its source. If the observation
+    /// is denied, do not pass the content to the model.
     Observe: POST "/v1/observations" Json, Decide => observation,
         |description| { description.body::<Observation>().json::<Decision>(200, "The decision."); };
 }
@@ -59,12 +61,14 @@ nethical_protocol::schemas! {
     #[serde(untagged)]
     enum DecisionOrDryRun { Decided(Decision), DryRun(DryRunResult) }
 
-    /// A settlement, or the decision about `content`.
+    /// The settlement of the reservation or, if the request contained `content`, the decision about
+    /// that content.
     #[serde(untagged)]
     enum OutcomeAnswer { Settled(Settlement), Observed(Decision) }
 }
 
-/// Decides one action, or only judges it if `options.mode` is `dry_run`.
+/// Decides one action. If `options.mode` is `dry_run`, evaluates the action without recording or
+/// charging anything.
 pub async fn one(call: Call) -> Handled {
     let (decoded, mode) = decode_any(&call.body, Strictness::Native, call.own_tenant());
     let echo = request_id_header(&call, &decoded);
@@ -77,7 +81,7 @@ pub async fn one(call: Call) -> Handled {
     Ok(with_leaders(reply, &call, [&answer]))
 }
 
-/// Decides or judges up to a thousand actions. Each item can fail on its own.
+/// Decides or dry-runs a batch of up to 1,000 actions. Each item succeeds or fails independently.
 pub async fn batch(call: Call) -> Handled {
     let (texts, own_deadline_ms) = split_batch(&call.body)?;
     let own = call.own_tenant();
@@ -88,21 +92,23 @@ pub async fn batch(call: Call) -> Handled {
         shortest_ms = shortest_ms.into_iter().chain(decoded.deadline_ms).min();
         items.push((decoded.item, mode));
     }
-    // A batch without its own deadline uses the shortest one of its items.
+    // If the batch specifies no deadline, use the shortest deadline of its items.
     let answers = call.api.submit(items, submit::deadline(own_deadline_ms.or(shortest_ms))).await;
     let decided = answers.iter().filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None });
     Ok(with_leaders(answer::batch(&answers, call.wants_strict_status())?, &call, decided))
 }
 
-/// Names the leaders to which the actions were forwarded, if any.
+/// Adds the `Nethical-Leader` header, which lists the leaders that the actions were forwarded to.
+/// The header is omitted if no action was forwarded.
 fn with_leaders<'a>(reply: Reply, call: &Call, answers: impl IntoIterator<Item = &'a ItemAnswer>) -> Reply {
     let leaders = call.api.leaders(answers, |addresses| addresses.http);
     let pairs: Vec<String> = leaders.iter().map(|(group, address)| format!("{group}={address}")).collect();
     if pairs.is_empty() { reply } else { reply.header(LEADER_HEADER, &pairs.join(", ")) }
 }
 
-/// `POST /v1/observations`: tells what an agent is shown, and from where. The answer is a decision:
-/// a denied observation should not reach the model.
+/// Handles `POST /v1/observations`, which submits content that an agent is about to read, together
+/// with its source. The response is a decision. If the observation is denied, the content should
+/// not reach the model.
 pub async fn observation(call: Call) -> Handled {
     observe(&call, &call.body).await
 }
@@ -118,7 +124,7 @@ async fn observe(call: &Call, body: &str) -> Handled {
     Ok(with_leaders(reply, call, [&answer]))
 }
 
-/// Observes the result of a decided action, in that action's session.
+/// Submits the result of an earlier action as an observation in the same session as that action.
 async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -> Handled {
     let action = call.api.action_of(decision).await?;
     let names =
@@ -129,10 +135,11 @@ async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -
     observe(call, &format!(r#"{{{},"content":{content}}}"#, fields.join(","))).await
 }
 
-/// Rewrites `{source, from, content, …}` as an action of the kind `observation`.
+/// Converts an observation request, `{source, from, content, …}`, into an action of kind
+/// `observation`.
 fn observed(body: &str) -> Result<String, Problem> {
     let mut line = JsonFields::of("", body)?;
-    // A tool that returns nothing has the result null.
+    // Accept an explicit `"content": null`, which is the result of a tool that returns nothing.
     let null = line.left().iter().any(|(name, _)| name == "content").then_some(RawValue::NULL);
     let content = line.take("content").or(null);
     let source = line.take("source");
@@ -149,14 +156,16 @@ fn observed(body: &str) -> Result<String, Problem> {
     let text = object(&[line.left(), &own].concat());
     let lacking = [("content", content), ("source", source)].into_iter().find(|(_, given)| given.is_none());
     match lacking {
-        // Report a misspelt field before the required one that it leaves missing.
+        // Report a misspelt field first, because it is probably the reason that a required field is
+        // missing.
         Some((what, _)) => request::read(&text, Strictness::Native).and(Err(missing(what))),
         None => Ok(text),
     }
 }
 
-/// `POST /v1/decisions/{decision_id}/outcome`: `{"used": {unit: amount}}` or `{"release": true}`
-/// settles a reservation, and `{"content": …}` tells what the action returned.
+/// Handles `POST /v1/decisions/{decision_id}/outcome`. The body `{"used": {unit: amount}}` or
+/// `{"release": true}` settles a reservation. The body `{"content": …}` reports the content that
+/// the action returned.
 pub async fn outcome(call: Call) -> Handled {
     #[derive(Deserialize)]
     struct Outcome {
@@ -184,12 +193,13 @@ pub async fn outcome(call: Call) -> Handled {
     Reply::json(&call.api.settle(decision, outcome).await?)
 }
 
-/// Submits one decoded request.
+/// Submits one decoded request for a decision.
 pub async fn submit_one(call: &Call, decoded: Decoded) -> ItemAnswer {
     call.api.decide(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0)
 }
 
-/// Returns the reply's X-Request-ID: the client's, or else the id of the decided action.
+/// Returns the value for the `X-Request-ID` response header: the client's value if it sent one, and
+/// otherwise the request id of the action.
 pub fn request_id_header(call: &Call, decoded: &Decoded) -> String {
     if call.headers.contains_key("x-request-id") { call.correlation.clone() } else { decoded.request_id.clone() }
 }

@@ -1,9 +1,9 @@
-//! Checks query parameters and body fields against a route's OpenAPI description, and refuses
-//! unknown ones.
+//! Validates the names of query parameters and body fields against a route's OpenAPI description,
+//! and refuses unknown names.
 //!
-//! The description is the only list of these names, so everything accepted is documented. Handlers
-//! check the values. `protocol::request` reads requests for decisions, whose fields have several
-//! names.
+//! The description is the only list of these names, so every accepted name is documented. Values
+//! are validated by the handlers. Decision requests are parsed by `protocol::request` instead,
+//! because their fields have aliases.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,8 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// Collects the names of a route. Build it once: this generates the route's schemas.
+    /// Collects the names that a route accepts. This generates the route's schemas, so call it once
+    /// and reuse the result.
     pub fn of(route: &Route) -> Self {
         let has_json_body = matches!(route.body, BodyKind::Json | BodyKind::OptionalJson);
         Self { description: route.description(), has_json_body }
@@ -38,15 +39,16 @@ impl Fields {
         let known: Vec<&str> = described.filter_map(|parameter| parameter["name"].as_str()).collect();
         decode_query::<Vec<(String, String)>>(query)?.iter().try_for_each(|(name, value)| match name.as_str() {
             name if !known.contains(&name) => Err(unknown("query parameter", name, "", &known)),
-            // An unset variable in a script must not stand for the default tenant, or for all.
+            // Refuse an empty tenant. Otherwise an unset variable in a script would select the
+            // default tenant, or all tenants.
             "tenant" => check_name(name, value),
             "agent" | "cohort" => check_bytes(name, value, NAME_BYTES_MAX),
             _ => Ok(()),
         })
     }
 
-    /// Refuses unknown and duplicate fields of a JSON body, at any depth. Accepts an empty body,
-    /// and any body of a route that takes no JSON.
+    /// Refuses unknown and duplicate fields at any depth of a JSON body. An empty body is always
+    /// accepted, and so is any body on a route that does not expect JSON.
     pub fn check_body(&self, body: &str) -> Result<(), Problem> {
         let body = body.trim();
         if !self.has_json_body || body.is_empty() {
@@ -56,7 +58,8 @@ impl Fields {
         self.check(&self.description.body, body, "")
     }
 
-    /// Checks a JSON text. It descends no deeper than the schema does.
+    /// Checks the JSON text `given` against `schema`. The recursion is limited by the depth of the
+    /// schema.
     fn check(&self, schema: &Value, given: &str, place: &str) -> Result<(), Problem> {
         let schema = self.description.resolve(schema);
         if given.starts_with('[') && schema["items"].is_object() {
@@ -71,19 +74,20 @@ impl Fields {
         self.collect(schema, fields.left(), &mut known);
         fields.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
             Some(schema) => self.check(schema, value.get(), name),
-            // An object without a list of fields may have any.
+            // If the schema lists no properties, the object may contain any field.
             None if known.is_empty() => Ok(()),
             None => Err(unknown("field", name, place, &known.keys().copied().collect::<Vec<_>>())),
         })
     }
 
-    /// Lists the fields that an object may have, given those that it has: a limit by rate, for
-    /// example, has no window.
+    /// Adds the fields that an object may contain to `known`. For a `oneOf` schema, the fields that
+    /// are present select the variant. For example, a limit of kind `rate` has no `window` field.
     fn collect<'a>(&'a self, schema: &'a Value, given: &[JsonField<'_>], known: &mut BTreeMap<&'a str, &'a Value>) {
         let schema = self.description.resolve(schema);
         known.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, of)| (name.as_str(), of)));
         let forms = schema["oneOf"].as_array().into_iter().flatten();
-        // If no form fits, the handler reports the wrong value.
+        // If no variant matches, accept the fields of all variants, and let the handler report the
+        // invalid value.
         let none_fits = !forms.clone().any(|form| self.fits(form, given));
         let fitting = forms.filter(|form| none_fits || self.fits(form, given));
         for part in schema["allOf"].as_array().into_iter().flatten().chain(fitting) {
@@ -91,7 +95,8 @@ impl Fields {
         }
     }
 
-    /// True unless the object contradicts a tag of the form. A tag is an enum with a single value.
+    /// Returns `true` unless a field of the object contradicts a tag of the variant `form`. A tag
+    /// is a property whose schema is an enum with a single value.
     fn fits(&self, form: &Value, given: &[JsonField<'_>]) -> bool {
         let properties = &self.description.resolve(form)["properties"];
         given.iter().all(|(name, value)| {
@@ -132,16 +137,16 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_may_name_a_plan_or_a_calendar_window_and_nothing_twice() {
+    fn a_limit_accepts_a_plan_or_a_calendar_window_but_no_duplicate_fields() {
         let limit = |body: &str| fields("PUT", "/v1/limits").check_body(body).err().map(|problem| problem.detail);
         assert_eq!(limit(r#" {"id":"l","tenant":"t","key":[],"plan":"standard"}"#), None);
         assert_eq!(limit(r#"{"kind":"budget","cap":1.5,"window":"day","timezone":"Asia/Tokyo"}"#), None);
         assert!(limit(r#"{"kind":"rate","window":"day"}"#).is_some());
-        assert!(limit(r#"{"key":[{"a":1,"a":2}]}"#).is_some_and(|detail| detail.contains("`a` comes twice")));
+        assert!(limit(r#"{"key":[{"a":1,"a":2}]}"#).is_some_and(|detail| detail.contains("`a` appears twice")));
     }
 
     #[test]
-    fn names_are_known_at_every_depth_and_by_the_form_that_is_meant() {
+    fn field_names_are_checked_at_every_depth_against_the_matching_variant() {
         let limit = |more: Value| {
             let mut limit = json!({ "id": "l", "tenant": "t", "kind": "budget", "cap": 1, "window_s": 60, "key": [] });
             limit.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());

@@ -1,6 +1,6 @@
-//! Declares routes whose handlers work on the HTTP request itself: decisions in their dialects, other
-//! systems' protocols, streams and probes. The operations of the administration API are declared in
-//! [`nethical_protocol::api`] instead.
+//! Declares routes whose handlers need direct access to the HTTP request: decision requests in
+//! their various formats, protocol adapters, streams and health probes. The operations of the
+//! administration API are declared in [`nethical_protocol::api`] instead.
 
 use futures::future::BoxFuture;
 
@@ -11,14 +11,15 @@ use super::call::{Call, Handled};
 /// A route with its handler.
 #[derive(Clone, Copy)]
 pub struct Endpoint {
-    /// Method, path, permission and documentation.
+    /// The route's method, path, required permission and documentation.
     pub route: Route,
-    /// Answers an admitted request whose caller has the route's verb.
+    /// Handles a request that has passed admission control and the route's permission check.
     pub handler: fn(Call) -> BoxFuture<'static, Handled>,
 }
 
-/// Defines the constant `ENDPOINTS` of a module. Each line has a name, method, path, kind of body,
-/// verb or `Open`, the handler, and a function that describes the route for OpenAPI.
+/// Defines a module's `ENDPOINTS` constant. Each declaration consists of a name, a method, a path,
+/// a body kind, the required permission (or `Open` for a public route), the handler, and a function
+/// that describes the route for OpenAPI.
 macro_rules! endpoints {
     ($tag:literal; $(
         $(#[doc = $doc:literal])+

@@ -1,7 +1,9 @@
-//! `GET /v1/feed`: the newest decisions and their rates, once or over a WebSocket.
+//! `GET /v1/feed`: the most recent decisions and the decision rates, as a single response or as a
+//! WebSocket stream.
 //!
-//! Unlike a tail, a feed leaves decisions out when there are many. In return a reader costs only its
-//! connection, so the listener's connection table is the only bound on readers.
+//! Unlike a live tail, a feed skips decisions when their rate is high. In exchange, a reader costs
+//! nothing but its connection, so the number of readers is limited only by the listener's
+//! connection table.
 
 use std::time::Duration;
 
@@ -21,22 +23,23 @@ use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
 use crate::server::stopped;
 
-/// Interval at which a reader's credential is checked again.
+/// Interval at which a reader's credential is revalidated.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Time limit for a frame that the reader does not take.
+/// Timeout for sending one frame. A reader that does not accept the frame in time is disconnected.
 const SEND_WAIT: Duration = Duration::from_secs(15);
 
 endpoints! {
     "audit";
 
-    /// Show the newest decisions, masked, and the rates of the last two minutes.
+    /// Get the most recent decisions and the decision rates of the last two minutes.
     ///
-    /// Over a WebSocket, each change is sent as a text frame, at most once a second. A problem is the
-    /// last frame. To get every entry, use `/v1/audit/tail`.
+    /// Sensitive values in the decisions are masked. Over a WebSocket, each update is sent as a
+    /// text frame, at most once per second. If an error occurs, it is sent as the last frame. The
+    /// feed may skip decisions; to receive every audit entry, use `/v1/audit/tail`.
     GetFeed: GET "/v1/feed" None, Read => feed,
         |description| {
-            description.query::<TenantQuery>().json::<LiveFeed>(200, "The present frame.");
-            description.empty(101, "With `Upgrade: websocket`: that frame, and all later ones.");
+            description.query::<TenantQuery>().json::<LiveFeed>(200, "The current state of the feed.");
+            description.empty(101, "With `Upgrade: websocket`, the current state and then every update.");
         };
 }
 
@@ -45,7 +48,7 @@ async fn feed(call: Call) -> Handled {
     let mut frames = call.server.feeds.subscribe((&call.api.service, &call.link.scope), &call.caller, tenant)?;
     let Some(upgrade) = call.socket.transpose()? else {
         let frame = frames.wait_for(Option::is_some).await.ok().and_then(|frame| frame.clone());
-        let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node stops"))??;
+        let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node is shutting down"))??;
         return Ok(Reply::text("application/json", bytes::Bytes::from(text)));
     };
     let reader = Reader { api: call.api, correlation: call.correlation, frames };
@@ -60,7 +63,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Sends frames until the reader leaves or is evicted, or the node stops.
+    /// Sends frames until the reader disconnects, its connection is evicted or the node shuts down.
     async fn serve(self, socket: WebSocket, mut link: Link) {
         let _work = link.permit.work();
         tokio::select! {
@@ -91,7 +94,8 @@ impl Reader {
     }
 }
 
-/// Returns false if the reader has left, or does not read.
+/// Sends one message. Returns `false` if the reader has disconnected or does not read the message
+/// in time.
 async fn send(socket: &mut WebSocket, message: Message) -> bool {
     matches!(tokio::time::timeout(SEND_WAIT, socket.send(message)).await, Ok(Ok(())))
 }

@@ -1,7 +1,7 @@
 //! Routes for liveness, readiness, health and metrics.
 //!
-//! Health means progress, not role (ARCHITECTURE 19): a node is healthy if it can decide now, as
-//! leader or not.
+//! Health does not depend on a node's Raft role. A node is healthy if it can currently decide
+//! actions, whether or not it is a leader.
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -18,40 +18,43 @@ use crate::telemetry;
 endpoints! {
     "health";
 
-    /// Check that the process runs.
+    /// Check that the process is running.
     Live: GET "/livez" None, Open => live,
-        |description| { description.json::<Live>(200, "Alive."); };
+        |description| { description.json::<Live>(200, "The process is running."); };
 
-    /// Check that the node would decide now. `?verbose` names each check.
+    /// Check that the node is ready to decide actions. Add `?verbose` to list every readiness
+    /// check.
     Ready: GET "/readyz" None, Open => ready, describe_readiness;
 
-    /// Check both, for load balancers.
+    /// Check liveness and readiness together, for load balancers.
     Health: GET "/health" None, Open => health,
-        |description| { description.json::<Health>(200, "Healthy.").json::<Health>(503, "Unhealthy."); };
+        |description| {
+            description.json::<Health>(200, "The node is healthy.").json::<Health>(503, "The node is unhealthy.");
+        };
 
-    /// The same as `/livez`.
+    /// Check that the process is running. This is an alias of `/livez`.
     HealthLive: GET "/health/live" None, Open => live,
-        |description| { description.json::<Live>(200, "Alive."); };
+        |description| { description.json::<Live>(200, "The process is running."); };
 
-    /// The same as `/readyz`.
+    /// Check that the node is ready to decide actions. This is an alias of `/readyz`.
     HealthReady: GET "/health/ready" None, Open => ready, describe_readiness;
 
-    /// The same as `/readyz`.
+    /// Check that the node has started and is ready. This is an alias of `/readyz`.
     HealthStartup: GET "/health/startup" None, Open => ready, describe_readiness;
 
-    /// Get metrics in Prometheus' text format.
+    /// Get the node's metrics in the Prometheus text format.
     Metrics: GET "/metrics" None, Open => metrics,
         |description| { description.text(200, "The metrics."); };
 }
 
 fn describe_readiness(description: &mut Description) {
-    description.query::<ReadyQuery>().json::<Readiness>(200, "Ready.");
-    description.json::<Readiness>(503, "Not ready; the failing checks are named.");
+    description.query::<ReadyQuery>().json::<Readiness>(200, "The node is ready.");
+    description.json::<Readiness>(503, "The node is not ready. The response lists the failing checks.");
 }
 
 #[derive(Deserialize, ToSchema)]
 struct ReadyQuery {
-    /// Lists all checks, not only the failing ones.
+    /// Set this parameter to list all checks. By default, only failing checks are listed.
     verbose: Option<String>,
 }
 
@@ -78,13 +81,13 @@ struct Live {
     status: &'static str,
 }
 
-/// `GET /livez`: the process is running.
+/// Handles `GET /livez`, which succeeds as long as the process is running.
 pub async fn live(_call: Call) -> Handled {
     Reply::json(&Live { status: "alive" })
 }
 
-/// `GET /readyz`: 200 if an action would be decided now, else 503 with the failing checks.
-/// `?verbose` lists all checks.
+/// Handles `GET /readyz`. Responds with 200 if the node can currently decide actions, and otherwise
+/// with 503 and the failing checks. With `?verbose`, the response lists all checks.
 pub async fn ready(call: Call) -> Handled {
     let query: ReadyQuery = call.query()?;
     let checks = call.api.service.ready();
@@ -95,7 +98,7 @@ pub async fn ready(call: Call) -> Handled {
     Ok(Reply::json(&Readiness { status, ready, checks })?.status(status_code(ready)))
 }
 
-/// `GET /health`: for load balancers and people.
+/// Handles `GET /health`, a health summary for load balancers and operators.
 pub async fn health(call: Call) -> Handled {
     let failing: Vec<ReadyCheck> = call.api.service.ready().into_iter().filter(|check| !check.ok).collect();
     let ready = failing.is_empty();
@@ -104,13 +107,14 @@ pub async fn health(call: Call) -> Handled {
     Ok(Reply::json(&body)?.status(status_code(ready)))
 }
 
-/// `GET /metrics`
+/// Handles `GET /metrics`.
 pub async fn metrics(_call: Call) -> Handled {
     Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", telemetry::render()))
 }
 
-/// True for the routes that orchestrators and load balancers ask. No ban or rate limit stops
-/// them, because a failed probe would take the node out of service.
+/// Returns `true` for the health probe routes that orchestrators and load balancers call. These
+/// routes are exempt from bans and rate limits, because a failed probe would take the node out of
+/// service.
 pub fn is_probe(route: &Route) -> bool {
     ["/livez", "/readyz", "/health"].iter().any(|path| route.path.starts_with(path))
 }

@@ -1,13 +1,15 @@
-//! The middleware around every route, for HTTP and gRPC alike. From the outside in:
+//! The middleware that wraps every HTTP and gRPC route. The layers are, from outermost to
+//! innermost:
 //!
-//! 1. [`admit`] applies bans, blocks and rate limits, authenticates the caller, checks the route's
-//!    verb and charges CPU time. It writes every problem in the form that the route's clients read.
+//! 1. [`admit`] enforces bans, address blocks and rate limits, authenticates the caller, checks the
+//!    route's permission and charges CPU time to the caller. It also encodes every error in the
+//!    format that the route's clients expect.
 //! 2. tower-http compresses responses and decompresses requests with gzip.
-//! 3. [`read`] reads the body within the caller's share of memory.
+//! 3. [`read`] reads the request body, limited by the caller's fair share of memory.
 //!
-//! The layers call each other directly. As layers of the router, each would cost every request a
-//! boxed copy of all layers inside it. A problem passes through those of tower-http as an extension
-//! of an empty response.
+//! The layers call each other directly. If they were router layers, each one would allocate a boxed
+//! clone of all inner layers for every request. To pass through the tower-http layers, an error is
+//! attached to an empty response as an extension.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -41,11 +43,13 @@ use crate::server::authorized::{Authorized, Origin};
 use crate::server::listen::Link;
 use crate::telemetry::{metrics, traces};
 
-/// Size from which a response is compressed. A single decision is smaller.
+/// Minimum size of a response that is compressed. The response for a single decision is smaller
+/// than this.
 const COMPRESSED_BYTES_MIN: u16 = 2_048;
 
-/// Headers of every response that has no other value for them. Nothing here is meant for a page of
-/// others, a frame or a cache.
+/// Default security headers, added to every response that does not set them itself. They stop
+/// browsers from caching a response, showing it in a frame or loading it into a page of another
+/// origin.
 static SECURITY_HEADERS: [(HeaderName, HeaderValue); 6] = [
     header("cache-control", "no-store"),
     header("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
@@ -59,7 +63,7 @@ const fn header(name: &'static str, value: &'static str) -> (HeaderName, HeaderV
     (HeaderName::from_static(name), HeaderValue::from_static(value))
 }
 
-/// Passes a request through all layers to its route's handler.
+/// Passes a request through all middleware layers to the handler of its route.
 pub fn serve(routed: Arc<Routed>, request: Request) -> BoxFuture<'static, Response> {
     admit(routed, request).boxed()
 }
@@ -68,9 +72,11 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let Routed { server, route, .. } = &*routed;
     let (mut request, mut body) = request.into_parts();
     if let Some(coding) = request.headers.get_mut(CONTENT_ENCODING) {
-        // Codings are case-insensitive (RFC 9110 §8.4.1), but tower-http knows only lower case.
+        // Content codings are case-insensitive (RFC 9110 §8.4.1), but tower-http only recognizes
+        // them in lower case.
         *coding = HeaderValue::from_bytes(&coding.as_bytes().to_ascii_lowercase()).unwrap_or_else(|_| coding.clone());
-        // Empty blocks decompress to nothing, so the bound on the body would never stop them.
+        // Limit the compressed size too. Empty gzip blocks decompress to nothing, so an endless
+        // stream of them would never reach the limit on the decompressed size.
         body = Body::new(Limited::new(body, BODY_BYTES_MAX));
     }
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
@@ -79,7 +85,8 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let correlation = correlation_id(&request.headers);
     let is_probe = health::is_probe(route);
     let mut identified = authentication::identify(server, route, &request).await;
-    // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
+    // Count an invalid credential toward a ban immediately. Later is not reliable, because the
+    // client may disconnect early or the request may be refused as `overloaded`.
     if let (Err(problem), false) = (&identified, link.is_banned) {
         server.admission.bans.judge(address, shows_credential, Err(problem.code));
     }
@@ -88,7 +95,8 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
             link.permit.end();
             return std::future::pending().await;
         }
-        // The answer to a probe must not tell whether a guessed token was right.
+        // Treat the caller as unauthenticated, so that a banned client cannot use a health probe to
+        // find out whether a guessed token is valid.
         identified = Ok(Arc::new(Caller::public()));
     }
     let caller = identified.clone().unwrap_or_else(|_| Arc::new(Caller::public()));
@@ -133,15 +141,17 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     response
 }
 
-/// Redirects a request with actions before its body is read, if its credential tells enough.
-/// Envoy's check is read and denied instead, because Envoy may be told to let requests pass after
-/// an error.
+/// Redirects a request that submits actions before its body is read, if the credential alone shows
+/// that data residency forbids this node to process them.
+///
+/// Envoy's authorization check is exempt. It is read and then denied, because Envoy can be
+/// configured to allow requests when the check returns an error.
 fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
     let has_actions = matches!(route.permission, Some(Permission::Decide | Permission::Assert));
     if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }
 }
 
-/// Calls [`read`] between decompression and compression.
+/// Calls [`read`] with gzip decompression of the request and gzip compression of the response.
 fn with_gzip(admitted: Admitted, request: Request) -> BoxFuture<'static, Result<Response, Problem>> {
     let inner = service_fn(move |request: Request<DecompressionBody<Body>>| {
         read(admitted.clone(), request.map(Body::new)).map(to_response).boxed()
@@ -167,7 +177,8 @@ fn to_response(handled: Handled) -> Result<Response, Infallible> {
     Ok(handled.map_or_else(|problem| axum::Extension(problem).into_response(), IntoResponse::into_response))
 }
 
-/// Returns the response for a client that accepts no coding. It says so if others would get gzip.
+/// Builds the response for a client that sent no `Accept-Encoding` header. Adds
+/// `Vary: Accept-Encoding` if other clients would receive the response compressed.
 fn uncompressed(reply: Reply) -> Response {
     let mut response = reply.into_response();
     if worth_compressing().should_compress(&response) {
@@ -176,8 +187,8 @@ fn uncompressed(reply: Reply) -> Response {
     response
 }
 
-/// Compresses a response to its end now. The time is then charged to the caller, and a client that
-/// does not read holds no compressor.
+/// Compresses the whole response eagerly instead of streaming it. This way the CPU time is charged
+/// to the caller, and a client that stops reading does not keep a compressor allocated.
 async fn buffered(response: Response) -> Result<Response, Problem> {
     if !response.headers().contains_key(CONTENT_ENCODING) {
         return Ok(response);
@@ -194,24 +205,27 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
     let mut bytes = Vec::new();
     let mut memory = None;
-    // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
+    // Refuse a body on a route that accepts none. Otherwise an operation would silently ignore
+    // `{"dry_run": true}` and make its change.
     if route.body == BodyKind::None && route.permission.is_some() && route.method != "GET" {
         let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
         let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
         if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
-            return Err(malformed(format!("{} {} takes no body", route.method, route.path)));
+            return Err(malformed(format!("{} {} does not accept a request body", route.method, route.path)));
         }
     } else if route.body != BodyKind::None {
         let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
         check_head(&parts.headers, bytes_max)?;
         let timeout = server.options.body_wait;
-        let late = |_| malformed(format!("the body did not arrive within {} ms", timeout.as_millis()));
+        let late = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
         let collected = collect(body, bytes_max, (server, &caller), &mut memory);
         bytes = tokio::time::timeout(timeout, collected).await.map_err(late)??;
-        // Requests that were admitted together must not all be parsed together.
+        // Throttle again, so that requests that were admitted at the same time are not all parsed
+        // at the same time.
         admitted.api.throttle().await?;
     }
-    // A client is owed an answer only once it has sent everything.
+    // The connection only counts as waiting for a response once the client has sent the complete
+    // request.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
     let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
     let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };
@@ -222,14 +236,15 @@ fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), P
     if let Some(encoding) = headers.get(CONTENT_ENCODING).filter(|encoding| *encoding != "identity") {
         return Err(Problem::new(
             Code::UnsupportedMediaType,
-            format!("the encoding is {encoding:?}; send gzip or none"),
+            format!("unsupported Content-Encoding {encoding:?}; send the body uncompressed or with gzip"),
         ));
     }
     let stated = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if stated.is_some_and(|bytes| bytes > bytes_max as u64) { Err(too_large(bytes_max)) } else { Ok(()) }
 }
 
-/// Reads a body. `memory` grows to the part of the caller's share that it takes.
+/// Reads a request body. Each chunk is charged to the caller's fair share of memory, and the
+/// permits accumulate in `memory`.
 async fn collect(
     body: Body,
     bytes_max: usize,
@@ -240,12 +255,12 @@ async fn collect(
     let mut stream = body.into_data_stream();
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await {
-        let chunk = chunk.map_err(|error| malformed(format!("the body broke off: {error}")))?;
+        let chunk = chunk.map_err(|error| malformed(format!("failed to read the request body: {error}")))?;
         if bytes.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max));
         }
         let more = server.admission.request_bytes.take(&holder, chunk.len()).ok_or_else(|| {
-            let detail = "the bodies of this caller's other requests take up its share of the node's memory";
+            let detail = "this caller's in-flight request bodies have used up its share of the node's memory";
             Problem::new(Code::Overloaded, detail).retry_after_ms(200)
         })?;
         match memory {
@@ -262,5 +277,5 @@ fn malformed(detail: String) -> Problem {
 }
 
 fn too_large(bytes_max: usize) -> Problem {
-    Problem::new(Code::TooLarge, format!("the body has more than {bytes_max} bytes"))
+    Problem::new(Code::TooLarge, format!("the request body exceeds the limit of {bytes_max} bytes"))
 }

@@ -1,6 +1,8 @@
-//! Masks personal data and secrets in what agents wrote, before it is sent to a browser's session.
+//! Masks personal data and secrets in the content of actions before a response is sent to a
+//! browser's login session.
 //!
-//! Names of tenants, agents, sessions and approvers stay, because the audit trail is about them.
+//! The names of tenants, agents, sessions and approvers are not masked, because the purpose of the
+//! audit trail is to identify them.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -15,12 +17,13 @@ use nethical_protocol::api::{ApprovalList, ApprovalView, EntryPage, EntryView, E
 use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;
 
-/// The fields of a stored action that have its content.
+/// The fields of a stored action that contain its content, and that are therefore masked.
 const CONTENT: [&str; 3] = ["args", "context", "resource"];
 
 static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 
-/// Masks the actions in the response of any operation.
+/// Masks the actions in an operation's response. Response types that contain no actions are left
+/// unchanged.
 pub fn response(response: &mut dyn Any) {
     if let Some(EntryPage { entries, .. }) = response.downcast_mut() {
         entries.iter_mut().for_each(|entry| self::response(entry));
@@ -38,7 +41,7 @@ pub fn response(response: &mut dyn Any) {
     }
 }
 
-/// Returns the first characters of an action's arguments as JSON, masked.
+/// Returns the beginning of an action's arguments as JSON, with sensitive values masked.
 pub fn excerpt(action: &Json, chars_max: usize) -> String {
     action.get("args").map(|args| redact::excerpt(&DETECTORS, &args.to_string(), chars_max)).unwrap_or_default()
 }
@@ -47,7 +50,8 @@ fn text(plain: &str, form: Form) -> String {
     Redactor::new(&DETECTORS, Redaction::Standard, Mode::Mask).redact(plain, form).0.into_owned()
 }
 
-/// Works on the text, because a tree of values would round long numbers.
+/// Masks the content of an action. It operates on the JSON text, because parsing into a tree of
+/// values would round long numbers.
 fn action(action: &mut Json) {
     let fields = serde_json::to_string(action).and_then(|json| serde_json::from_str(&json));
     let mut fields: BTreeMap<String, Box<RawValue>> = fields.unwrap_or_default();
@@ -63,7 +67,7 @@ mod tests {
     use crate::server::scripted::entry;
 
     #[test]
-    fn content_is_masked_and_names_and_digits_stay() {
+    fn content_is_masked_but_names_and_long_numbers_are_preserved() {
         let body = r#"{"agent":"bot@example.com","args":{"to":"ann@example.com","n":0.12345678901234567890123}}"#;
         let body: Option<Json> = serde_json::from_str(body).expect("JSON");
         let mut page = EntryPage { entries: vec![EntryView { body, ..entry(1) }], ..EntryPage::default() };

@@ -1,4 +1,5 @@
-//! What the adapters remember between requests. All of it is bounded, and may be lost.
+//! In-memory state that the protocol adapters keep between requests. All of it is limited in size
+//! and safe to lose.
 
 use nethical_client::ruling::PendingApprovals;
 
@@ -6,15 +7,15 @@ pub mod blocks;
 pub mod names;
 pub mod questions;
 
-/// Memory of the adapters between requests.
+/// The state that the protocol adapters keep between requests.
 #[derive(Default)]
 pub struct Memory {
-    /// Approvals that agents wait for who cannot name them.
+    /// Pending approvals of agents that cannot send an approval id when they retry an action.
     pub waiting: PendingApprovals,
-    /// Tool calls that hooks have asked about.
+    /// Recent tool calls that coding agent hooks have submitted for a decision.
     pub questions: questions::HookHistory,
-    /// Names for AuthZEN's searches.
+    /// Recently seen subjects, actions and resources, which AuthZEN searches use as candidates.
     pub known: names::NameCache,
-    /// Hits that the cluster has charged, for Envoy's rate limits.
+    /// Prepaid hits for the Envoy rate limit service.
     pub blocks: blocks::HitAllowances,
 }

@@ -1,11 +1,11 @@
-//! Answers requests for paths and methods that do not exist, and names those that were probably
-//! meant.
+//! Builds the errors for unknown paths and unsupported methods, with a suggestion of what the
+//! client probably meant.
 
 use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{nearest, shown};
 
-/// The route under which such requests are admitted.
+/// The route that admission control uses for requests that match no other route.
 pub const ROUTE: Route = Route {
     name: "",
     tag: "",
@@ -16,10 +16,11 @@ pub const ROUTE: Route = Route {
     body: BodyKind::None,
     describe: |_| (),
 };
-/// Length beyond which a path is not a misspelling of a known one.
+/// Maximum length of a path for which a correction is suggested. A longer path cannot be a
+/// misspelling of a known one.
 const PATH_BYTES_MAX: usize = 256;
 
-/// Returns the problem of a request that none of the known routes takes.
+/// Returns the error for a request that matches none of the `known` routes.
 pub fn problem(given: &str, known: &[Route]) -> Problem {
     match known.iter().any(|route| matches_route(route.path, given)) {
         true => method(given, known.iter().map(|route| (route.method, route.path))),
@@ -27,23 +28,24 @@ pub fn problem(given: &str, known: &[Route]) -> Problem {
     }
 }
 
-/// Returns the problem of an unknown path. `known` are the paths that there are.
+/// Returns the `not-found` error for an unknown path. It suggests the closest of the `known` paths,
+/// if one is similar.
 fn path<'p>(given: &str, known: impl Iterator<Item = &'p str>) -> Problem {
     let hint = match nearest(given.trim_end_matches('/'), known) {
         Some(near) => format!("did you mean {near}?"),
-        None => "GET /openapi.json describes all paths".to_owned(),
+        None => "see GET /openapi.json for all paths".to_owned(),
     };
-    Problem::new(Code::NotFound, format!("there is nothing at {}: {hint}", shown(given)))
+    Problem::new(Code::NotFound, format!("path {} does not exist: {hint}", shown(given)))
 }
 
-/// Returns the problem of a path that takes other methods. `known` are all methods with their
-/// paths.
+/// Returns the `method-not-allowed` error, which lists the methods that the path supports. `known`
+/// contains the method and path of every route.
 fn method<'p>(given: &str, known: impl Iterator<Item = (&'p str, &'p str)>) -> Problem {
     let taken: Vec<&str> = known.filter(|(_, path)| matches_route(path, given)).map(|(method, _)| method).collect();
-    Problem::new(Code::MethodNotAllowed, format!("{} takes {}", shown(given), taken.join(" and ")))
+    Problem::new(Code::MethodNotAllowed, format!("{} only supports {}", shown(given), taken.join(" and ")))
 }
 
-/// True if a path fits a route's, whose parameters are in braces.
+/// Returns `true` if `path` matches the pattern `route`, in which parameters are written in braces.
 fn matches_route(route: &str, path: &str) -> bool {
     let mut given = path.split('/');
     let fits = route.split('/').all(|part| match given.next() {
@@ -66,18 +68,18 @@ mod tests {
     ];
 
     #[test]
-    fn what_was_meant_is_named() {
+    fn errors_suggest_the_closest_path_or_the_supported_methods() {
         let lost = |given: &str| path(given, KNOWN.into_iter().map(|(_, path)| path)).detail;
-        assert_eq!(lost("/v1/decision"), "there is nothing at /v1/decision: did you mean /v1/decisions?");
-        assert_eq!(lost("/v1/decisions/"), "there is nothing at /v1/decisions/: did you mean /v1/decisions?");
-        assert!(lost("/index.php").ends_with("GET /openapi.json describes all paths"));
+        assert_eq!(lost("/v1/decision"), "path /v1/decision does not exist: did you mean /v1/decisions?");
+        assert_eq!(lost("/v1/decisions/"), "path /v1/decisions/ does not exist: did you mean /v1/decisions?");
+        assert!(lost("/index.php").ends_with("see GET /openapi.json for all paths"));
         for (given, taken) in [
             ("/v1/decisions", "POST"),
             ("/v1/limits", "GET and PUT"),
             ("/v1/approvals/3.1.4/deny", "POST"),
             ("/log/3/tile/0/x001", "GET"),
         ] {
-            assert_eq!(method(given, KNOWN.into_iter()).detail, format!("{given} takes {taken}"));
+            assert_eq!(method(given, KNOWN.into_iter()).detail, format!("{given} only supports {taken}"));
         }
     }
 }

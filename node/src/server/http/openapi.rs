@@ -1,4 +1,4 @@
-//! Builds the OpenAPI 3.1 document from the declarations of routes.
+//! Generates the OpenAPI 3.1 document from the route declarations.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,10 @@ use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use super::problem::Document;
 
-const ABOUT: &str = "Decisions on what AI agents want to do. A denied action is 200; 4xx and 5xx are for the call \
-    itself, as problems with a stable code. Fields and query parameters that are not described here are refused by \
-    name, and so is a member that comes twice in one object.";
+const ABOUT: &str = "Nethical authorizes the actions of AI agents. A denied action returns status 200. A 4xx or 5xx \
+    status means that the request itself failed, and the response is an RFC 9457 problem document with a stable error \
+    code. A request is refused if it contains a field or query parameter that is not described here, or the same field \
+    twice in one object. The error names the offending field.";
 
 /// Returns the document that `/openapi.json` serves.
 pub fn document(routes: &[Route]) -> String {
@@ -22,7 +23,7 @@ pub fn document(routes: &[Route]) -> String {
     for route in routes {
         let mut description = route.description();
         if !description.responses.contains_key("default") {
-            description.response::<Document>("default", "application/problem+json", "A problem as in RFC 9457.");
+            description.response::<Document>("default", "application/problem+json", "An error in RFC 9457 format.");
         }
         paths[path(route)][route.method.to_ascii_lowercase()] = operation(route, &description);
         schemas.append(&mut description.schemas);
@@ -38,7 +39,8 @@ pub fn document(routes: &[Route]) -> String {
     document.to_string()
 }
 
-/// Returns the verbs of each role. The security requirement of an operation names the verb that it needs.
+/// Returns the permissions of each role. Each operation lists the permission that it needs in its
+/// security requirement.
 fn roles() -> Value {
     let mut roles = json!({});
     for role in Role::ALL {
@@ -49,8 +51,8 @@ fn roles() -> Value {
     roles
 }
 
-/// Returns a route's path in the document. Only the router marks a parameter that takes the rest of
-/// the path with a star.
+/// Returns a route's path in OpenAPI syntax. This removes the `*` that marks a catch-all parameter
+/// for the router.
 pub fn path(route: &Route) -> String {
     route.path.replace("{*", "{")
 }
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere_and_every_operation_is_named_once() {
+    fn every_reference_resolves_and_operation_ids_are_unique() {
         let document = parsed();
         let mut ids = BTreeSet::new();
         visit(&document, &mut |object| {
@@ -132,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn enums_have_the_words_of_the_protocol() {
+    fn enum_schemas_list_the_values_of_the_protocol() {
         let schemas = parsed()["components"]["schemas"].take();
         assert_eq!(schemas["Code"]["enum"], json!(Code::ALL));
         assert_eq!(schemas["Verdict"]["enum"], json!(Verdict::ALL));
     }
 
     #[test]
-    fn operations_name_their_permission_and_roles_list_theirs() {
+    fn operations_and_roles_list_their_permissions() {
         let document = parsed();
         assert_eq!(document["paths"]["/v1/decisions"]["post"]["security"], json!([{ "key": ["decide"] }]));
         assert_eq!(document["components"]["securitySchemes"]["key"]["x-roles"]["auditor"], json!(["read"]));

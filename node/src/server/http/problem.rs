@@ -1,5 +1,6 @@
-//! Problems as RFC 9457 documents. The type is a URN, which depends on no host, or a type that
-//! draft-ietf-httpapi-ratelimit-headers registers.
+//! Encodes errors as RFC 9457 problem documents. The problem type is either a URN, so that it does
+//! not depend on a host name, or one of the types that draft-ietf-httpapi-ratelimit-headers
+//! registers.
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -11,13 +12,13 @@ use nethical_protocol::ids::DecisionId;
 
 use super::call::{Handled, Reply};
 
-/// Default wait for problems of class retry.
+/// Default retry delay for errors of class `retry`.
 const RETRY_AFTER_DEFAULT_MS: u64 = 1_000;
 
-/// Prefix of the registered types.
+/// URI prefix of the problem types that are registered with IANA.
 const REGISTERED: &str = "https://iana.org/assignments/http-problem-types#";
 
-/// Returns the problem type of a code.
+/// Returns the problem type URI for an error code.
 fn kind_of(code: Code) -> String {
     match code {
         Code::Overloaded | Code::LeaseUnavailable => format!("{REGISTERED}temporary-reduced-capacity"),
@@ -25,7 +26,8 @@ fn kind_of(code: Code) -> String {
     }
 }
 
-/// Replies with a denial as a problem document of a registered type. It has the fields of both.
+/// Builds a response that reports a denial as a problem document of the registered type `kind`. The
+/// body contains the fields of both the decision and the problem document.
 pub fn denial(decision: &impl Serialize, kind: &str, status: StatusCode, violated: &[&str]) -> Handled {
     let decision = serde_json::to_value(decision).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let Value::Object(mut fields) = decision else { return Reply::json(&decision) };
@@ -40,49 +42,53 @@ pub fn denial(decision: &impl Serialize, kind: &str, status: StatusCode, violate
     Ok(Reply::text("application/problem+json", Value::Object(fields).to_string()))
 }
 
-/// A problem document. `code`, `class`, `request_id`, `advice` and `retry_after_ms` extend RFC
-/// 9457.
+/// An error response in the problem details format of RFC 9457. The fields `code`, `class`,
+/// `request_id`, `advice` and `retry_after_ms` are extensions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Problem)]
 pub struct Document {
-    /// `urn:nethical:problem:<code>`, or a registered type.
+    /// The problem type: `urn:nethical:problem:<code>`, or a type that is registered with IANA.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Title: the code in words.
+    /// The error code in human-readable form.
     pub title: String,
-    /// HTTP status.
+    /// The HTTP status code.
     pub status: u16,
-    /// Description of the problem with this request.
+    /// An explanation of what went wrong with this request.
     pub detail: String,
-    /// Stable error code.
+    /// A stable, machine-readable error code.
     pub code: Code,
-    /// `refused` and `redirect`: it did not happen. `retry`: it did not happen, try again.
-    /// `unknown`: it may have happened, ask again under the same id.
+    /// Indicates whether the request took effect. With `refused` and `redirect`, it did not. With
+    /// `retry`, it did not and you should try again. With `unknown`, it may have taken effect, so
+    /// resend it with the same request id.
     pub class: Class,
-    /// Request id to retry with, or to report.
+    /// The request id. Use it when you retry the request or report the error.
     pub request_id: String,
-    /// Advice for the caller.
+    /// What the caller should do next.
     pub advice: String,
-    /// Time until the next attempt, for problems of class retry.
+    /// Milliseconds to wait before the next attempt. It is set for errors of class `retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// The earlier denial that this one repeats.
+    /// The id of the earlier decision, if this error repeats a denial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_of: Option<DecisionId>,
-    /// With `residency-redirect`: the home that the request is about.
+    /// For `residency-redirect`, the home (the set of partitions with a data residency) that the
+    /// request belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
-    /// With `residency-redirect`: listeners within the home's residency as `http://`, `https://` or
-    /// `quic://host:port`, the best ones first.
+    /// For `residency-redirect`, the listeners that satisfy the home's data residency, in order of
+    /// preference. Each is a URL of the form `http://host:port`, `https://host:port` or
+    /// `quic://host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoints: Option<Vec<String>>,
-    /// With `residency-redirect`: true if the tenant's other agents should ask there too.
+    /// For `residency-redirect`, `true` if requests for the tenant's other agents should also be
+    /// sent to these endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole_tenant: Option<bool>,
 }
 
 impl Document {
-    /// Creates the document of a problem.
+    /// Creates the problem document for an error.
     pub fn new(problem: &Problem, request_id: &str) -> Self {
         let code = problem.code;
         let redirect = problem.redirect.as_deref();
@@ -105,7 +111,7 @@ impl Document {
     }
 }
 
-/// Creates the reply for a problem.
+/// Builds the HTTP response for an error.
 pub fn reply(problem: &Problem, request_id: &str) -> Reply {
     let document = Document::new(problem, request_id);
     let body = serde_json::to_vec(&document).expect("a struct of texts and numbers serialises");
@@ -114,7 +120,7 @@ pub fn reply(problem: &Problem, request_id: &str) -> Reply {
     if problem.code == Code::Unauthenticated { reply.header("www-authenticate", "Bearer") } else { reply }
 }
 
-/// Turns a code into a title: `too-large` → `Too large`.
+/// Converts an error code into a title. For example, `too-large` becomes `Too large`.
 fn title(code: &str) -> String {
     let words = code.replace('-', " ");
     let mut letters = words.chars();
@@ -126,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_makes_a_document_and_retry_always_says_when() {
+    fn every_code_has_a_valid_document_and_retryable_errors_have_a_delay() {
         for code in Code::ALL {
             let document = Document::new(&Problem::new(*code, "d"), "r");
             assert!(StatusCode::from_u16(document.status).is_ok(), "{code}");

@@ -1,5 +1,6 @@
-//! The identity providers at which people log in to the console. Strangers can make a node call
-//! them, so their descriptions are cached and the calls are bounded.
+//! Client for the OIDC identity providers that users log in to the console with. Unauthenticated
+//! requests can make a node call a provider, so discovery documents are cached and the number of
+//! concurrent calls is limited.
 
 use std::sync::Arc;
 
@@ -12,15 +13,17 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::server::admission::fair_share::{FairShare, Permit};
 
-/// Calls to providers that are open at the same time. Each address gets a fair share of them.
+/// Maximum number of concurrent calls to identity providers. Each client address gets a fair share
+/// of them.
 const CALLS_MAX: usize = 32;
-/// Seconds for which a provider's description is used.
+/// Time in seconds for which a provider's discovery document is cached.
 const DESCRIPTION_LIFETIME_S: i64 = 300;
 
-/// Providers by their URL and client id, each with the time of its description in seconds since 1970.
+/// Cache of discovered providers, keyed by URL and client id. Each value includes the time of
+/// discovery in Unix seconds.
 type Described = LruCache<(String, String), (i64, Provider)>;
 
-/// Calls identity providers.
+/// Makes the calls to identity providers that a login requires.
 pub struct Providers {
     described: Mutex<Described>,
     calls: Arc<FairShare>,
@@ -34,18 +37,22 @@ impl Default for Providers {
 }
 
 impl Providers {
-    /// Returns the permit that a caller holds during the other calls.
+    /// Acquires a permit for calling an identity provider. Hold it while calling the other methods.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if `holder` has used up its fair share of concurrent calls.
     pub fn admit(&self, holder: &Arc<str>) -> Result<Permit, Problem> {
-        let busy = || Problem::new(Code::Overloaded, "too many logins wait for their issuers").retry_after_ms(1_000);
+        let busy = || Problem::new(Code::Overloaded, "too many logins are in progress").retry_after_ms(1_000);
         self.calls.take(holder, 1).ok_or_else(busy)
     }
 
-    /// Returns the page on which a person logs in, and the secrets for [`Providers::finish`].
+    /// Starts a login. Returns the URL of the provider's login page and the secrets that
+    /// [`Providers::finish`] needs.
     pub async fn begin(&self, offer: LoginProvider, redirect: String) -> Result<(String, PendingLogin), Problem> {
         self.provider(offer).await?.begin(redirect, &[], false).map_err(unavailable)
     }
 
-    /// Exchanges the provider's code for an ID token.
+    /// Exchanges the provider's authorization code for an ID token.
     pub async fn finish(&self, offer: LoginProvider, pending: PendingLogin, code: String) -> Result<String, Problem> {
         let token = self.provider(offer).await?.id_token(pending, code).await;
         token.map_err(|error| Problem::new(Code::Unauthenticated, format!("{error:#}")))

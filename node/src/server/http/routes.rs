@@ -21,12 +21,12 @@ use super::{audit, console, decide, feed, health, layers, mask, not_found, opena
 endpoints! {
     "health";
 
-    /// Show this document.
+    /// Get the OpenAPI description of this API.
     Openapi: GET "/openapi.json" None, Open => document,
         |description| { description.json::<nethical_protocol::schema::Object>(200, "The OpenAPI 3.1 document."); };
 }
 
-/// Every endpoint, in the order of the reference page.
+/// All endpoints, in the order in which the API reference lists them.
 static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
     let adapters = [authzen::ENDPOINTS, opa::ENDPOINTS, forward::ENDPOINTS, guardrail::ENDPOINTS, hooks::ENDPOINTS];
     let grpc = [envoy::ENDPOINTS, ext_mcp::ENDPOINTS];
@@ -45,7 +45,7 @@ static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
     .concat()
 });
 
-/// Collects an endpoint for each operation.
+/// A visitor that collects one endpoint per administrative operation.
 struct Endpoints(Vec<Endpoint>);
 
 impl Visitor for Endpoints {
@@ -54,7 +54,7 @@ impl Visitor for Endpoints {
     }
 }
 
-/// Decodes an operation, has it authorized and executed, and encodes its response.
+/// Decodes an administrative operation, authorizes and executes it, and encodes the response.
 async fn execute<O: Operation>(mut call: Call) -> Handled {
     if matches!(O::ROUTE.body, BodyKind::Json | BodyKind::OptionalJson) {
         call.check_size().and_then(|()| call.check_fields())?;
@@ -68,7 +68,7 @@ async fn execute<O: Operation>(mut call: Call) -> Handled {
     Ok(Reply::json(&response)?.status(StatusCode::from_u16(O::status(&response)).unwrap_or_default()))
 }
 
-/// Returns all routes but those of gRPC.
+/// Returns all routes except the gRPC routes.
 pub fn all() -> Vec<Route> {
     ALL.iter().map(|endpoint| endpoint.route).filter(|route| route.body != BodyKind::Grpc).collect()
 }
@@ -78,7 +78,8 @@ async fn document(_: Call) -> Handled {
     Ok(Reply::text("application/json", DOCUMENT.clone()))
 }
 
-/// Returns a router of the wanted routes. Unknown paths and methods are answered with problems too.
+/// Builds a router with the routes that `is_wanted` accepts. Requests for unknown paths or methods
+/// receive an RFC 9457 error, like all other failed requests.
 pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router {
     let mut router = Router::new();
     for Endpoint { route, handler } in ALL.iter().filter(|endpoint| is_wanted(&endpoint.route)) {
@@ -98,11 +99,11 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
     });
     let fallback = move |request: Request| layers::serve(unknown, request);
     let router = router.fallback(fallback.clone()).method_not_allowed_fallback(fallback);
-    // Until a router has its state, axum builds a route's service again for every request.
+    // Without `with_state`, axum would rebuild a route's service for every request.
     router.with_state(())
 }
 
-/// True for the routes of the port for probes and metrics.
+/// Returns `true` for the routes that are served on the port for health probes and metrics.
 pub fn is_monitoring(route: &Route) -> bool {
     health::ENDPOINTS.iter().any(|endpoint| endpoint.route.name == route.name)
 }

@@ -1,7 +1,8 @@
-//! Logs browsers in and out: by a key, by a link that works once, or by OpenID Connect.
+//! Browser login and logout. A user can log in with an API key, a single-use link or OpenID
+//! Connect.
 //!
-//! The node runs the authorization code flow itself, because a page on plain HTTP has no
-//! `crypto.subtle`, and so that scripts never hold a token.
+//! The node runs the OIDC authorization code flow on the server side, for two reasons: pages served
+//! over plain HTTP cannot use `crypto.subtle`, and scripts should never have access to a token.
 
 use std::sync::Arc;
 
@@ -21,63 +22,67 @@ use super::endpoint::endpoints;
 use crate::server::admission::bans::BanReason;
 use crate::server::admission::fair_share::{Permit, holder_of};
 
-/// The console's page to which issuers send the browser back.
+/// The console page that identity providers redirect the browser back to.
 const CALLBACK: &str = "/login/callback";
 
 endpoints! {
     "administration";
 
-    /// Log a browser in, with the key in `Authorization`, a link's ticket or an issuer's code.
+    /// Log a browser in with an API key, a login ticket or an OIDC authorization code.
     ///
-    /// The cookie counts on every node for twelve hours, and ends earlier with its credential. With it,
-    /// personal data in actions is masked, and no action can be submitted.
+    /// Send an API key in the `Authorization` header, and a ticket or code in the body. The
+    /// response sets a cookie that is valid on every node for 12 hours, or until the credential
+    /// expires or is revoked. Requests that use the cookie cannot submit actions, and their
+    /// responses mask the personal data in actions.
     CreateSession: POST "/v1/session" OptionalJson, Open => create,
-        |description| { description.body::<SessionRequest>().json::<WhoAmI>(200, "Logged in."); };
+        |description| { description.body::<SessionRequest>().json::<WhoAmI>(200, "The browser is logged in."); };
 
-    /// Log a browser out. The credential itself stays valid.
+    /// Log a browser out. The credential that it logged in with remains valid.
     DeleteSession: DELETE "/v1/session" None, Open => delete,
-        |description| { description.json::<WhoAmI>(200, "Logged out."); };
+        |description| { description.json::<WhoAmI>(200, "The browser is logged out."); };
 
-    /// Make a ticket with which one browser can log in as the caller, once.
+    /// Create a single-use ticket that logs a browser in as the caller.
     ///
-    /// The link is `/login#TICKET` at any node. A session cannot make one.
+    /// To use the ticket, open `/login#TICKET` on any node. A request that is authenticated with a
+    /// login session cookie cannot create a ticket.
     CreateLoginTicket: POST "/v1/session/ticket" None, Read => ticket,
         |description| { description.json::<LoginTicket>(200, "The ticket."); };
 
-    /// Begin a login at an issuer.
+    /// Start a login at an OIDC identity provider.
     ///
-    /// The issuer sends the browser back to `/login/callback` at the origin of this request.
+    /// After the login, the provider redirects the browser to `/login/callback` on the origin of
+    /// this request.
     BeginLogin: POST "/v1/session/authorization" Json, Open => begin,
-        |description| { description.body::<LoginRequest>().json::<LoginPage>(200, "The issuer's page."); };
+        |description| { description.body::<LoginRequest>().json::<LoginPage>(200, "The login page's URL."); };
 }
 
 #[derive(Default, Deserialize, ToSchema)]
 struct SessionRequest {
-    /// The ticket of a link.
+    /// The ticket from a login link.
     ticket: Option<String>,
-    /// The code with which the issuer has sent the browser back.
+    /// The authorization code that the identity provider returned to the browser.
     code: Option<String>,
-    /// The state that came with the code.
+    /// The `state` parameter that was returned with the authorization code.
     state: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct LoginTicket {
-    /// The ticket. It is as secret as the credential until it is used.
+    /// The ticket. Until it has been used, protect it like the credential itself.
     ticket: String,
-    /// Seconds for which it counts.
+    /// Seconds until the ticket expires.
     expires_in_s: u64,
 }
 
 #[derive(Deserialize, ToSchema)]
 struct LoginRequest {
-    /// The issuer's short name.
+    /// The short name of the identity provider (issuer).
     issuer: String,
 }
 
 #[derive(Serialize, ToSchema)]
 struct LoginPage {
-    /// The address to which the browser goes next.
+    /// The URL of the identity provider's login page. Redirect the browser to it.
     url: String,
 }
 
@@ -109,12 +114,13 @@ async fn ticket(call: Call) -> Handled {
 
 fn presented(call: &Call) -> Result<String, Problem> {
     let given = authentication::presented(&call.headers)?;
-    given.map(str::to_owned).ok_or_else(|| refused("send a key or a token as `Authorization: Bearer KEY`"))
+    given.map(str::to_owned).ok_or_else(|| refused("send an API key or a token as `Authorization: Bearer KEY`"))
 }
 
 async fn begin(call: Call) -> Handled {
     let LoginRequest { issuer } = call.json()?;
-    let origin = call.header("origin").ok_or_else(|| Problem::new(Code::MalformedRequest, "`Origin` is missing"))?;
+    let origin =
+        call.header("origin").ok_or_else(|| Problem::new(Code::MalformedRequest, "missing `Origin` header"))?;
     let _permit = admit(&call)?;
     let (url, pending) =
         call.server.providers.begin(offer(&call, &issuer).await?, format!("{origin}{CALLBACK}")).await?;
@@ -122,11 +128,12 @@ async fn begin(call: Call) -> Handled {
     Ok(Reply::json(&LoginPage { url })?.header("set-cookie", &cookie))
 }
 
-/// Returns the ID token for a code, if this browser has begun the login.
+/// Exchanges an authorization code for an ID token, after checking that this browser started the
+/// login.
 async fn token_for(call: &Call, code: String, state: Option<String>) -> Result<String, Problem> {
     let begun: Option<(String, PendingLogin)> = call.server.cookies.get(LOGIN, &call.headers);
     let begun = begun.filter(|(_, pending)| Some(&pending.state) == state.as_ref());
-    let (issuer, pending) = begun.ok_or_else(|| refused("this browser has not begun the login, or too long ago"))?;
+    let (issuer, pending) = begun.ok_or_else(|| refused("the login has expired or was started in another browser"))?;
     let _permit = admit(call)?;
     let token = call.server.providers.finish(offer(call, &issuer).await?, pending, code).await;
     if token.as_ref().is_err_and(|problem| problem.code == Code::Unauthenticated) {
@@ -142,5 +149,5 @@ fn admit(call: &Call) -> Result<Permit, Problem> {
 async fn offer(call: &Call, name: &str) -> Result<LoginProvider, Problem> {
     let offers = call.api.service.call(&Arc::new(Caller::public()), ListLogins {}).await?;
     let found = offers.issuers.into_iter().find(|offer| offer.name == name);
-    found.ok_or_else(|| Problem::new(Code::NotFound, "nobody can log in at an issuer of this name"))
+    found.ok_or_else(|| Problem::new(Code::NotFound, "no identity provider with this name is configured for login"))
 }

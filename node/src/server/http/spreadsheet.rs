@@ -1,4 +1,4 @@
-//! Serves audit entries as CSV, with the same writer as `nethical audit export`.
+//! Serves audit entries as CSV, using the same writer as `nethical audit export`.
 
 use nethical_cli::audit::export::sheet;
 use nethical_protocol::api::{EntryQuery, ListEntries};
@@ -13,17 +13,17 @@ endpoints! {
 
     /// Get a page of audit entries as CSV.
     ///
-    /// The parameters are those of `GET /v1/audit/entries`. Every page starts with a header row.
-    /// `Nethical-Next-Cursor` is present if there is another page. The request fails if a partition
-    /// cannot be read from this node.
+    /// The parameters are the same as for `GET /v1/audit/entries`. Every page starts with a header
+    /// row. If there is another page, the `Nethical-Next-Cursor` header contains its cursor. The
+    /// request fails if this node cannot read one of the partitions.
     ListEntriesCsv: GET "/v1/audit/entries.csv" None, Read => entries,
         |description| {
-            description.query::<EntryQuery>().response::<String>("200", "text/csv", "One row for each entry.");
+            description.query::<EntryQuery>().response::<String>("200", "text/csv", "One row per entry.");
             description.response_headers(200, &["Nethical-Next-Cursor"]);
         };
 }
 
-/// `GET /v1/audit/entries.csv`
+/// Handles `GET /v1/audit/entries.csv`.
 pub async fn entries(call: Call) -> Handled {
     let query: EntryQuery = call.query()?;
     let mut page = call.api.call(ListEntries { query }).await?;

@@ -13,21 +13,22 @@ use super::topics::Topics;
 use crate::server::admission::Admission;
 use crate::server::admission::fair_share::FairShare;
 
-/// Maximum number of live tails of a node. Each holds a page of entries and asks every partition
-/// four times a second.
+/// Maximum number of concurrent live tails on a node. Each tail keeps a page of audit entries in
+/// memory and queries every partition four times per second.
 const TAILS_MAX: usize = 64;
 
-/// The bounds of the server, and their cost.
+/// Limits and other settings of the HTTP server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Maximum size of a body after decompression, up to [`BODY_BYTES_MAX`]. Policies have their own
-    /// bound.
+    /// Maximum size of a request body in bytes after decompression, at most [`BODY_BYTES_MAX`].
+    /// Policy bundles have a separate limit.
     pub body_bytes_max: usize,
-    /// Maximum number of live tails of the audit trail. Further ones are refused.
+    /// Maximum number of concurrent live tails of the audit trail. Additional requests are refused.
     pub tails_max: usize,
-    /// Time limit for the body, from the end of the header.
+    /// Timeout for receiving the request body, measured from the end of the headers.
     pub body_wait: Duration,
-    /// The URL under which people reach the cluster. Its pages may use this node, whatever `Host` says.
+    /// The URL at which users reach the cluster. Browser requests from this origin are accepted
+    /// regardless of their `Host` header.
     pub public_url: Option<String>,
 }
 
@@ -49,17 +50,17 @@ pub struct HttpServer {
     pub(super) options: Options,
     /// Permits for live tails.
     pub(super) tails: Arc<FairShare>,
-    /// Memory of the adapters for other protocols.
+    /// In-memory state that the protocol adapters keep between requests.
     pub(super) adapters: Memory,
     pub(super) cookies: Cookies,
     pub(super) providers: Providers,
-    /// Topics of live feeds.
+    /// The topics that produce the live feeds.
     pub(super) feeds: Topics,
 }
 
 impl HttpServer {
-    /// Creates the state of a server in front of a service. Reduces bounds that exceed the
-    /// protocol's.
+    /// Creates the server state for `service`. Limits in `options` that exceed the supported
+    /// maximums are reduced to those maximums.
     pub fn new(
         service: Arc<dyn Service>,
         admission: Arc<Admission>,

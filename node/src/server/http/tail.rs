@@ -1,8 +1,9 @@
-//! `GET /v1/audit/tail`: new entries of the audit trail, as server-sent events or over a WebSocket.
+//! `GET /v1/audit/tail`: streams new audit entries as server-sent events or over a WebSocket.
 //!
-//! Each tail takes one of the node's few permits and a [`TailFollower`], which asks the service for page
-//! after page. Only the encoding of events differs between the two protocols. A tail holds at most
-//! one page and asks no faster than its reader reads. It does not delay the node's stop.
+//! Each tail holds one of the node's limited tail permits and owns a [`TailFollower`], which
+//! fetches successive pages from the service. The two protocols differ only in how events are
+//! encoded. A tail buffers at most one page and fetches no faster than its client reads
+//! (backpressure). An open tail does not delay the node's shutdown.
 
 use std::convert::Infallible;
 
@@ -22,26 +23,28 @@ pub(super) mod socket;
 
 use follow::{Intervals, TailFollower};
 
-/// Number of entries of a page. A tail holds one page in memory.
+/// Maximum number of entries per page. A tail keeps one page in memory.
 const PAGE: usize = 100;
 
 endpoints! {
     "audit";
 
-    /// Follow new audit entries of all partitions, oldest first, from now on by default.
+    /// Stream new audit entries from all partitions, oldest first.
     ///
-    /// The events are `entry`, `incomplete` and `problem`, and their ids are cursors. An id without
-    /// data comes every 15 seconds.
+    /// By default, the stream starts at the current end of the audit trail. The event types are
+    /// `entry`, `incomplete` and `problem`. An event's id is a cursor from which you can resume the
+    /// stream. While the stream is idle, a heartbeat with an id but no data is sent every 15
+    /// seconds.
     TailEntries: GET "/v1/audit/tail" None, Read => tail,
         |description| {
             description.query::<EntryQuery>().without("order").without("limit");
-            description.header("Last-Event-ID", "The same as `cursor`, which it overrides.");
+            description.header("Last-Event-ID", "The cursor to resume from. It overrides the `cursor` parameter.");
             description.response::<String>("200", "text/event-stream", "Server-sent events.");
-            description.empty(101, "With `Upgrade: websocket`: the same events as text frames, `{event, id, data}`.");
+            description.empty(101, "With `Upgrade: websocket`, each event is a text frame: `{event, id, data}`.");
         };
 }
 
-/// `GET /v1/audit/tail`
+/// Handles `GET /v1/audit/tail`.
 pub async fn tail(call: Call) -> Handled {
     let query = question(&call)?;
     let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
@@ -60,14 +63,15 @@ pub async fn tail(call: Call) -> Handled {
     })
 }
 
-/// Parses the query like `GET /v1/audit/entries`, oldest entry first. The last event's id overrides
-/// the cursor in the address, because browsers repeat the original address when they reconnect.
+/// Parses the same query parameters as `GET /v1/audit/entries`, and fixes the order to oldest
+/// first. The `Last-Event-ID` header overrides the cursor in the URL, because browsers reuse the
+/// original URL when they reconnect.
 fn question(call: &Call) -> Result<EntryQuery, Problem> {
     let asked: EntryQuery = call.query()?;
     if asked.order.is_some() || asked.limit.is_some() {
         return Err(Problem::new(
             Code::MalformedRequest,
-            "a tail takes neither order nor limit: it runs oldest first, without end",
+            "a live tail does not accept `order` or `limit`: it streams entries indefinitely, oldest first",
         ));
     }
     let last = call.headers.get("last-event-id").map(|id| id.to_str().unwrap_or("?").trim().to_owned());
@@ -77,16 +81,17 @@ fn question(call: &Call) -> Result<EntryQuery, Problem> {
 }
 
 fn full() -> Problem {
-    Problem::new(Code::Overloaded, "you have too many live tails at this node; close one, or ask another node")
+    Problem::new(Code::Overloaded, "you have too many live tails open on this node; close one or use another node")
 }
 
-/// Streams events as the client reads them: a client that does not read causes no queries.
+/// Streams the tail as server-sent events. Events are produced on demand, so a client that stops
+/// reading causes no more queries.
 fn events(follow: TailFollower) -> Reply {
     let chunks = stream::unfold(follow, |mut follow| async {
         let event = follow.next().await?;
         Some((Ok::<_, Infallible>(event.to_sse()), follow))
     });
     let reply = Reply::text("text/event-stream", Body::from_stream(chunks)).header("cache-control", "no-store");
-    // Buffering proxies would delay events.
+    // Disable response buffering in proxies, which would delay events.
     reply.header("x-accel-buffering", "no")
 }

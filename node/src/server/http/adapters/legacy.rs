@@ -1,7 +1,7 @@
 //! `POST /process_action`: decisions in the request and response format of V1B3hR/nethical, for
 //! compatibility with its clients. This module calls that format "legacy".
 //!
-//! Response fields that we do not compute are omitted, not set to zero.
+//! Legacy response fields that Nethical does not compute are omitted instead of being set to zero.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ const CONTEXT_FIELDS: [&str; 13] = [
 endpoints! {
     "legacy";
 
-    /// Decide one action in the format of V1B3hR/nethical.
+    /// Request a decision for one action in the legacy format of V1B3hR/nethical.
     ProcessAction: POST "/process_action" Json, Decide => process_action, describe;
 }
 
@@ -61,21 +61,22 @@ nethical_protocol::schemas! {
     /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
     struct LegacyRequest {
         agent_id: Name,
-        /// A text, or an object with the call.
+        /// The action, either as a string or as an object that describes the call.
         action: Value,
-        /// Default: `query`.
+        /// The type of the action. Default: `query`.
         action_type: Option<LegacyActionType>,
-        /// As in other requests for decisions.
+        /// The context of the action, as in `POST /v1/decisions`.
         context: Option<Object>,
-        /// Default: the caller's, or `default`. The answer names it.
+        /// The tenant. It defaults to the caller's tenant, or to `default` if the caller has none.
+        /// The response states which tenant was used.
         tenant: Option<Name>,
         session: Option<String>,
         cohort: Option<String>,
         region_id: Option<String>,
-        /// As in other requests for decisions.
+        /// The request id, as in `POST /v1/decisions`.
         request_id: Option<String>,
         issued_at_ms: Option<u64>,
-        /// Milliseconds that the caller waits: 1 to 30,000.
+        /// How long the caller waits for the decision, from 1 to 30,000 milliseconds.
         deadline_ms: Option<u64>,
     }
 
@@ -105,7 +106,8 @@ pub async fn process_action(call: Call) -> Handled {
     answer::single(&answer, call.wants_strict_status(), &echo, |decision| legacy_answer(decision, &asked, latency_ms))
 }
 
-/// Returns the kind of a legacy action type. The names of the eight kinds are accepted too.
+/// Maps a legacy action type to an action kind. The names of the eight native kinds are accepted
+/// too.
 pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
     Ok(match action_type {
         "query" | "response" | "user_input" | "generated_content" => ActionKind::Message,
@@ -153,14 +155,16 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
         explain: true,
         ..Action::default()
     };
-    // Report a misspelt field first: it explains the missing one.
+    // Report a misspelt field first, because it is probably the reason that a required field is
+    // missing.
     body.end()?;
     let lacking = if agent.is_none() { Some("agent_id") } else { given.is_none().then_some("action") };
     lacking.map_or(Ok((action, deadline_ms)), |what| Err(missing(what)))
 }
 
-/// Returns name and arguments. A text becomes `{"content": text}`. An object keeps its fields, and
-/// may hold the name.
+/// Extracts the name and arguments from the legacy `action` field. A string becomes the arguments
+/// `{"content": text}`. An object is used as the arguments, and may specify the name in `name` or
+/// `tool`.
 fn call(body: &mut JsonFields<'_>, action: Option<&RawValue>) -> Result<(Option<String>, String), Problem> {
     let mut call = request::Call::default();
     match action {
@@ -175,14 +179,14 @@ fn call(body: &mut JsonFields<'_>, action: Option<&RawValue>) -> Result<(Option<
             call.named(["name", "tool"].into_iter().find_map(text))?;
             call.free(fields)?;
         }
-        Some(_) => return Err(Problem::new(Code::MalformedRequest, "action is a text or an object with content")),
+        Some(_) => return Err(Problem::new(Code::MalformedRequest, "`action` must be a string or an object")),
     }
     call.take(body)?;
     Ok(call.end())
 }
 
-/// Adds the legacy fields to the caller's context. If both have a name, the legacy field moves to
-/// `request.`.
+/// Adds the legacy fields to the caller's context. If the context already has a field with the same
+/// name, the legacy field gets the prefix `request.`.
 fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<String, Problem> {
     let given = given.map_or("{}", RawValue::get);
     let own = JsonFields::of("context", given)?;
@@ -194,14 +198,14 @@ fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<Stri
     joined("context", given, &object(&beside)).map(Cow::into_owned)
 }
 
-/// The answer in the format of V1B3hR/nethical.
+/// A decision in the legacy format of V1B3hR/nethical.
 #[derive(Serialize, ToSchema)]
 struct LegacyResponse<'a> {
     #[schema(value_type = LegacyVerdict)]
     decision: &'a str,
     decision_id: String,
     request_id: &'a str,
-    /// The tenant by whose rules it was decided.
+    /// The tenant whose configuration was used for the decision.
     tenant: &'a str,
     agent_id: &'a str,
     timestamp: String,
@@ -209,7 +213,7 @@ struct LegacyResponse<'a> {
     region_id: &'a str,
     reason: String,
     reasons: &'a [Reason],
-    /// From 0 to 1.
+    /// The risk score, from 0 to 1.
     risk_score: f64,
     risk_tier: &'a str,
     quota_allowed: bool,
@@ -236,7 +240,8 @@ fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], lat
     let risk_score = f64::from(decision.risk.score) / 1_000.0;
     let risk_tier = decision.risk.tier.as_str();
     let audit = &decision.audit;
-    // Clients of V1B3hR/nethical know no obligations, and take ALLOW as it stands.
+    // Legacy clients do not support obligations and treat `ALLOW` as unconditional, so report
+    // `RESTRICT` if the client would have to fulfil one.
     let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
     let answer = LegacyResponse {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
@@ -249,7 +254,7 @@ fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], lat
         reason: decision
             .reasons
             .first()
-            .map_or_else(|| "no rule objects".to_owned(), |r| format!("{}: {}", r.code, r.detail)),
+            .map_or_else(|| "no rule denies this action".to_owned(), |r| format!("{}: {}", r.code, r.detail)),
         reasons: &decision.reasons,
         risk_score,
         risk_tier,
@@ -289,7 +294,7 @@ fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -
     }))
 }
 
-/// Summarises the risk factors about personal data.
+/// Summarises the risk factors that concern personal data.
 fn pii_detection(decision: &Decision) -> Value {
     let factors = || decision.risk.factors.iter().filter(|factor| factor.name.starts_with("pii"));
     let points = factors().map(|factor| factor.points).max().unwrap_or(0);
@@ -338,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_may_name_itself_and_other_shapes_are_refused() {
+    fn an_action_object_may_specify_its_name_and_invalid_bodies_are_refused() {
         let text = r#"{"agent_id":"a","action":{"content":"x","tool":"shell"},"action_type":"command"}"#;
         assert_eq!(decode(text, None).item.expect("a whole body").name, "shell");
         for text in [r#"{"agent_id":"a"}"#, r#"{"action":"x"}"#, r#"{"agent_id":"a","action":5}"#, "{"] {
@@ -348,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_legacy_answer_never_allows_what_has_an_obligation() {
+    fn the_legacy_response_is_restrict_if_the_client_has_an_obligation() {
         for (id, word) in [("sandbox", "RESTRICT"), ("redact", "RESTRICT"), ("notify", "ALLOW")] {
             let obligations = vec![nethical_protocol::decision::Obligation { id: id.into() }];
             let value = legacy_answer(&Decision { obligations, ..decision("r") }, &Default::default(), 1.0);
@@ -357,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn the_legacy_answer_has_its_words_and_numbers() {
+    fn the_legacy_response_uses_the_legacy_values_and_scales() {
         let asked = |region: &str| ["default", "a", region].map(str::to_owned);
         let value = legacy_answer(&decision("r"), &asked(""), 1.0);
         assert_eq!(value["decision"], "ALLOW");

@@ -1,5 +1,5 @@
-//! Calls of the Model Context Protocol inside HTTP requests, and refusals that its clients show to
-//! their models.
+//! Parses Model Context Protocol (MCP) calls in HTTP request bodies, and builds denials that MCP
+//! clients pass on to their models.
 
 use std::borrow::Cow;
 
@@ -11,40 +11,41 @@ use nethical_protocol::fields::JsonFields;
 
 use super::proxied::Line;
 
-/// Methods whose answers describe a server or what it offers.
+/// Methods whose responses describe a server or its tools, resources and prompts.
 pub const DESCRIBING: [&str; 6] =
     ["initialize", "server/discover", "tools/list", "resources/list", "resources/templates/list", "prompts/list"];
-/// Other methods that neither do nor read anything but the protocol itself.
+/// Other methods that only concern the protocol itself. They perform no action and read no data.
 const PLUMBING: [&str; 3] = ["ping", "logging/setLevel", "roots/list"];
-/// Method that calls a tool.
+/// The method that calls a tool.
 pub const CALL: &str = "tools/call";
-/// Begins the names of messages that expect no answer.
+/// Method name prefix of notifications, which are messages that expect no response.
 const NOTIFICATION: &str = "notifications/";
-/// JSON-RPC code of a refusal, from AuthZEN's binding for MCP.
+/// The JSON-RPC error code for a denial, as defined by the AuthZEN binding for MCP.
 const REFUSED: i32 = -32_001;
 
-/// A call in a request's body.
+/// An MCP call that was parsed from a request body.
 #[derive(Debug)]
 pub struct McpCall<'a> {
     id: &'a RawValue,
     method: Cow<'a, str>,
-    /// Name of the tool; empty for other methods.
+    /// The tool name. It is empty for methods other than `tools/call`.
     tool: String,
-    /// Type and id of what it reads or calls.
+    /// The type and id of the resource that the call reads or invokes.
     resource: (&'static str, String),
     args: Option<&'a RawValue>,
 }
 
-/// Returns the call in a body that is JSON-RPC; `None` for another body, and for messages that only
-/// serve the protocol. `host` is the server's name.
+/// Extracts the MCP call from a request body. `host` is the name of the MCP server. Returns `None`
+/// if the body is not JSON-RPC, or if the message only concerns the protocol itself.
 ///
 /// # Errors
-/// `malformed-request` for JSON-RPC that two readers could understand differently.
+/// Returns `malformed-request` for ambiguous JSON-RPC, which the MCP server might interpret
+/// differently from this parser.
 pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<McpCall<'a>>, Problem> {
     let mut fields = match std::str::from_utf8(body).map(|text| JsonFields::of("", text)) {
         Ok(Ok(fields)) => fields,
         _ if may_hide_call(body) => {
-            let detail = "send one JSON-RPC message in a request: strict JSON in UTF-8, and no batch";
+            let detail = "the body must be a single JSON-RPC message in strict UTF-8 JSON; batches are not supported";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         _ => return Ok(None),
@@ -60,7 +61,7 @@ pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<McpCall<'a>>, Pr
     }
 }
 
-/// True if a lenient server takes an object for a message.
+/// Returns `true` if a lenient MCP server would treat this object as a JSON-RPC message.
 fn is_message(fields: &JsonFields<'_>) -> bool {
     fields.left().iter().any(|(name, value)| match name.to_uppercase().as_str() {
         "JSONRPC" => true,
@@ -69,8 +70,8 @@ fn is_message(fields: &JsonFields<'_>) -> bool {
     })
 }
 
-/// True if a lenient server may find a call in a body that is not a strict JSON object: in a batch,
-/// in UTF-16, or beside a `NaN`.
+/// Returns `true` if a lenient MCP server might find a call in a body that is not a strict JSON
+/// object. Examples are a JSON-RPC batch, UTF-16 text, and an object that contains `NaN`.
 fn may_hide_call(body: &[u8]) -> bool {
     let is_suspect = |bytes: &[u8]| {
         let text: String = bytes.iter().filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)).collect();
@@ -84,7 +85,8 @@ fn may_hide_call(body: &[u8]) -> bool {
 }
 
 impl<'a> McpCall<'a> {
-    /// Reads a method with its parameters. `None` if it only serves the protocol.
+    /// Builds a call from a method and its parameters. Returns `None` if the method only concerns
+    /// the protocol itself.
     pub fn of(
         id: &'a RawValue,
         method: Cow<'a, str>,
@@ -96,7 +98,8 @@ impl<'a> McpCall<'a> {
         }
         let mut inner = params.map_or(Ok(JsonFields::default()), |params| JsonFields::of("params", params.get()))?;
         inner.check_case(&["name", "uri", "arguments"])?;
-        // A field that the method does not read must not stand in for the one that it reads.
+        // Take the target only from the field that this method uses. Otherwise, a client could
+        // disguise the real target with a decoy field, such as a `name` next to a `uri`.
         let (kind, field) = match method.split('/').next() {
             Some("tools") => ("mcp_tool", "name"),
             Some("resources") => ("mcp_resource", "uri"),
@@ -115,7 +118,7 @@ impl<'a> McpCall<'a> {
 }
 
 impl McpCall<'_> {
-    /// Completes a line with the call.
+    /// Returns `line` with the kind, name, resource and arguments of this call.
     pub fn on<'s>(&'s self, line: Line<'s>) -> Line<'s> {
         let resource_type = self.resource.0;
         let resource_id = self.resource.1.as_str();
@@ -125,8 +128,11 @@ impl McpCall<'_> {
         Line { kind, name, resource_type, resource_id, args: self.args, ..line }
     }
 
-    /// Writes the answer to a refused call. A tool's refusal is a result, so that the model reads
-    /// the reason; without `resultType`, newer clients fail.
+    /// Builds the JSON-RPC response to a denied call.
+    ///
+    /// A denied tool call is reported as a tool result instead of a JSON-RPC error, so that the
+    /// model can read the reason. The result includes `resultType`, because newer clients fail
+    /// without it.
     pub fn refusal(&self, text: &str) -> String {
         let (field, value) = if self.method == CALL {
             let content = json!([{ "type": "text", "text": text }]);
@@ -134,7 +140,7 @@ impl McpCall<'_> {
         } else {
             ("error", json!({ "code": REFUSED, "message": text }))
         };
-        // The id goes back exactly as it came.
+        // Echo the id exactly as it was received.
         format!(r#"{{"jsonrpc":"2.0","id":{},"{field}":{value}}}"#, self.id)
     }
 }
@@ -152,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_found_whatever_stands_around_them_and_odd_ones_are_refused() {
+    fn calls_are_found_in_unusual_json_and_ambiguous_bodies_are_refused() {
         let some = |name: &str, resource: &str| Ok(Some((name.to_owned(), resource.to_owned())));
         let pay = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"pay","arguments":{"to":"x"}}}"#;
         for (text, expected) in [
@@ -185,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_tool_answers_the_model_and_other_methods_fail() {
+    fn a_denied_tool_call_returns_a_result_and_other_methods_return_an_error() {
         let refusal = |method: &str| -> serde_json::Value {
             let text = format!(r#"{{"jsonrpc":"2.0","id":"7","method":"{method}"}}"#);
             let call = call_in(text.as_bytes(), "shop").expect("it is whole").expect("it is a call");

@@ -1,8 +1,9 @@
-//! OPA's Data API: lets clients of the Open Policy Agent ask Nethical instead.
+//! Implements the Data API of the Open Policy Agent (OPA), so that OPA clients can use Nethical
+//! instead.
 //!
-//! `/v1/data/…/allow` and rules of like names answer true or false. Any other path answers an
-//! object with `allow`, the reason and the decision. The input names agent, action and resource;
-//! all of it is the action's arguments.
+//! `/v1/data/…/allow` and rules with similar names return a boolean. Any other path returns an
+//! object with `allow`, the reason and the decision. The input specifies the agent, action and
+//! resource, and the entire input is used as the action's arguments.
 
 use std::collections::BTreeMap;
 
@@ -26,62 +27,65 @@ use super::super::endpoint::endpoints;
 use super::proxied::{Line, UNNAMED};
 use crate::server::submit::{self, Item, refuse};
 
-/// The rule whose result is a boolean.
+/// The conventional name of a rule that returns a boolean.
 const ALLOW: &str = "allow";
-/// Words in the names of other such rules. Their clients would take any object for true.
+/// Words that mark a rule name as a boolean permission check. Such rules must return a boolean,
+/// because their clients would treat any object as true.
 const YES: [&str; 9] = [ALLOW, "allowed", "authorized", "authorised", "can", "granted", "may", "permit", "permitted"];
-/// Words in the names of rules that say the opposite.
+/// Words that mark a rule name as a negative check, such as `deny`. Such rules are refused, because
+/// their clients would interpret the result the opposite way.
 const NO: [&str; 7] = ["blocked", "denied", "deny", "forbidden", "not", "violation", "violations"];
 
 endpoints! {
     "adapters";
 
-    /// Decide one action in the form of OPA's Data API.
+    /// Request a decision for one action with the OPA Data API.
     ///
-    /// The input's `agent` (or `user`, `subject`), `action`, `resource` and `tenant` are texts, or
-    /// objects with an `id` or `name`. Without `action`, the path names it. The whole input is the
-    /// action's arguments.
+    /// The input fields `agent` (or `user` or `subject`), `action`, `resource` and `tenant` are
+    /// either strings or objects with an `id` or `name`. If `action` is absent, the path is used as
+    /// the action name. The entire input is used as the action's arguments.
     EvaluateOpa: POST "/v1/data/{*path}" Json, Decide => evaluate,
         |description| { describe_parameters(description).body::<OpaRequest>().json::<OpaResult>(200, "The result."); };
 
-    /// Decide several actions in the form of OPA's Data API.
+    /// Request decisions for several actions with the OPA Data API.
     EvaluateManyOpa: POST "/v1/batch/data/{*path}" Json, Decide => evaluate_many,
         |description| {
             describe_parameters(description).body::<OpaBatch>().json::<OpaResults>(200, "A result for each input.");
-            description.json::<OpaResults>(207, "Some failed; each has a status of its own.");
+            description.json::<OpaResults>(207, "Some inputs failed. Each result includes its own HTTP status.");
         };
 }
 
 nethical_protocol::schemas! {
-    /// A request of [OPA's Data API](https://www.openpolicyagent.org/docs/rest-api#data-api).
+    /// A request to the [OPA Data API](https://www.openpolicyagent.org/docs/rest-api#data-api).
     struct OpaRequest { input: Object }
 
     struct OpaBatch {
-        /// Inputs under names that the client chooses.
+        /// The inputs, keyed by names that the client chooses.
         inputs: BTreeMap<String, Object>,
     }
 
     struct OpaResult {
-        /// True or false for a path that ends with `allow`. Otherwise an object with `allow`,
-        /// `reason` and `decision`.
+        /// A boolean if the path ends with `allow` or a similar rule name. Otherwise, it is an
+        /// object with `allow`, `reason` and `decision`.
         result: serde_json::Value,
         decision_id: Option<DecisionId>,
     }
 
     struct OpaResults {
-        /// For each input its [result](#oparesult), or `http_status_code`, `code` and `message`.
+        /// The [result](#oparesult) for each input. A failed input has `http_status_code`, `code`
+        /// and `message` instead.
         responses: BTreeMap<String, Object>,
     }
 }
 
 fn describe_parameters(description: &mut Description) -> &mut Description {
     for name in ["pretty", "explain", "metrics", "instrument", "provenance", "strict-builtin-errors"] {
-        description.parameter::<String>("query", name, "Accepted, and without effect.");
+        description.parameter::<String>("query", name, "Accepted for compatibility with OPA, but ignored.");
     }
-    description.parameter::<Name>("path", "path", "Package and rule, such as `nethical/allow`.")
+    description.parameter::<Name>("path", "path", "The package and rule, such as `nethical/allow`.")
 }
 
-/// `POST /v1/data/{path}`
+/// Handles `POST /v1/data/{path}`.
 pub async fn evaluate(call: Call) -> Handled {
     let mut body = JsonFields::of("", &call.body)?;
     let input = body.take("input");
@@ -91,7 +95,8 @@ pub async fn evaluate(call: Call) -> Handled {
     Reply::json(&Answer::of(&answers[0], call.param("path"))?)
 }
 
-/// `POST /v1/batch/data/{path}`: many inputs, each under a name of the client's.
+/// Handles `POST /v1/batch/data/{path}`, which evaluates several inputs that are keyed by names of
+/// the client's choice.
 pub async fn evaluate_many(call: Call) -> Handled {
     #[derive(Serialize)]
     struct Many<'a> {
@@ -117,10 +122,11 @@ async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
     call.api.decide(inputs.iter().map(read).collect(), submit::deadline(None)).await
 }
 
-/// Reads an input. Without an `action`, the rule's path is the action's name.
+/// Converts an OPA input into an action. If the input has no `action`, the rule's path is used as
+/// the action name.
 fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem> {
     if is_rule_of(path, &NO) {
-        return Err(Problem::new(Code::MalformedRequest, "no rule lists denials here: ask for …/allow"));
+        return Err(Problem::new(Code::MalformedRequest, "deny rules are not supported: query …/allow instead"));
     }
     let fields = JsonFields::of("input", input.get())?;
     let name = |names: &[&str], key: &str| -> Result<Option<String>, Problem> {
@@ -147,13 +153,13 @@ fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem
     Ok(line.item(own))
 }
 
-/// True if the last part of a path has one of these words.
+/// Returns `true` if the last segment of `path` contains one of `words`.
 fn is_rule_of(path: &str, words: &[&str]) -> bool {
     let rule = path.split('/').rfind(|part| !part.is_empty()).unwrap_or_default();
     with_server(rule).split('_').any(|word| words.contains(&word))
 }
 
-/// Reads a name: a text, or an object with this field.
+/// Parses a name, which is either a string or the field `key` of an object.
 fn named(place: &str, raw: &RawValue, key: &str) -> Result<Option<String>, Problem> {
     let refuse = |error: serde_json::Error| malformed(&format!("input.{place}"), &error);
     if !raw.get().starts_with('{') {
@@ -193,7 +199,7 @@ impl<'a> Answer<'a> {
     }
 }
 
-/// One answer of many. It has a status of its own if any of them failed.
+/// One result in a batch response. If any input failed, every result includes its own HTTP status.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum One<'a> {

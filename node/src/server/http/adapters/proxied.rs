@@ -1,8 +1,8 @@
-//! Requests that a proxy holds back until they are decided, as actions.
+//! Converts the HTTP requests that a proxy wants authorized into actions.
 //!
-//! The method is the action and the path is the resource, as gateways of AuthZEN have it. A request
-//! that calls a tool is decided as that tool. It must pass as a plain request as well: otherwise, a
-//! client could dress any request up as the call of a harmless tool.
+//! As in AuthZEN gateways, the method is the action name and the path is the resource. A request
+//! that calls a tool is decided as a call to that tool, but it must also be allowed as an ordinary
+//! HTTP request. Otherwise, a client could disguise any request as a call to a benign tool.
 
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ use super::super::call::Call;
 use super::ruling::{EnforcedDecision, enforce_with_approval};
 use crate::server::submit::{self, Item};
 
-/// Agent of requests that name none.
+/// The default agent name for requests that do not specify one.
 pub const UNNAMED: &str = "unnamed";
 
-/// An action as `POST /v1/decisions` takes it. Empty fields are left out.
+/// An action in the flat format that `POST /v1/decisions` accepts. Empty optional fields are not
+/// serialized.
 #[derive(Clone, Copy, Default, Serialize)]
 pub struct Line<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -46,26 +47,28 @@ pub struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// Reads the line as an action. `own` is the caller's tenant, which it means if it names none.
+    /// Validates the fields and converts them into an action. `own` is the caller's tenant, which
+    /// is used if `tenant` is empty.
     pub fn item(&self, own: Option<&str>) -> Item {
         let text = serde_json::to_string(self).expect("texts and JSON serialise");
         decode_for(&text, Strictness::Native, Some(own.unwrap_or(TENANT_DEFAULT))).item
     }
 }
 
-/// An HTTP request.
+/// An HTTP request that a proxy wants authorized.
 pub struct ProxiedRequest<'a> {
     pub method: &'a str,
     pub host: &'a str,
-    /// Path and query.
+    /// The path and query.
     pub target: &'a str,
-    /// The line with its sender.
+    /// The action fields that identify the sender, such as the tenant, agent and session.
     pub from: Line<'a>,
 }
 
 impl ProxiedRequest<'_> {
-    /// Has the request decided, by the tool that it calls if there is one. Once a person has
-    /// approved it, the same request passes.
+    /// Requests a decision for this request, or for `tool` if the request calls a tool. If the
+    /// decision requires approval, a retry of the same request is allowed once a person has
+    /// approved it.
     pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> EnforcedDecision {
         let own = call.own_tenant();
         let can = Capabilities::default();
@@ -104,10 +107,12 @@ impl ProxiedRequest<'_> {
     }
 }
 
-/// Returns a path as servers read it: without scheme and host, escapes and repeated slashes.
+/// Normalizes a path the way servers do: removes the scheme and host, decodes percent-escapes and
+/// collapses repeated slashes.
 ///
 /// # Errors
-/// `malformed-request` for `.`, `..` and `#`, because servers differ in what they make of them.
+/// Returns `malformed-request` if the path contains `#` or a `.` or `..` segment, because servers
+/// interpret these differently.
 fn plain_path(given: &str) -> Result<String, Problem> {
     let behind_scheme = given.split_once("://").filter(|_| !given.starts_with('/'));
     let path = behind_scheme.map_or(given, |(_, rest)| rest.find('/').map_or("/", |at| &rest[at..]));
@@ -115,7 +120,7 @@ fn plain_path(given: &str) -> Result<String, Problem> {
     bytes.dedup_by(|next, last| *next == b'/' && *last == b'/');
     let path = String::from_utf8_lossy(&bytes).into_owned();
     match given.contains('#') || path.split(['/', '\\', ';']).any(|part| part == "." || part == "..") {
-        true => Err(Problem::new(Code::MalformedRequest, "write the path without `.`, `..` and `#`")),
+        true => Err(Problem::new(Code::MalformedRequest, "the path must not contain `#`, or `.` or `..` segments")),
         false => Ok(path),
     }
 }
@@ -125,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_has_one_spelling() {
+    fn equivalent_paths_are_normalized_and_ambiguous_paths_are_refused() {
         for given in ["/admin/x", "//admin///x", "/%61dmin%2Fx", "https://shop/admin/x"] {
             assert_eq!(plain_path(given).as_deref(), Ok("/admin/x"), "{given}");
         }

@@ -1,4 +1,5 @@
-//! Has the action of an adapter decided, and says what the decision means for its caller.
+//! Requests a decision for an adapter's action, and converts it into a ruling, which tells the
+//! adapter's client what to do.
 
 use std::time::Duration;
 
@@ -10,36 +11,37 @@ use nethical_protocol::decision::ItemAnswer;
 use crate::server::http::call::Call;
 use crate::server::submit::Item;
 
-/// A ruling, with the answer behind it.
+/// A ruling together with the decision result that it is based on.
 pub struct EnforcedDecision {
-    /// The cluster's answer.
+    /// The decision or error that the cluster returned.
     pub answer: ItemAnswer,
-    /// The instruction to the caller.
+    /// What the client must do with the action.
     pub ruling: Ruling,
-    /// A text for a model or a person, with the decision's id.
+    /// An explanation for a model or a person. It includes the decision id.
     pub text: String,
 }
 
 impl EnforcedDecision {
-    /// Rules on an answer for a caller with these abilities.
+    /// Derives the ruling from a decision result, for a client with the capabilities `can`.
     pub fn new(answer: ItemAnswer, can: &Capabilities) -> Self {
         let (ruling, text) = ruling_for(&answer, can);
         Self { answer, ruling, text }
     }
 
-    /// Returns the decision's id; empty if nothing was decided.
+    /// Returns the decision id, or an empty string if no decision was made.
     pub fn decision_id(&self) -> String {
         self.answer.result.as_ref().map(|decision| decision.decision_id.to_string()).unwrap_or_default()
     }
 }
 
-/// Has an action decided.
+/// Requests a decision for an action, and derives the ruling for a client with the capabilities
+/// `can`.
 pub async fn enforce(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> EnforcedDecision {
     EnforcedDecision::new(decide(call, item, deadline).await, can)
 }
 
-/// As [`enforce`], for agents that try the same action again once a person has approved it, but do not
-/// name the approval.
+/// Like [`enforce`], but for agents that retry an approved action without sending the approval id.
+/// The node remembers the pending approval and attaches it to the retry.
 pub async fn enforce_with_approval(
     call: &Call,
     item: Item,

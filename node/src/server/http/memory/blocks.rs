@@ -1,9 +1,10 @@
-//! Answers rate limits from memory: a counter takes a block of hits from the cluster, and admits
-//! requests until it is used up.
+//! Serves Envoy rate limit requests from a local cache. Each counter obtains a block of prepaid
+//! hits from the cluster, and admits requests until the block is used up.
 //!
-//! The cluster charges a block before any of its hits is admitted, so a limit is never exceeded.
-//! Hits that nobody uses within [`BLOCK_TTL`] are lost. A block is therefore about as large as what came
-//! in the last one, and small where little is left.
+//! The cluster charges a whole block before any of its hits is admitted, so a limit is never
+//! exceeded. Hits that are not used within [`BLOCK_TTL`] are lost. To keep that loss small, the
+//! size of a block follows the usage of the previous block, and shrinks when the limit is nearly
+//! exhausted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,28 +16,30 @@ use nethical_protocol::decision::QuotaState;
 
 use crate::server::admission::fair_share::FairShare;
 
-/// Time in which the hits of a block are admitted, so at most this long after they were charged.
+/// Lifetime of a block. A hit is admitted at most this long after it was charged.
 const BLOCK_TTL: Duration = Duration::from_secs(1);
-/// Hits in the largest block.
+/// Maximum number of hits in a block.
 const BLOCK_MAX: u64 = 64;
-/// A block takes at most this part of what is left under the tightest limit.
+/// A block may take at most the remaining capacity of the tightest limit divided by this number.
 const SHARE_OF_REMAINING: u64 = 8;
-/// Counters of a node (about 500 B each). Beyond them, every request is decided by itself.
+/// Maximum number of cached counters on a node (about 500 bytes each). When the cache is full, each
+/// request for an uncached counter is decided individually by the cluster.
 const COUNTERS_MAX: usize = 16_384;
 
-/// Size of the largest key that is remembered.
+/// Maximum size of a counter key. Counters with larger keys are not cached.
 const KEY_BYTES_MAX: usize = 2_048;
 
-/// Credential of the caller, its tenant, domain, agent and descriptor.
+/// Identifies a counter by the caller's credential, the tenant, the domain, the agent and the
+/// descriptor.
 pub type Key = [String; 5];
 
-/// Requests for blocks that a node has under way. Beyond them, callers are refused.
+/// Maximum number of in-flight block requests on a node. Beyond this limit, callers are refused.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1_024;
 
-/// The counters that callers have used within the last moments.
+/// A cache of recently used counters.
 pub struct HitAllowances {
     counters: Mutex<BTreeMap<Key, Arc<Counter>>>,
-    /// Places for requests to the cluster.
+    /// Permits for in-flight block requests to the cluster.
     pub asks: Arc<FairShare>,
 }
 
@@ -46,26 +49,27 @@ impl Default for HitAllowances {
     }
 }
 
-/// The hits that one descriptor may still admit.
+/// The prepaid hits that are still available for one descriptor.
 #[derive(Default)]
 pub struct Counter {
     state: Mutex<State>,
-    /// Lets one request at a time ask the cluster.
+    /// Ensures that only one request per counter fetches a block from the cluster at a time.
     pub turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
     grants: VecDeque<Grant>,
-    /// Hits of the last block, and those of it that nobody used.
+    /// The number of hits in the last block. `unused` counts the hits that expired without being
+    /// used.
     size: u64,
     unused: u64,
-    /// Time until which the last block admits hits.
+    /// Expiry time of the last block.
     until: Option<Instant>,
-    /// True once a request was told to fetch the next block.
+    /// `true` once a request has been told to prefetch the next block.
     has_told: bool,
     refused: Option<Refused>,
-    /// The tightest limit after the last answer.
+    /// The tightest limit in the cluster's last response.
     limit: Option<QuotaState>,
 }
 
@@ -80,21 +84,22 @@ struct Refused {
     until: Instant,
 }
 
-/// An answer to a request for hits.
+/// The result of a request for hits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeResult {
-    /// True if the hits may pass.
+    /// `true` if the hits are admitted.
     pub passes: bool,
-    /// Time until they may, if it is known.
+    /// Milliseconds until denied hits could be admitted, if known.
     pub retry_after_ms: Option<u64>,
-    /// The tightest limit.
+    /// The enforced limit with the least remaining capacity.
     pub limit: Option<QuotaState>,
-    /// True if the next block should be fetched now.
+    /// `true` if the caller should prefetch the next block now.
     pub runs_low: bool,
 }
 
 impl HitAllowances {
-    /// Returns a counter, or a new one that nobody remembers if there are too many.
+    /// Returns the counter for `key`, creating it if necessary. If the key is too large or the
+    /// cache is full, returns a temporary counter that is not cached.
     pub fn counter(&self, key: Key, now: Instant) -> Arc<Counter> {
         if key.iter().map(String::len).sum::<usize>() > KEY_BYTES_MAX {
             return Arc::default();
@@ -111,7 +116,8 @@ impl HitAllowances {
 }
 
 impl Counter {
-    /// Answers from memory; `None` if the cluster has to be asked.
+    /// Admits or denies `hits` from the cached state. Returns `None` if a new block must be fetched
+    /// from the cluster.
     pub fn take(&self, hits: u64, now: Instant) -> Option<TakeResult> {
         let mut state = self.state.lock();
         state.expire(now);
@@ -124,7 +130,7 @@ impl Counter {
         Some(state.passing())
     }
 
-    /// Returns the size of the next block, for at least this many hits.
+    /// Returns the number of hits to request for the next block, which is at least `hits`.
     pub fn next(&self, hits: u64, now: Instant) -> u64 {
         let mut state = self.state.lock();
         state.expire(now);
@@ -135,7 +141,8 @@ impl Counter {
         wanted.min(rest).clamp(1, BLOCK_MAX).max(hits)
     }
 
-    /// Keeps a block that the cluster has charged, of which these hits pass at once.
+    /// Stores a block of `size` hits that the cluster has charged, and immediately admits `hits` of
+    /// them.
     pub fn grant(&self, size: u64, hits: u64, limit: Option<QuotaState>, now: Instant) -> TakeResult {
         let mut state = self.state.lock();
         let until = now + BLOCK_TTL;
@@ -146,7 +153,7 @@ impl Counter {
         state.passing()
     }
 
-    /// Remembers for a moment that the cluster has refused this many hits.
+    /// Briefly caches that the cluster has denied a request for `hits` hits.
     pub fn refuse(
         &self,
         hits: u64,
@@ -164,7 +171,7 @@ impl Counter {
 }
 
 impl State {
-    /// Returns the answer to hits that pass.
+    /// Builds the result for admitted hits.
     fn passing(&mut self) -> TakeResult {
         let left: u64 = self.grants.iter().map(|grant| grant.left).sum();
         let limit =
@@ -196,7 +203,8 @@ mod tests {
         Some(QuotaState { remaining, ..over_quota().quota[0].clone() })
     }
 
-    /// Takes one hit after another from a limit with this cap, and returns how many passed.
+    /// Requests `hits` single hits, `between` apart, against a limit of `cap`. Returns the number
+    /// of hits that were admitted and the number that were charged.
     fn passed(cap: u64, hits: u64, between: Duration) -> (u64, u64) {
         let counter = Counter::default();
         let mut now = now();
@@ -217,7 +225,7 @@ mod tests {
         (passed, charged)
     }
 
-    #[allow(clippy::disallowed_methods, reason = "a time to begin with")]
+    #[allow(clippy::disallowed_methods, reason = "tests need a starting instant")]
     fn now() -> Instant {
         Instant::now()
     }
@@ -230,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_callers_lose_nothing_and_fast_ones_ask_seldom() {
+    fn slow_callers_waste_no_hits_and_fast_callers_rarely_fetch_blocks() {
         assert_eq!(passed(1_000, 50, Duration::from_secs(2)), (50, 50));
         let counter = Counter::default();
         let now = now();
@@ -246,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn long_descriptors_are_not_kept() {
+    fn long_descriptors_are_not_cached() {
         let blocks = HitAllowances::default();
         blocks.counter(["k", "t", "o", "a", "d"].map(|part| part.repeat(KEY_BYTES_MAX)), now());
         assert!(blocks.counters.lock().is_empty());

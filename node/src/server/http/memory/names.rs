@@ -1,5 +1,6 @@
-//! Remembers subjects, actions and resources that clients have named, so that searches have
-//! something to search in. Each node remembers what it was asked itself, since it started.
+//! Caches the subjects, actions and resources that appear in AuthZEN evaluations, so that searches
+//! can use them as candidates. Each node only knows the evaluations that it has received since it
+//! started.
 
 use std::collections::VecDeque;
 
@@ -10,47 +11,49 @@ use serde_json::value::RawValue;
 /// A subject, an action or a resource.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Entity {
-    /// The type of a subject or resource; empty for an action.
+    /// The type of a subject or resource. It is empty for an action.
     #[serde(rename = "type", default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// The id of a subject or resource; empty for none.
+    /// The id of a subject or resource. It is empty if the entity has no id.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub id: String,
     /// The name of an action.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Further attributes.
+    /// Additional attributes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<Box<RawValue>>,
 }
 
 impl Entity {
-    /// True if both name the same thing.
+    /// Returns `true` if both entities have the same type, id and name. Properties are ignored.
     pub fn is(&self, other: &Self) -> bool {
         (&self.kind, &self.id, &self.name) == (&other.kind, &other.id, &other.name)
     }
 }
 
-/// Subject, action and resource.
+/// The subject, action and resource of an evaluation, in that order.
 pub type Parts = [Entity; 3];
 
-/// Tenants that a node remembers. A new one evicts the longest idle one.
+/// Maximum number of tenants in a node's cache. A new tenant evicts the least recently used tenant.
 const TENANTS_MAX: usize = 32;
-/// Subjects, actions and resources of a tenant, each. A new one evicts the longest unnamed one.
+/// Maximum length of each of a tenant's three lists (subjects, actions and resources). A new entity
+/// evicts the least recently used entity.
 const NAMES_MAX: usize = 512;
-/// Size of a name with its properties, which bounds the memory of a node to 48 MB. Larger ones are
-/// not remembered.
+/// Maximum size of an entity including its properties. Larger entities are not cached. This limits
+/// the cache to 48 MB per node.
 const NAME_BYTES_MAX: usize = 1_024;
 
-/// Subjects, actions and resources, each with its last properties, the newest last.
+/// A tenant's cached subjects, actions and resources, each with its latest properties. Each list is
+/// ordered from least to most recently used.
 pub type Names = [VecDeque<Entity>; 3];
 
-/// Names that clients have used, by tenant.
+/// A per-tenant LRU cache of the entities that clients have used in evaluations.
 #[derive(Default)]
 pub struct NameCache(Mutex<VecDeque<(String, Names)>>);
 
 impl NameCache {
-    /// Remembers the parts of an evaluation.
+    /// Records the subject, action and resource of an evaluation.
     pub fn see(&self, tenant: &str, parts: &Parts) {
         let mut tenants = self.0.lock();
         let at = tenants.iter().position(|(name, _)| name == tenant);
@@ -63,14 +66,15 @@ impl NameCache {
         tenants.push_back((name, names));
     }
 
-    /// Returns what the clients of a tenant have named.
+    /// Returns the cached subjects, actions and resources of a tenant.
     pub fn names(&self, tenant: &str) -> Names {
         let tenants = self.0.lock();
         tenants.iter().find(|(name, _)| name == tenant).map(|(_, names)| names.clone()).unwrap_or_default()
     }
 }
 
-/// Puts a name at the end of its list. Without properties, it keeps those that it had.
+/// Inserts an entity at the end of its list, or moves it there. If `new` has no properties, the
+/// previously cached properties are retained.
 fn keep(list: &mut VecDeque<Entity>, new: &Entity) {
     let properties = new.properties.as_ref().map_or(0, |properties| properties.get().len());
     if new.kind.len() + new.id.len() + new.name.len() + properties > NAME_BYTES_MAX {
@@ -94,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_remembered_once_with_their_last_properties_and_within_bounds() {
+    fn entities_are_cached_once_with_their_latest_properties_and_evicted_at_the_limit() {
         let known = NameCache::default();
         known.see("t", &subject("ann", r#"{"role":"chief"}"#));
         known.see("t", &subject("ann", "null"));

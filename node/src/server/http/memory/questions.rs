@@ -1,7 +1,8 @@
-//! Remembers the tool calls that the hooks of coding agents have asked about.
+//! Keeps a history of the tool calls that coding agent hooks have submitted for a decision.
 //!
-//! It tells which approval a later event makes moot, and which result belongs to no question. It
-//! grants nothing. If it is lost, an approval stays pending until it expires, and no alarm is raised.
+//! The history is used to find approvals that a later event makes obsolete, and to detect results
+//! of tool calls that were never submitted. It never allows an action. If it is lost, an obsolete
+//! approval stays pending until it expires, and no alarm is raised.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,48 +12,50 @@ use parking_lot::Mutex;
 use nethical_protocol::action::Action;
 use nethical_protocol::ids::DecisionId;
 
-/// Remembered prompts and calls of all sessions (about 60 B each). The oldest goes first.
+/// Maximum number of prompts and tool calls in the history, across all sessions (about 60 bytes
+/// each). The oldest entry is evicted first.
 const ENTRIES_MAX: usize = 4_096;
 
-/// Digest of a session of one agent of one tenant.
+/// Identifies a session by a hash of its tenant, agent and session id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Session(u64);
 
 impl Session {
-    /// Returns the session `id` of the tenant and the agent of `identity`.
+    /// Returns the identifier for session `id` of the tenant and agent in `identity`.
     pub fn of(identity: &Action, id: &str) -> Self {
         Self(digest((&identity.tenant, &identity.agent, id)))
     }
 }
 
-/// An approval that a call has opened.
+/// A pending approval that a tool call created.
 #[derive(Debug, Clone, Copy)]
 pub struct Pending {
-    /// Its id.
+    /// The approval id.
     pub id: DecisionId,
-    /// True if the agent puts the question to the user at its keyboard.
+    /// `true` if the coding agent asks its own user to confirm the call at the terminal.
     pub is_at_keyboard: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     session: Session,
-    /// Digest of the call's id; `None` for a prompt.
+    /// Hash of the tool call id, or `None` for a prompt.
     call: Option<u64>,
     pending: Option<Pending>,
 }
 
-/// The latest prompts and calls.
+/// The most recent prompts and tool calls.
 #[derive(Debug, Default)]
 pub struct HookHistory(Mutex<VecDeque<Entry>>);
 
 impl HookHistory {
-    /// Notes that a call was asked about.
+    /// Records that a tool call was submitted for a decision.
     pub fn asked(&self, session: Session, call: &str, pending: Option<Pending>) {
         self.keep(Entry { session, call: Some(digest(call)), pending });
     }
 
-    /// Notes a prompt. Returns the approvals that were put to the user before, who has moved on.
+    /// Records a user prompt. Returns the session's pending approvals that were shown to the user
+    /// at the terminal. They are obsolete, because the user has moved on to a new prompt.
     pub fn prompted(&self, session: Session) -> Vec<DecisionId> {
         self.keep(Entry { session, call: None, pending: None });
         let mut entries = self.0.lock();
@@ -60,7 +63,7 @@ impl HookHistory {
         own.filter_map(|entry| entry.pending.take_if(|pending| pending.is_at_keyboard)).map(|it| it.id).collect()
     }
 
-    /// Returns the approvals of a call that has run without them.
+    /// Records that a tool call has run. Returns its pending approvals, which are now obsolete.
     pub fn ran(&self, session: Session, call: &str) -> Vec<DecisionId> {
         let call = Some(digest(call));
         let mut entries = self.0.lock();
@@ -68,8 +71,10 @@ impl HookHistory {
         own.filter_map(|entry| entry.pending.take()).map(|pending| pending.id).collect()
     }
 
-    /// True if nobody asked about a call, although a prompt of its session is remembered, and with
-    /// it everything since.
+    /// Returns `true` if a tool call is known never to have been submitted for a decision.
+    ///
+    /// This requires that the history still contains a prompt from the same session, which proves
+    /// that no later entry has been evicted.
     pub fn was_never_checked(&self, session: Session, call: &str) -> bool {
         let wanted = Some(digest(call));
         let entries = self.0.lock();
@@ -97,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_forgotten_question_is_not_taken_for_a_missing_one() {
+    fn an_evicted_tool_call_is_not_reported_as_unchecked() {
         let questions = HookHistory::default();
         let session = Session::of(&Action::default(), "s");
         assert!(!questions.was_never_checked(session, "0"), "the node may just have started");

@@ -1,7 +1,8 @@
-//! The events of a tail, encoded as server-sent events (WHATWG HTML, section 9.2) or as JSON text
-//! frames.
+//! The events of a live tail, encoded as server-sent events (WHATWG HTML, section 9.2) or as JSON
+//! WebSocket frames.
 //!
-//! An event's id is the cursor after it. An event without data only moves the reader's cursor.
+//! An event's id is the cursor that resumes the tail after that event. An event without data only
+//! advances the client's cursor.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -12,36 +13,40 @@ use nethical_protocol::api::{EntryView, RemoteHome};
 
 use crate::server::http::problem::Document;
 
-/// An event of a tail.
+/// An event in a live tail.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// An entry.
+    /// A new audit entry.
     Entry {
-        /// The cursor after this entry.
+        /// The cursor that resumes the tail after this entry.
         id: String,
         /// The entry as `GET /v1/audit/entries` returns it.
         entry: Box<EntryView>,
     },
-    /// The set of partitions that do not answer has changed. Their entries follow once they answer.
+    /// The set of unresponsive partitions has changed. A partition's entries are delivered once it
+    /// responds again.
     Incomplete {
-        /// The cursor after all entries sent so far. It skips no entry of the missing partitions.
+        /// The cursor that resumes the tail after all entries sent so far. It does not skip any
+        /// entries of the missing partitions.
         id: String,
-        /// The partitions that do not answer; empty if all answer again.
+        /// The unresponsive partitions. The list is empty if all partitions have recovered.
         groups: Vec<u32>,
-        /// The homes of those of them that this node may not read. Their entries never follow here.
+        /// The homes of the missing partitions that this node may not read because of data
+        /// residency. This node never delivers their entries.
         remote_homes: Vec<RemoteHome>,
     },
-    /// A sign of life: at the start of the tail, and after a silence.
+    /// A heartbeat. It is sent at the start of the tail and after a period without events.
     Alive {
-        /// The cursor after all entries sent or filtered out so far.
+        /// The cursor that resumes the tail after all entries sent or filtered out so far.
         id: String,
     },
-    /// The reason why the tail ends.
+    /// The error that ended the tail.
     Problem(Box<Document>),
 }
 
 impl Event {
-    /// Encodes a server-sent event. Neither JSON nor the base64url cursors contain line ends.
+    /// Encodes the event as a server-sent event. No escaping is needed, because neither the JSON
+    /// data nor the base64url cursor contains line breaks.
     pub fn to_sse(&self) -> Bytes {
         let (name, id, data) = self.parts();
         let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
@@ -52,7 +57,7 @@ impl Event {
         Bytes::from(text)
     }
 
-    /// Encodes the text of a WebSocket frame.
+    /// Encodes the event as the JSON text of a WebSocket frame.
     pub fn to_json(&self) -> String {
         let (event, id, data) = self.parts();
         serde_json::to_string(&Frame { event, id, data }).expect(SERIALISES)
@@ -101,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_blocks_of_lines_and_json_frames() {
+    fn events_are_encoded_as_server_sent_events_and_json_frames() {
         let alive = Event::Alive { id: "c1".into() };
         assert_eq!(sse(&alive), ": alive\nid: c1\n\n");
         assert_eq!(alive.to_json(), r#"{"event":"alive","id":"c1"}"#);
@@ -112,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_of_an_entry_breaks_out_of_its_line() {
+    fn line_breaks_in_an_entry_cannot_forge_events() {
         let mut nasty = entry(7);
         let spread = "{\"name\":\n\"a\\n\\nid: forged\\r\\nevent: x\u{2028}\",\r\n\"agent\":\"\\u0000\"}";
         nasty.body = Some(serde_json::from_str(spread).expect("JSON"));

@@ -1,8 +1,9 @@
-//! Follows a hook's questions up: closes the approvals that its user has dealt with at the keyboard,
-//! and raises an alarm if it no longer asks.
+//! Correlates the hook events of a session. It closes approvals that the user has already handled
+//! at the terminal, and raises an alarm if tool calls no longer go through the hook.
 //!
-//! An agent's shell can forge every event here. An event therefore only closes approvals that the
-//! same session of the same agent has opened, and a closed approval lets nothing through.
+//! An agent with shell access can forge any of these events. An event can therefore only close
+//! approvals that were created by the same session of the same agent, and closing an approval never
+//! allows an action.
 
 use futures::future::join_all;
 use serde::Deserialize;
@@ -14,7 +15,7 @@ use super::super::ruling::EnforcedDecision;
 use crate::server::http::call::Call;
 use crate::server::http::memory::questions::{Pending, Session};
 
-/// The fields that connect the events of one session and of one tool call.
+/// The fields that link an event to its session and its tool call.
 #[derive(Debug, Default, Deserialize)]
 struct Ids {
     #[serde(alias = "sessionId")]
@@ -23,7 +24,7 @@ struct Ids {
     tool_use_id: Option<String>,
 }
 
-/// One event of an agent for which the caller may ask.
+/// A hook event from an agent that the caller is authorized to act for.
 pub struct FollowUp<'a> {
     call: &'a Call,
     identity: Action,
@@ -32,7 +33,8 @@ pub struct FollowUp<'a> {
 }
 
 impl<'a> FollowUp<'a> {
-    /// Reads the event of a request. `None` if its caller may not speak for `identity`.
+    /// Parses the event in a request. Returns `None` if the caller may not act for `identity`, or
+    /// if the body cannot be parsed.
     pub fn of(call: &'a Call, identity: &Action) -> Option<Self> {
         if !call.caller.sees(&identity.tenant) || !call.caller.may_act_for(&identity.agent) {
             return None;
@@ -42,7 +44,8 @@ impl<'a> FollowUp<'a> {
         Some(Self { call, identity: identity.clone(), session, tool_call: tool_use_id })
     }
 
-    /// Notes a question and its answer.
+    /// Records that a tool call was decided, along with the pending approval that the decision
+    /// refers to, if any.
     pub fn asked(&self, ruled: &EnforcedDecision, is_at_keyboard: bool) {
         let approval = ruled.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
         let pending = approval.filter(|approval| approval.state == "pending");
@@ -51,7 +54,8 @@ impl<'a> FollowUp<'a> {
         questions.asked(self.session, self.tool_call.as_deref().unwrap_or_default(), pending);
     }
 
-    /// Takes a prompt or a tool's result.
+    /// Processes a reported prompt or tool result. Closes the approvals that it makes obsolete, and
+    /// raises an alarm if the tool call was never submitted for a decision.
     pub async fn shown(&self, from: Source) {
         let questions = &self.call.server.adapters.questions;
         let moot = match &self.tool_call {
@@ -64,14 +68,15 @@ impl<'a> FollowUp<'a> {
             }
             None => Vec::new(),
         };
-        // An approval that a person has answered stays as it is. One that cannot be closed now expires.
+        // Failures are harmless. An approval that was already approved or denied is left unchanged,
+        // and a pending approval that cannot be closed now will expire.
         let closing: Vec<_> = moot.into_iter().map(|id| self.call.api.service.close_approval(id)).collect();
         for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%problem, "an approval was not closed");
+            tracing::debug!(%problem, "failed to close an obsolete approval");
         }
     }
 
-    /// Raises the alarm `hook-bypassed`.
+    /// Raises the `hook-bypassed` alarm.
     pub fn raise_missing_hook_alarm(&self) {
         self.call.api.service.report_missing_hook(&self.identity.tenant, &self.identity.agent);
     }

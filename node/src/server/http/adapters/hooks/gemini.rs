@@ -1,8 +1,9 @@
-//! Gemini CLI, by its [hooks reference](https://geminicli.com/docs/hooks/reference). Not tried with
-//! the agent itself.
+//! The hook protocol of Gemini CLI, based on the [hooks
+//! reference](https://geminicli.com/docs/hooks/reference). It has not been tested against Gemini
+//! CLI itself.
 //!
-//! Its hooks are commands; ours is `nethical hook run`. Exit code 2 stops the tool, all others let
-//! it run.
+//! Gemini CLI hooks are commands, and Nethical's command is `nethical hook run`. Exit code 2 stops
+//! the tool, and any other exit code lets it run.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! The tools that coding agents bring along, by the names that they give them.
+//! Classifies the built-in tools of coding agents by name.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::fields::letters;
@@ -41,7 +41,7 @@ const FILES: [&str; 22] = [
 ];
 const AGENTS: [&str; 4] = ["agent", "delegatetoagent", "spawnagent", "task"];
 
-/// Returns the kind of action of a tool. A tool that is not known is a tool call.
+/// Returns the action kind for a tool name. Unknown tools have the kind `tool_call`.
 pub fn kind_of(tool: &str) -> ActionKind {
     let name: String = letters(tool).collect();
     let is_in = |list: &[&str]| list.contains(&name.as_str());
@@ -56,7 +56,8 @@ pub fn kind_of(tool: &str) -> ActionKind {
     }
 }
 
-/// Returns server and tool of a name such as `mcp__github__create_issue`.
+/// Splits an MCP tool name, such as `mcp__github__create_issue`, into the server name and the tool
+/// name.
 pub fn server_in(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix("mcp__")?.split_once("__")
 }
