@@ -1,7 +1,7 @@
-//! The task supervisor of a node: lists and restarts background tasks for operators.
+//! The task supervisor of a node, which lets operators list and restart background tasks.
 //!
-//! Task supervisors are actors of ractor_cluster, and each answers for all nodes (ARCHITECTURE 17).
-//! No decision depends on them.
+//! Each task supervisor is a ractor_cluster actor, and can serve requests about any node by calling
+//! that node's supervisor. Decisions never depend on task supervisors.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ enum Request {
     Restart { task: String, by: String },
 }
 
-/// The tasks that a request was about, or the reason for refusing it.
+/// The tasks that were listed or restarted, or the reason why the request failed.
 type Reply = Result<Vec<TaskView>, String>;
 
 /// The task supervisor of this node.
@@ -32,7 +32,7 @@ type Reply = Result<Vec<TaskView>, String>;
 pub struct TaskSupervisor(pub Arc<Supervision>);
 
 impl TaskSupervisor {
-    /// Registers the handlers of the operations on tasks.
+    /// Registers the API handlers for listing and restarting tasks.
     pub fn register(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.of(self).on(async |own, _, ListTasks {}| Ok(own.tasks().await)).on(
             async |own, caller, RestartTask { node, body }| {
@@ -41,7 +41,8 @@ impl TaskSupervisor {
         );
     }
 
-    /// Lists the tasks of all members whose task supervisors answer, and names the others.
+    /// Lists the background tasks of all members. Members whose task supervisor does not respond
+    /// are reported in the list's `errors`.
     pub async fn tasks(&self) -> TaskList {
         let topology = self.0.topology.now();
         let mut list = TaskList::default();
@@ -54,7 +55,7 @@ impl TaskSupervisor {
         list
     }
 
-    /// Starts a task of a member again. `by` names the caller.
+    /// Restarts a background task on a member. `by` identifies the caller.
     pub async fn restart(&self, node: NodeId, task: String, by: String) -> Result<TaskView, Problem> {
         let reply = self.ask(node, Request::Restart { task, by }).await;
         let task = reply.and_then(|mut tasks| tasks.pop().ok_or_else(|| format!("node {node} has no such task")));
@@ -64,7 +65,7 @@ impl TaskSupervisor {
     async fn ask(&self, node: NodeId, request: Request) -> Reply {
         match node {
             _ if node == self.0.options.node => self.answer(request),
-            _ if !self.0.topology.peers().contains(&node) => Err(format!("node {node} takes no part in this cluster")),
+            _ if !self.0.topology.peers().contains(&node) => Err(format!("node {node} is not an active member")),
             _ => remote::ask(node, &request).await,
         }
     }

@@ -1,8 +1,7 @@
-//! Logs through `tracing`, metrics through `metrics`, which `/metrics` renders, and traces for a
-//! collector, if there is one.
+//! Sets up logging with `tracing`, the metrics that `/metrics` serves, and optional trace export to
+//! a collector.
 //!
-//! Names of tenants and agents never become
-//! labels, for data residency.
+//! To preserve data residency, tenant and agent names are never used as labels.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
@@ -21,11 +20,12 @@ pub mod traces;
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// Starts logging to standard error, in colour if that is a terminal. `filter` has the syntax of
-/// `tracing-subscriber`: `info,nethical_cluster=debug`. It does not apply to `exporter`, the layer
-/// of [`traces::start`].
+/// Starts logging to standard error, in colour if standard error is a terminal.
+///
+/// `filter` uses the syntax of `tracing-subscriber`, such as `info,nethical_cluster=debug`. It does
+/// not apply to `exporter`, which is the layer returned by [`traces::start`].
 pub fn start_logging(format: LogFormat, filter: &str, exporter: Option<traces::BoxedLayer>) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(filter).with_context(|| format!("log filter {filter:?}"))?;
+    let filter = EnvFilter::try_new(filter).with_context(|| format!("invalid log filter {filter:?}"))?;
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
     let lines = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colours);
     let mut layers = vec![match format {
@@ -34,7 +34,7 @@ pub fn start_logging(format: LogFormat, filter: &str, exporter: Option<traces::B
     }];
     layers.extend(exporter);
     let started = tracing_subscriber::registry().with(layers).try_init();
-    started.map_err(|error| anyhow::anyhow!("logging could not start: {error}"))
+    started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))
 }
 
 /// Installs the recorder that [`render`] reads. Every series gets the label `region`. Further calls
@@ -46,23 +46,24 @@ pub fn start_metrics(region: &str) -> anyhow::Result<()> {
     let recorder = PrometheusBuilder::new()
         .add_global_label("region", region)
         .set_buckets_for_metric(Matcher::Full(metrics::LATENCY_SECONDS.to_owned()), &metrics::LATENCY_BUCKETS_SECONDS)
-        .context("latency buckets")?
+        .context("configuring the latency buckets")?
         .install_recorder()
-        .context("metrics recorder")?;
+        .context("installing the metrics recorder")?;
     let _ = RECORDER.set(recorder);
     metrics::describe();
     Ok(())
 }
 
-/// Folds samples into their histograms, so that memory stays bounded if nobody scrapes. Call this
-/// every few seconds.
+/// Aggregates buffered samples into their histograms, so that memory use stays bounded even if the
+/// metrics are never scraped. Call this every few seconds.
 pub fn maintenance() {
     if let Some(recorder) = RECORDER.get() {
         recorder.run_upkeep();
     }
 }
 
-/// Returns all metrics in Prometheus' text format; empty without [`start_metrics`].
+/// Returns all metrics in the Prometheus text format. The result is empty if [`start_metrics`] has
+/// not been called.
 pub fn render() -> String {
     process::refresh();
     RECORDER.get().map(PrometheusHandle::render).unwrap_or_default()
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_promised_name_is_rendered() {
+    fn every_always_exported_metric_is_rendered() {
         start_metrics("test").expect("one recorder a process");
         start_metrics("test").expect("again changes nothing");
         metrics::Batch::start("test").finish(std::iter::once((Mode::Enforce, Ok(Verdict::Allow))));
@@ -109,8 +110,8 @@ mod tests {
         }
     }
 
-    /// Finds the names of metrics: the only strings in the code that are one word and begin with
-    /// `nethical_`.
+    /// Finds the metric names in source code. They are the only string literals that consist of a
+    /// single word beginning with `nethical_`.
     fn names_in(text: &str) -> impl Iterator<Item = &str> {
         let word = |text: &&str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
         text.split('"').filter(|text| text.starts_with("nethical_") && !text.ends_with('_')).filter(word)

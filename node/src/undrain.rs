@@ -1,7 +1,7 @@
-//! Ends this node's own drain after a restart, if `node.undrain_on_start` is set.
+//! Undrains this node after a restart, if `node.undrain_on_start` is set.
 //!
-//! A drain outlives the process. Managers such as Kubernetes drain a node before each stop, and
-//! tell nobody when it is back.
+//! A node stays drained across restarts. Orchestrators such as Kubernetes drain a node before each
+//! stop, but do not undrain it when it starts again.
 #![allow(clippy::disallowed_methods, reason = "runs only in a real process, beside its listeners")]
 
 use std::sync::Arc;
@@ -14,21 +14,22 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
-/// Interval between two looks at the node's state.
+/// How often to check whether the node is drained.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits until the cluster can be asked, and ends the node's drain. A node that leaves goes on
-/// leaving.
+/// Waits until the cluster is available, and then undrains this node if it is drained. A node that
+/// is leaving the cluster is not affected.
 pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
     let cluster = Arc::new(Caller::root(""));
     let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {
-        // The control group confirms the members for a dry run. A mere list could be old.
+        // Use a dry run, because the control group confirms the member list that it returns. A
+        // plain listing could be stale.
         match is_drained(order(true).await, node) {
             Some(false) => return,
             Some(true) => match order(false).await {
-                Ok(_) => tracing::info!("this node's drain has ended"),
-                Err(problem) => tracing::warn!(%problem, "this node is still drained"),
+                Ok(_) => tracing::info!("undrained this node"),
+                Err(problem) => tracing::warn!(%problem, "failed to undrain this node; retrying"),
             },
             None => {}
         }
@@ -36,14 +37,15 @@ pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
     }
 }
 
-/// Returns true if the node is drained. `None` if the cluster cannot be asked yet.
+/// Returns whether the dry run's response shows the node as drained, or `None` if the cluster is
+/// not available yet.
 fn is_drained(answer: Result<MemberList, Problem>, node: NodeId) -> Option<bool> {
     match answer {
         Ok(found) => {
             let own = found.members.iter().find(|view| view.member.node == node);
             Some(own.is_some_and(|view| view.member.state == MemberState::Draining))
         }
-        // An invited node that has not joined yet, or one that has left.
+        // The node was invited but has not joined yet, or it has left the cluster.
         Err(problem) if problem.code == Code::InvalidChange => Some(false),
         Err(_) => None,
     }
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_drain_is_ended_and_a_silent_cluster_is_asked_again() {
+    fn only_a_drained_node_is_undrained_and_an_unavailable_cluster_is_retried() {
         assert_eq!(is_drained(one(MemberState::Draining), NodeId(2)), Some(true));
         for state in [MemberState::Up, MemberState::Leaving, MemberState::Left] {
             assert_eq!(is_drained(one(state), NodeId(2)), Some(false), "{state:?}");

@@ -1,8 +1,9 @@
-//! Listens for HTTP/1.1 and HTTP/2, in clear text or under TLS, and hands requests to a router.
+//! Accepts HTTP/1.1 and HTTP/2 connections, in plaintext or over TLS, and passes their requests to
+//! a router.
 //!
-//! Everything that a client could keep busy is bounded: permits, headers, and the time for which a
-//! connection may rest, begin or not read. [`ConnectionTable`] says who has to go when all permits
-//! are taken.
+//! Every resource that a client could tie up is limited: the number of connections, the size of
+//! headers, and how long a connection may stay idle, take to start or leave a response unread.
+//! [`ConnectionTable`] chooses which connection to evict when all permits are in use.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -39,43 +40,46 @@ use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable}
 use super::tls::names_in;
 use super::{Stop, stopped};
 
-/// Protocols of the listener under TLS (ALPN), the preferred one first.
+/// The ALPN protocols that the listener offers over TLS, in order of preference.
 pub const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// Default maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 6_144;
-/// Memory of a request in progress, beside its body: headers, stream state and its task.
+/// Estimated memory that an in-flight request uses in addition to its body: its headers, stream
+/// state and task.
 const REQUEST_BYTES: usize = 8 * 1024;
-/// Maximum number of streams of an HTTP/2 connection; each may hold one body.
+/// Maximum number of concurrent streams per HTTP/2 connection. Each stream may buffer one body.
 const STREAMS_PER_CONNECTION_MAX: u32 = 128;
-/// Maximum size of a request's header, which each connection may buffer.
+/// Maximum size of a request's headers. Each connection may buffer this many bytes.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
-/// First bytes of an HTTP/2 connection with prior knowledge (RFC 9113 §3.4).
+/// The connection preface that a client sends to start HTTP/2 with prior knowledge (RFC 9113 §3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// First byte of a TLS connection (RFC 8446 §5.1).
+/// The record type of a TLS handshake, which is the first byte of every TLS connection (RFC 8446
+/// §5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Answer to clients that speak clear text to a listener with TLS.
+/// The response to a client that sends plaintext HTTP to a TLS listener.
 const SPEAK_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\
     content-length: 43\r\n\r\nThis port speaks TLS: begin with https://.\n";
 
-/// The bounds of a listener, and their cost.
+/// The limits, timeouts and TLS settings of an HTTP listener.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Name of the listener in metrics.
+    /// The listener's name in metrics.
     pub name: &'static str,
-    /// Maximum number of open connections (about 40 KB each).
+    /// Maximum number of open connections. Each uses about 40 KB of memory.
     pub connections_max: usize,
-    /// Time limit for the start of a connection, and for each request's header from the first byte
-    /// to the last.
+    /// Timeout for setting up a connection, and for reading each request's headers from the first
+    /// byte to the last.
     pub header_wait: Duration,
-    /// Time for which a client may leave an answer unread.
+    /// How long a write may stall because the client is not reading the response.
     pub write_wait: Duration,
-    /// Time without a request after which a connection ends; up to twice as long.
+    /// How long a connection may be idle before it is closed. The check is periodic, so closing can
+    /// take up to twice this long.
     pub idle_wait: Duration,
-    /// Time for running requests to finish when the node stops.
+    /// How long in-flight requests have to finish when the node shuts down.
     pub drain_wait: Duration,
-    /// TLS for new connections; `None` for clear text.
+    /// The TLS configuration for new connections, or `None` to serve plaintext.
     pub tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
-    /// Addresses that are ignored.
+    /// The table of banned client addresses.
     pub bans: Arc<Bans>,
 }
 
@@ -94,26 +98,27 @@ impl Default for Options {
     }
 }
 
-/// The connection of a request.
+/// Information about the connection on which a request arrived.
 #[derive(Clone)]
 pub struct Link {
-    /// Address of the client.
+    /// The client's socket address.
     pub address: SocketAddr,
-    /// Its permit at the listener.
+    /// The connection's permit in the listener's connection table.
     pub permit: Arc<ConnectionPermit>,
-    /// Names in the client's certificate; empty if it has shown none.
+    /// The names in the client's certificate. Empty if the client did not present a certificate.
     pub names: Arc<[String]>,
-    /// True if its address is banned at the time of the request.
+    /// Whether the client's address was banned when the request arrived.
     pub is_banned: bool,
-    /// True if the listener speaks TLS.
+    /// Whether the listener uses TLS.
     pub has_tls: bool,
-    /// Scope of the node's tasks.
+    /// The scope in which the node's tasks are spawned.
     pub scope: Scope,
-    /// Turns true when the node stops.
+    /// Becomes `true` when the node begins to shut down.
     pub stop: Stop,
 }
 
-/// Serves until `stop` turns true, then finishes running requests. Connections run in `scope`.
+/// Serves connections until `stop` becomes `true`, then waits for in-flight requests to finish.
+/// Connection tasks are spawned in `scope`.
 pub async fn serve(listener: TcpListener, router: Router, options: Options, scope: Scope, mut stop: Stop) {
     let permits = ConnectionTable::new(options.name, options.connections_max);
     let host = Host { router, options, scope, stop: stop.clone() };
@@ -140,15 +145,15 @@ pub async fn serve(listener: TcpListener, router: Router, options: Options, scop
     tracing::info!(drained, "{} listener closed", host.options.name);
 }
 
-/// Waits after an error such as a lack of file descriptors: accepting again at once would
-/// busy-loop.
+/// Pauses after an accept error, such as running out of file descriptors. Retrying immediately
+/// would cause a busy loop.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for the operating system")]
 async fn pause_after(error: std::io::Error) {
     tracing::warn!(%error, "http accept failed");
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 
-/// Everything that a connection needs.
+/// The listener state that each connection task needs.
 #[derive(Clone)]
 struct Host {
     router: Router,
@@ -158,7 +163,7 @@ struct Host {
 }
 
 impl Host {
-    /// Serves one client until it leaves, breaks a bound or loses its permit to somebody else.
+    /// Serves one connection until the client disconnects, exceeds a limit or is evicted.
     async fn connection(self, stream: TcpStream, peer: SocketAddr, permit: Arc<ConnectionPermit>) {
         let bans = self.options.bans.clone();
         let mut stop = self.stop.clone();
@@ -187,7 +192,7 @@ impl Host {
         }
     }
 
-    /// Waits for the client's first bytes, and agrees on keys if the listener has TLS.
+    /// Waits for the client's first bytes, and performs the TLS handshake if the listener uses TLS.
     async fn begin(&self, mut stream: TcpStream) -> std::io::Result<Accepted> {
         let _ = stream.set_nodelay(true);
         let write_wait = self.options.write_wait;
@@ -201,7 +206,8 @@ impl Host {
         };
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
-            // What is left unread would cut the answer off.
+            // Drain the request first. Closing a socket with unread data resets the connection,
+            // which would discard the response.
             let _ = stream.try_read(&mut [0; 4_096]);
             stream.write_all(SPEAK_TLS).await?;
             return Ok(Accepted::Over);
@@ -211,8 +217,8 @@ impl Host {
         Ok(Accepted::Tls(Box::new(stream)))
     }
 
-    /// Answers requests until the client leaves, rests for too long or has to go, or the node
-    /// stops.
+    /// Serves requests until the client disconnects, the connection is idle for too long or is
+    /// evicted, or the node shuts down.
     async fn serve_requests(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -244,7 +250,7 @@ impl Host {
     }
 }
 
-/// A stream whose writes fail if the other side takes no byte for a while. Reading is not limited.
+/// A stream whose writes time out if the peer stops reading. Reads have no timeout.
 type WriteLimited<T> = Pin<Box<TimeoutWriter<T>>>;
 
 fn with_write_timeout<T: AsyncWrite>(stream: T, wait: Duration) -> WriteLimited<T> {
@@ -253,15 +259,16 @@ fn with_write_timeout<T: AsyncWrite>(stream: T, wait: Duration) -> WriteLimited<
     Box::pin(stream)
 }
 
-/// The beginning of a connection.
+/// The result of setting up a connection.
 enum Accepted {
     Clear(WriteLimited<TcpStream>),
     Tls(Box<tokio_rustls::server::TlsStream<WriteLimited<TcpStream>>>),
-    /// The client has left, or was told to speak TLS.
+    /// The client disconnected, or it sent plaintext to a TLS listener and received an error
+    /// response.
     Over,
 }
 
-/// Returns a builder of connections with the bounds of both versions of HTTP.
+/// Returns a connection builder that is configured with the limits for both HTTP/1.1 and HTTP/2.
 fn bounded(scope: &Scope, header_wait: Duration) -> auto::Builder<InScope> {
     let mut builder = auto::Builder::new(InScope(scope.clone()));
     builder
@@ -277,7 +284,8 @@ fn bounded(scope: &Scope, header_wait: Duration) -> auto::Builder<InScope> {
     builder
 }
 
-/// Completes once a connection has rested between two looks.
+/// Checks the connection every `wait`, and returns once it has stayed idle from one check to the
+/// next.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next request")]
 async fn wait_until_idle(permit: &ConnectionPermit, wait: Duration) {
     let mut seen = None;
@@ -291,8 +299,11 @@ async fn wait_until_idle(permit: &ConnectionPermit, wait: Duration) {
     }
 }
 
-/// Waits for the first bytes, which show the protocol. This limits the time of a client that sends
-/// none, or only part of HTTP/2's preface; hyper's own detection has no time limit.
+/// Waits until the client has sent enough bytes to identify the HTTP version. Returns `false` if
+/// the client closes the connection first.
+///
+/// Hyper's own protocol detection has no timeout. This separate step lets the caller time out a
+/// client that sends nothing, or only part of the HTTP/2 preface.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next bytes")]
 async fn sniff_protocol(stream: &TcpStream) -> std::io::Result<bool> {
     let mut first = [0; HTTP2_PREFACE.len()];
@@ -308,7 +319,7 @@ async fn sniff_protocol(stream: &TcpStream) -> std::io::Result<bool> {
     }
 }
 
-/// Runs HTTP/2 streams in the node's scope.
+/// An executor that spawns HTTP/2 stream tasks in the node's scope.
 #[derive(Clone)]
 struct InScope(Scope);
 
@@ -321,7 +332,8 @@ where
     }
 }
 
-/// A router that knows its connection, and counts what the connection buffers.
+/// Wraps the router for one connection. It attaches a [`Link`] to each request and accounts for the
+/// bytes that the connection buffers.
 struct ConnectionService {
     router: Router,
     link: Link,
@@ -338,7 +350,8 @@ impl Service<Request<Incoming>> for ConnectionService {
         let Some(in_progress) = permit.buffer(REQUEST_BYTES) else {
             return ready(Err(ErrorKind::OutOfMemory.into())).boxed();
         };
-        // Whoever asks has not rested, even if nobody says that the answer is work.
+        // Reset the idle time on every request, even if the handler never marks the connection as
+        // busy.
         drop(permit.work());
         request
             .extensions_mut()
@@ -348,8 +361,8 @@ impl Service<Request<Incoming>> for ConnectionService {
     }
 }
 
-/// Counts a whole response as buffered until its last byte is written. A stream is produced only as
-/// fast as its client reads.
+/// Counts a complete response as buffered until its last byte is written. The size of a streaming
+/// body is not counted, because it is produced only as fast as the client reads it.
 fn counted(response: Response, permit: &Arc<ConnectionPermit>, request: Buffered) -> std::io::Result<Response> {
     struct Unread {
         bytes: Bytes,
@@ -370,7 +383,7 @@ fn counted(response: Response, permit: &Arc<ConnectionPermit>, request: Buffered
         frame.map_data(|bytes| Bytes::from_owner(Unread { bytes, _counted: counted.clone() }))
     };
     let mut response = response.map(|body| Body::new(body.map_frame(count)));
-    // The wrapper hides the length from hyper.
+    // Wrapping the body hides its length from hyper, so set `Content-Length` explicitly.
     if let Some(length) = size.exact() {
         response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
     }
@@ -384,7 +397,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_does_not_read_is_let_go_and_a_slow_one_is_not() {
+    async fn writes_time_out_for_a_stalled_reader_but_not_for_a_slow_reader() {
         let (near, mut far) = tokio::io::duplex(4);
         let mut near = with_write_timeout(near, Duration::from_millis(50));
         let reads = async {

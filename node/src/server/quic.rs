@@ -1,10 +1,10 @@
-//! The QUIC listener: an endpoint with ALPN `nethical/1`, and long-lived streams of frames
-//! (protocol::frame, ::message).
+//! The QUIC listener. It serves the ALPN protocol `nethical/1`, in which clients send frames over
+//! long-lived streams (see `nethical_protocol::frame` and `nethical_protocol::message`).
 //!
-//! Connections, streams, frames and bytes in flight are bounded. If all permits are taken,
-//! [`super::admission::connections`] says whose connection ends. A client that breaks the framing
-//! gets one problem frame, and its connection is closed. A client that sends a whole frame with
-//! invalid content gets a problem and can continue.
+//! The numbers of connections, streams, frames and in-flight bytes are all limited. When all
+//! permits are in use, [`super::admission::connections`] chooses which connection to evict. A
+//! client that violates the framing receives one error frame, and its connection is closed. A
+//! client that sends a well-formed frame with invalid content receives an error and can continue.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,28 +40,31 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-/// Maximum number of open streams of a client; the SDK uses a few.
+/// Maximum number of open streams per connection. The SDK uses only a few.
 const STREAMS_PER_CONNECTION_MAX: u32 = 8;
-/// Maximum total size of unanswered frames of clients without a credential. They only need to show
-/// one.
+/// Maximum total size of the in-flight frames of all unauthenticated clients. It can be small,
+/// because these clients only need to present a credential.
 const UNAUTHENTICATED_BYTES_MAX: usize = 4 * frames::BYTES_IN_FLIGHT_MIN;
-/// Bytes that a client without a credential may send ahead of what the listener has read.
+/// The flow control window of an unauthenticated client: how many bytes it may send beyond what the
+/// listener has read.
 const UNAUTHENTICATED_WINDOW: VarInt = VarInt::from_u32(64 * 1024);
-/// The same for a caller: more than all its streams hold.
+/// The flow control window of an authenticated caller. It is larger than the windows of all its
+/// streams combined.
 const CALLERS_WINDOW: VarInt = VarInt::from_u32(16 * 1024 * 1024);
-/// Time limit for the handshake, from the client's first packet.
+/// Timeout for the handshake, measured from the client's first packet.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
-/// Time without packets after which a connection is closed.
+/// A connection is closed after this much time without any packets.
 const IDLE_WAIT: Duration = Duration::from_secs(60);
-/// Size of the socket's buffers in each direction. The kernel only uses memory for what they hold.
+/// Size of the socket's send buffer and of its receive buffer. The kernel allocates memory only for
+/// the data that they actually contain.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Interval in which a client must send or get something on a stream, or its connection rests.
+/// A connection counts as idle if no stream data is sent or received for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// Time for unanswered frames to be answered when the node stops.
+/// How long in-flight frames have to complete when the node shuts down.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
-/// Close code of an orderly end.
+/// The QUIC close code for a graceful close.
 const CLOSED_ORDERLY: VarInt = VarInt::from_u32(0);
-/// Close code for a client whose permit somebody else needs.
+/// The QUIC close code for a client that is evicted or banned.
 const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
 
 /// The state that all streams share.
@@ -69,16 +72,16 @@ const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
 struct QuicServer {
     service: Arc<dyn Service>,
     admission: Arc<Admission>,
-    /// The caller before a stream has shown a key.
+    /// The caller that a stream acts as until it presents an API key.
     first: Arc<Caller>,
-    /// Bytes of the unanswered frames of clients without a credential.
+    /// The memory budget for the in-flight frames of unauthenticated clients.
     unauthenticated_bytes: Arc<FairShare>,
     scope: Scope,
     stop: Stop,
 }
 
 impl QuicServer {
-    /// Returns what a stream of a caller uses.
+    /// Returns the service handle and the memory budget for a stream of `caller`.
     fn user(&self, caller: Arc<Caller>, connection: &Connection) -> frames::User {
         let address = connection.remote_address().ip();
         let budget =
@@ -94,12 +97,13 @@ impl QuicServer {
 struct Client {
     connection: Connection,
     permit: Arc<ConnectionPermit>,
-    /// True if its last credential is served at a banned address.
+    /// Whether the most recently presented credential is exempt from address bans.
     passes: AtomicBool,
 }
 
 impl Client {
-    /// Gives the connection the standing of a caller.
+    /// Attributes the connection to `caller`, and updates its ban exemption and its flow control
+    /// window accordingly.
     fn belongs_to(&self, caller: &Caller, admission: &Admission) {
         self.passes.store(admission.is_exempt_from_bans(caller), Ordering::Relaxed);
         if caller.role != Role::Public {
@@ -109,22 +113,23 @@ impl Client {
     }
 }
 
-/// Opens the endpoint. Port 0 picks a free port, which the endpoint reports.
+/// Binds the QUIC endpoint. If the port is 0, a free port is chosen, and the endpoint's
+/// `local_addr` reports it.
 pub fn bind(listen: SocketAddr, identity: &Identity) -> anyhow::Result<Endpoint> {
     let config = configured(identity)?;
     let runtime = Arc::new(quinn::TokioRuntime);
     socket(listen)
         .and_then(|socket| Endpoint::new(quinn::EndpointConfig::default(), Some(config), socket, runtime))
-        .with_context(|| format!("QUIC listener on {listen}"))
+        .with_context(|| format!("failed to bind the QUIC listener to {listen}"))
 }
 
-/// Returns the endpoint's configuration for new connections.
+/// Builds the server configuration for new QUIC connections.
 ///
 /// # Errors
-/// Fails if the key is not the certificate's.
+/// Fails if the private key does not match the certificate.
 pub fn configured(identity: &Identity) -> anyhow::Result<quinn::ServerConfig> {
     let tls = tls::configured(identity, &[ALPN_CLIENT])?;
-    let crypto = QuicServerConfig::try_from(tls).context("QUIC's cipher suite")?;
+    let crypto = QuicServerConfig::try_from(tls).context("failed to select the QUIC cipher suite")?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     let mut transport = quinn::TransportConfig::default();
     transport
@@ -132,24 +137,26 @@ pub fn configured(identity: &Identity) -> anyhow::Result<quinn::ServerConfig> {
         .max_concurrent_uni_streams(0u32.into())
         .receive_window(UNAUTHENTICATED_WINDOW)
         .datagram_receive_buffer_size(None)
-        .max_idle_timeout(Some(IDLE_WAIT.try_into().context("idle time")?));
+        .max_idle_timeout(Some(IDLE_WAIT.try_into().context("invalid QUIC idle timeout")?));
     config.transport_config(Arc::new(transport));
     Ok(config)
 }
 
-/// Binds a socket with larger buffers, because the default ones drop bursts of a busy client. The
-/// listener works without them if the system refuses.
+/// Binds a UDP socket with enlarged buffers, because the default buffers drop packets during bursts
+/// from a busy client. If the operating system refuses to enlarge them, the listener uses the
+/// defaults.
 fn socket(listen: SocketAddr) -> std::io::Result<std::net::UdpSocket> {
     let socket = std::net::UdpSocket::bind(listen)?;
     let handle = socket2::SockRef::from(&socket);
     let larger = handle.set_recv_buffer_size(SOCKET_BUFFER_BYTES).and(handle.set_send_buffer_size(SOCKET_BUFFER_BYTES));
     if let Err(error) = larger {
-        tracing::warn!(%error, "the QUIC listener keeps its small buffers");
+        tracing::warn!(%error, "failed to enlarge the QUIC listener's socket buffers; using the default sizes");
     }
     Ok(socket)
 }
 
-/// Serves until `stop` turns true, then answers the remaining frames and closes the endpoint.
+/// Serves connections until `stop` becomes `true`, then responds to the in-flight frames and closes
+/// the endpoint.
 pub async fn serve(
     endpoint: Endpoint,
     service: Arc<dyn Service>,
@@ -179,8 +186,10 @@ pub async fn serve(
     tracing::info!(drained, "quic listener closed");
 }
 
-/// Gives a client a permit, or refuses it. If the listener is crowded, a client must first prove
-/// that it receives at its address: nobody loses a permit to a made-up one.
+/// Acquires a permit for an incoming connection, or refuses the connection.
+///
+/// If more than half of the permits are in use, the client must first validate its address with a
+/// QUIC Retry. This prevents spoofed addresses from evicting real clients.
 fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
     let address = incoming.remote_address().ip();
     if permits.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
@@ -203,7 +212,7 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return tracing::debug!(%error, "quic handshake failed"),
-        Err(_) => return tracing::debug!("quic handshake took too long"),
+        Err(_) => return tracing::debug!("quic handshake timed out"),
     };
     let first = match first_caller(&server, &connection) {
         Ok(caller) => Arc::new(caller),
@@ -214,20 +223,22 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     let (server, stop) = (QuicServer { first, ..server.clone() }, server.stop);
     tokio::select! {
         () = run(server, &client) => {}
-        () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"others need the permit"),
+        () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"evicted to admit other clients"),
         () = watch_activity(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }
-    // A stream closes the connection of a client that breaks the framing.
+    // If this node closed the connection outside of shutdown, a stream task did so because the
+    // client violated the framing.
     if matches!(connection.close_reason(), Some(ConnectionError::LocallyClosed)) && !*stop.borrow() {
         bans.count(address, BanReason::Protocol);
     }
 }
 
-/// Returns the caller by the client's certificate or its address.
+/// Identifies the initial caller of a connection from the client's certificate or, if there is
+/// none, from its address.
 ///
 /// # Errors
-/// Fails if the node cannot know at present who has which rights. A client that comes back may
-/// succeed.
+/// Fails if the node is temporarily unable to verify credentials. The client may succeed if it
+/// reconnects.
 fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, Problem> {
     let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let names = chain.map(|chain| tls::names_in(&chain)).unwrap_or_default();
@@ -240,8 +251,10 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
     }
 }
 
-/// Lets a connection work while something moves on its streams. Returns if its address is banned,
-/// and it has had time to show a credential that passes.
+/// Keeps the connection marked as busy while its streams carry data.
+///
+/// Returns if the client's address is banned and the client has not presented an exempt credential.
+/// The first check is delayed to give the client time to authenticate.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
 async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;
@@ -254,7 +267,8 @@ async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &B
     }
 }
 
-/// Serves one client until it leaves or breaks the framing, or the process stops.
+/// Serves one connection until the client disconnects or violates the framing, or until the process
+/// shuts down.
 async fn run(server: QuicServer, client: &Arc<Client>) {
     let connection = &client.connection;
     let mut stop = server.stop.clone();

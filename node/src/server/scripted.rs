@@ -1,4 +1,5 @@
-//! A service for the listeners' tests: answers from a script, and records its calls.
+//! A fake service for listener tests. It returns scripted responses and records the calls that it
+//! receives.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ mod trail;
 
 pub(crate) use trail::entry;
 
-/// A scripted service.
+/// A fake [`Service`] whose responses are set up by the test.
 #[derive(Default)]
 pub(crate) struct Scripted {
     silent: bool,
@@ -42,9 +43,9 @@ pub(crate) struct Scripted {
     answered: Mutex<Vec<Answered>>,
     refused: Mutex<Vec<RefusedCall>>,
     trail: Mutex<trail::Trail>,
-    /// Each query of the trail takes this lock, like one of an audit store.
+    /// Every audit query acquires this lock, which simulates the lock of a real audit store.
     pub(crate) store_lock: tokio::sync::Mutex<()>,
-    /// Problem with which identified callers are refused.
+    /// If set, the error returned to authenticated callers to simulate a revoked credential.
     revoked: Mutex<Option<Problem>>,
     is_blocking: Mutex<bool>,
     signers: Mutex<Vec<String>>,
@@ -52,7 +53,8 @@ pub(crate) struct Scripted {
 }
 
 impl Scripted {
-    /// Returns these decisions, one for each action, and then none.
+    /// Creates a service that returns `decisions` in order, one per action. Once they run out,
+    /// further actions get no answer.
     pub(crate) fn deciding(decisions: Vec<Result<Decision, Problem>>) -> Arc<Self> {
         Arc::new_cyclic(|own| Self {
             decisions: Mutex::new(decisions.into()),
@@ -61,18 +63,19 @@ impl Scripted {
         })
     }
 
-    /// Never answers a request for decisions.
+    /// Creates a service that never responds to decision requests.
     pub(crate) fn silent() -> Arc<Self> {
         Arc::new_cyclic(|own| Self { silent: true, handlers: operations::handlers(own), ..Self::default() })
     }
 
-    /// Returns the service in the name of a key; of the developer or of nobody for `developer` or an
-    /// empty one.
+    /// Returns a handle that acts as the caller with the API key `key`. The special value
+    /// `developer` selects the developer, and an empty string selects an unauthenticated caller.
     pub(crate) fn as_caller(self: &Arc<Self>, key: &str) -> Authorized {
         self.as_caller_under(&admission(None), key)
     }
 
-    /// Like [`Scripted::as_caller`], under admission control that several callers share.
+    /// Like [`Scripted::as_caller`], but uses the given admission control state, so that several
+    /// callers can share it.
     pub(crate) fn as_caller_under(self: &Arc<Self>, admission: &Arc<Admission>, key: &str) -> Authorized {
         let service: Arc<dyn Service> = self.clone();
         let caller = match key {
@@ -84,27 +87,27 @@ impl Scripted {
         Authorized::new(&service, admission, Arc::new(caller), origin)
     }
 
-    /// From now on, answers every call except decisions with this problem.
+    /// Makes all subsequent calls, except decision requests, fail with `problem`.
     pub(crate) fn refuse(&self, problem: Problem) {
         *self.refusal.lock() = Some(problem);
     }
 
-    /// From now on, leaves control changes pending.
+    /// Makes all subsequent control changes report that they are pending instead of acknowledged.
     pub(crate) fn leave_pending(&self) {
         *self.pending.lock() = true;
     }
 
-    /// From now on, refuses all callers but the developer and the admin token.
+    /// Revokes all credentials except the developer token and the admin token.
     pub(crate) fn revoke(&self) {
         *self.revoked.lock() = Some(Problem::new(Code::Unauthenticated, "the credential is unknown or revoked"));
     }
 
-    /// From now on, has every address on the block list.
+    /// Puts every address on the block list.
     pub(crate) fn block_addresses(&self) {
         *self.is_blocking.lock() = true;
     }
 
-    /// Credentials under which operations were executed.
+    /// Returns the credential of each operation that has been executed, in order.
     pub(crate) fn signers(&self) -> Vec<String> {
         self.signers.lock().clone()
     }
@@ -146,12 +149,12 @@ impl Scripted {
     }
 }
 
-/// Returns admission control without rate limits.
+/// Returns admission control state that has no rate limits.
 pub(crate) fn admission(admin_token: Option<&str>) -> Arc<Admission> {
     Admission::standalone(Settings { admin_token: admin_token.map(str::to_owned), ..Settings::default() })
 }
 
-/// Returns a small action of agent `agent-1`.
+/// Returns a small action by the agent `agent-1`.
 pub(crate) fn action(request_id: &str) -> Action {
     Action {
         request_id: request_id.to_owned(),
@@ -166,7 +169,7 @@ pub(crate) fn action(request_id: &str) -> Action {
     }
 }
 
-/// Returns a decision that allows.
+/// Returns a decision with the verdict `allow`.
 pub(crate) fn decision(request_id: &str) -> Decision {
     Decision {
         request_id: request_id.to_owned(),
@@ -219,14 +222,14 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
     }
 }
 
-/// Returns a decision with this verdict.
+/// Returns a decision with the given verdict.
 pub(crate) fn with_verdict(verdict: Verdict) -> Decision {
     let word = legacy_verdict(verdict, AgentStatus::Active).to_owned();
     let reason = Reason { code: "policy".into(), detail: "rule r1".into() };
     Decision { verdict, allowed: verdict.is_allowed(), decision: word, reasons: vec![reason], ..decision("r") }
 }
 
-/// Returns a denial by the limit `per-minute`.
+/// Returns a decision that is blocked by the limit `per-minute`.
 pub(crate) fn over_quota() -> Decision {
     let quota = |limit: &str, remaining, violated| QuotaState {
         limit: limit.into(),
@@ -246,7 +249,7 @@ pub(crate) fn over_quota() -> Decision {
     }
 }
 
-/// Returns a problem of class retry with a wait.
+/// Returns a retryable `overloaded` error that includes a retry delay.
 pub(crate) fn overloaded() -> Problem {
     Problem::new(Code::Overloaded, "too many are waiting").retry_after_ms(2_100)
 }

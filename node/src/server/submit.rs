@@ -1,4 +1,5 @@
-//! The items of a request for decisions, and their answers. All listeners use them.
+//! Types and helpers for the items of a decision request and their answers, shared by all
+//! listeners.
 
 use std::time::Duration;
 
@@ -9,15 +10,17 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, DEADLINE_DEFAULT_MS, DEADLINE_MAX_MS};
 use nethical_protocol::request::Mode;
 
-/// Shortest deadline.
+/// The minimum deadline of a request.
 const DEADLINE_MIN_MS: u64 = 1;
 
-/// Returns the deadline of a request, bounded; the default if `asked_ms` is `None`.
+/// Returns the requested deadline clamped to the allowed range, or the default deadline if
+/// `asked_ms` is `None`.
 pub fn deadline(asked_ms: Option<u64>) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or(DEADLINE_DEFAULT_MS).clamp(DEADLINE_MIN_MS, DEADLINE_MAX_MS))
 }
 
-/// Refuses a request with more items than a batch may have. `what` names them.
+/// Checks that `count` does not exceed the maximum batch size. `what` is the plural noun that
+/// describes the items in the error message.
 pub fn check_count(what: &str, count: usize) -> Result<(), Problem> {
     if count > BATCH_ACTIONS_MAX {
         return Err(Problem::new(Code::TooLarge, format!("{count} {what}; at most {BATCH_ACTIONS_MAX} are accepted")));
@@ -25,18 +28,18 @@ pub fn check_count(what: &str, count: usize) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The answer to one item.
+/// The result for one item of a batch.
 #[derive(Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "nearly all answers are of the larger kind")]
 pub enum Answer {
-    /// The action was decided, or refused.
+    /// The decision for the action, or the error that prevented a decision.
     Decided(ItemAnswer),
-    /// The action was only judged.
+    /// The result of evaluating the action as a dry run.
     DryRun(DryRunAnswer),
 }
 
 impl Answer {
-    /// Returns the answer to an item of this mode that has no verdict.
+    /// Returns an answer that reports `problem` instead of a verdict, using the variant for `mode`.
     pub fn failed(mode: Mode, request_id: String, problem: Problem) -> Self {
         match mode {
             Mode::Enforce => Self::Decided(ItemAnswer { request_id, result: Err(problem) }),
@@ -44,7 +47,7 @@ impl Answer {
         }
     }
 
-    /// Returns the item's mode, and its verdict or the code of its problem.
+    /// Returns the item's mode, together with its verdict or error code.
     pub fn verdict(&self) -> (Mode, Result<Verdict, Code>) {
         match self {
             Self::Decided(it) => (Mode::Enforce, it.result.as_ref().map(|ok| ok.verdict).map_err(|error| error.code)),
@@ -52,7 +55,7 @@ impl Answer {
         }
     }
 
-    /// Returns the item's request id, and its problem if it has no verdict.
+    /// Returns the item's request id, together with its error if it failed.
     pub fn outcome(&self) -> (&str, Option<&Problem>) {
         match self {
             Self::Decided(answer) => (&answer.request_id, answer.result.as_ref().err()),

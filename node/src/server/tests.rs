@@ -1,5 +1,5 @@
-//! Tests the SDK against both listeners over loopback: actions reach the service unchanged, and so
-//! do answers the client.
+//! Tests the Rust SDK against the HTTP and QUIC listeners over loopback. Actions must reach the
+//! service unchanged, and answers must reach the client unchanged.
 
 use std::sync::Arc;
 
@@ -65,8 +65,8 @@ fn quic_server(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> (Stri
     (address, certificate)
 }
 
-/// Answers with a shed, a conflict and a denial. The client retries only the first, under the same
-/// id.
+/// Returns a service that responds with an `overloaded` error, a conflict and a denial. The client
+/// should retry only the first item, using the same request id.
 fn script() -> Arc<Scripted> {
     let conflict = Problem::new(Code::RequestConflict, "another body");
     let shed = overloaded().retry_after_ms(20);
@@ -88,7 +88,7 @@ async fn check(client: Client, script: Arc<Scripted>) {
 }
 
 #[tokio::test]
-async fn the_sdk_speaks_with_the_http_listener() {
+async fn the_sdk_works_with_the_http_listener() {
     let scope = Scope::new([1; 32]);
     let (_keep, stop) = watch::channel(false);
     let script = script();
@@ -98,7 +98,7 @@ async fn the_sdk_speaks_with_the_http_listener() {
 }
 
 #[tokio::test]
-async fn the_sdk_speaks_with_the_quic_listener() {
+async fn the_sdk_works_with_the_quic_listener() {
     let scope = Scope::new([2; 32]);
     let (_keep, stop) = watch::channel(false);
     let script = script();
@@ -108,7 +108,7 @@ async fn the_sdk_speaks_with_the_quic_listener() {
 }
 
 #[tokio::test]
-async fn the_sdk_passes_over_a_node_that_is_down() {
+async fn the_sdk_skips_a_node_that_is_down() {
     let scope = Scope::new([3; 32]);
     let (_keep, stop) = watch::channel(false);
     let script = Scripted::deciding(vec![Ok(over_quota())]);

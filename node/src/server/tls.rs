@@ -1,4 +1,5 @@
-//! TLS 1.3 of the listeners. Clients may show a certificate; its names then say who they are.
+//! TLS 1.3 configuration for the listeners. A client may present a certificate, in which case the
+//! names in the certificate identify the client.
 
 use std::sync::Arc;
 
@@ -13,35 +14,38 @@ use nethical_os::quic::node_of_certificate;
 
 use crate::certs::Identity;
 
-/// Returns the configuration of a listener that speaks these protocols (ALPN).
+/// Builds the TLS configuration for a listener that offers the given ALPN protocols.
 ///
 /// # Errors
-/// Fails if the key is not the certificate's.
+/// Fails if the private key does not match the certificate, or if a client CA certificate is
+/// invalid.
 pub fn configured(identity: &Identity, protocols: &[&[u8]]) -> anyhow::Result<ServerConfig> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     for authority in &identity.authorities {
-        roots.add(authority.clone()).context("an authority of clients' certificates")?;
+        roots.add(authority.clone()).context("invalid CA certificate for verifying clients")?;
     }
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .context("TLS 1.3")?;
+        .context("failed to enable TLS 1.3")?;
     let builder = match roots.is_empty() {
         true => builder.with_no_client_auth(),
         false => {
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = verifier.allow_unauthenticated().build().context("verifying clients' certificates")?;
+            let verifier =
+                verifier.allow_unauthenticated().build().context("failed to set up client authentication")?;
             builder.with_client_cert_verifier(verifier)
         }
     };
     let own = builder.with_single_cert(identity.chain.clone(), identity.key.clone_key());
-    let mut config = own.context("the listener's certificate and key")?;
+    let mut config = own.context("the listener's certificate or private key is invalid, or they do not match")?;
     config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
     Ok(config)
 }
 
-/// Returns the URIs and DNS names of a client's verified certificate: first URIs, as SPIFFE has
-/// them. A node's certificate names no client.
+/// Returns the URI and DNS names in a client's verified certificate. URIs come first, because
+/// SPIFFE identities are URIs. The list is empty for a node certificate, which cannot be used to
+/// authenticate as a client.
 pub fn names_in(chain: &[CertificateDer<'_>]) -> Vec<String> {
     let Some(leaf) = chain.first().filter(|leaf| node_of_certificate(leaf).is_none()) else { return Vec::new() };
     let Ok((_, parsed)) = X509Certificate::from_der(leaf) else { return Vec::new() };

@@ -1,5 +1,5 @@
-//! Turns what a client shows into a caller, for all listeners: a token of the configuration, a key,
-//! or a place on this machine.
+//! Identifies the caller of a request, for all listeners. A caller is identified by a token from
+//! the node's configuration, by an API key, or by connecting from the same host.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use nethical_protocol::error::Problem;
 
 use super::admission::Settings;
 
-/// Returns the caller that a token stands for.
+/// Returns the caller that `token` identifies.
 ///
 /// # Errors
-/// `unauthenticated` for an unknown one.
+/// Returns `unauthenticated` if the token is unknown.
 pub fn caller_of(service: &Arc<dyn Service>, settings: &Settings, token: &str) -> Result<Caller, Problem> {
-    // The duration does not reveal the first difference. The length is not secret.
+    // Compare in constant time, so that the timing does not reveal the first differing byte. The
+    // token's length is not secret.
     let is = |expected: &Option<String>| {
         expected.as_ref().is_some_and(|expected| bool::from(token.as_bytes().ct_eq(expected.as_bytes())))
     };
@@ -29,12 +30,15 @@ pub fn caller_of(service: &Arc<dyn Service>, settings: &Settings, token: &str) -
     }
 }
 
-/// Returns the caller without a token. It may ask for decisions if the node has no admin token and
-/// the client is on this machine. It may never do more.
+/// Returns the caller for a request that has no token.
+///
+/// If the node has no admin token and the client is on the same host, this caller may request
+/// decisions, but nothing else. Otherwise it is unauthenticated.
 pub fn without_token(settings: &Settings, address: Option<IpAddr>) -> Caller {
     let is_near = address.is_none_or(|address| address.to_canonical().is_loopback());
     match settings.admin_token.is_none() && is_near {
-        // Unit tests of the listeners configure tokens only if they are about credentials.
+        // Listener unit tests configure tokens only when they test credentials, so the other tests
+        // run as root.
         true if cfg!(test) && settings.developer_token.is_none() => Caller::root(DEVELOPER),
         true => Caller::anonymous(),
         false => Caller::public(),

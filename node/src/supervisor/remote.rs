@@ -1,7 +1,8 @@
-//! Makes this node's task supervisor an actor of ractor_cluster, and reaches those of other nodes.
+//! Runs this node's task supervisor as a ractor_cluster actor, and calls the task supervisors of
+//! other nodes.
 //!
-//! Each task supervisor is the only member of a process group with its node's name. It is present
-//! for others as long as their tunnel to its node is open.
+//! Each task supervisor is the only member of a ractor process group that is named after its node.
+//! Another node can see the supervisor for as long as the tunnel between the two nodes is open.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ use nethical_protocol::ids::NodeId;
 use super::tunnel::Tunnels;
 use super::{Reply, Request, TaskSupervisor};
 
-/// Time limit for another task supervisor.
+/// Timeout for a call to another node's task supervisor.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum bytes of a message between task supervisors.
+/// Maximum size of a message between task supervisors, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 
-/// A [`Request`] and the way back for its [`Reply`]. Both are JSON, because the decoders of
-/// ractor_cluster may panic.
+/// A [`Request`] and the port for its [`Reply`]. Both are encoded as JSON, because ractor_cluster's
+/// own decoders may panic.
 #[derive(RactorClusterMessage)]
 pub enum Message {
     #[rpc]
@@ -77,22 +78,25 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// Runs the server of ractor_cluster with this node's actor. Fails when either has stopped.
+/// Runs the ractor_cluster server and this node's supervisor actor. Returns an error when either of
+/// them stops.
 async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
     let supervision = supervisor.0.clone();
-    // The cookie protects nothing. Certificates and membership guard the tunnels.
+    // The ractor_cluster cookie provides no security here. Tunnels are protected by certificates
+    // and membership checks.
     let cookie = hex::encode(supervision.keyring.id);
     let own = name(supervision.options.node);
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;
     let _server = KillOnDrop(server.get_cell());
-    // The server always opens a port for plain TCP. Its listener ends before our actor starts.
+    // The server always opens a plaintext TCP port. Kill that listener before starting the
+    // supervisor actor.
     for listener in server.get_children() {
         listener.unlink(server.get_cell());
         listener.kill_and_wait(None).await.map_err(|error| format!("closing the TCP port: {error}"))?;
     }
-    // The actor is a child of the server, so it also ends when the server does.
+    // The actor is a child of the server, so it also stops when the server stops.
     let (_, running) = Actor::spawn_linked(None, supervisor, (), server.get_cell()).await?;
     let opened = move |stream, is_server| {
         let _ =
@@ -102,20 +106,20 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
         () = tunnels.maintain(supervision, Arc::new(opened)) => {}
         _ = running => {}
     }
-    Err("an actor of ractor_cluster has stopped".into())
+    Err("a ractor_cluster actor has stopped".into())
 }
 
-/// Asks the task supervisor of another node.
+/// Sends a request to the task supervisor of another node.
 pub(super) async fn ask(node: NodeId, request: &Request) -> Reply {
     let supervisor = pg::get_members(&name(node)).into_iter().max_by_key(|cell| cell.get_id().node());
     let supervisor: ActorRef<Message> =
-        supervisor.ok_or_else(|| format!("the task supervisor of node {node} is not present"))?.into();
+        supervisor.ok_or_else(|| format!("the task supervisor of node {node} is not connected"))?.into();
     let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
     match supervisor.call(|back| Message::Ask(request, back), Some(CALL_TIMEOUT)).await {
         Ok(CallResult::Success(reply)) => {
             serde_json::from_slice(&reply).map_err(|error| format!("node {node}: {error}"))?
         }
-        _ => Err(format!("the task supervisor of node {node} has not answered; it may have got the request")),
+        _ => Err(format!("the task supervisor of node {node} did not respond; it may have received the request")),
     }
 }
 

@@ -1,8 +1,10 @@
-//! Carries one byte stream between each two members over the transport, for ractor_cluster.
+//! Tunnels one byte stream between each pair of members over the peer transport, for use by
+//! ractor_cluster.
 //!
-//! Tunnels need no port of their own, and only members with certificates have them. The node with
-//! the lower id opens one. Each call has the tunnel's random number (8 bytes), a flag that opens it
-//! (1 byte) and the next bytes. A call that fails ends the tunnel, so a stream never has a gap.
+//! Tunnels need no separate port, and are available only to members with valid certificates. The
+//! node with the lower id opens the tunnel. Each transport call carries the tunnel's random id (8
+//! bytes), a flag that is set on the opening call (1 byte), and the next chunk of the stream. A
+//! failed call closes the tunnel, so a stream never has a gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,21 +21,23 @@ use nethical_cluster::runtime::tasks::Supervision;
 use nethical_env::{Env, Lane, Service, Transport, TransportError, timeout};
 use nethical_protocol::ids::NodeId;
 
-/// Message kind, far above those of the cluster.
+/// Message kind of tunnel calls. It is far above the kinds that the cluster layer uses.
 const KIND: u16 = 0xFF00;
-/// Answer to a call whose bytes were taken.
+/// The response to a call whose chunk was accepted.
 const TAKEN: &[u8] = b"ok";
-/// Maximum bytes of the stream in one call.
+/// Maximum number of stream bytes in one call.
 const PART_BYTES: usize = 16 * 1024;
-/// Maximum number of parts that wait for their reader. One more ends the tunnel.
+/// Maximum number of received chunks that are queued for the reader. Exceeding it closes the
+/// tunnel.
 const PARTS_MAX: usize = 64;
-/// Interval between two attempts to open a tunnel, and between two signs of life in an idle one.
+/// Interval between attempts to open a tunnel, and between keepalives on an idle tunnel.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for a call.
+/// Timeout for one transport call.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 type Number = [u8; 8];
-/// Takes the stream of a new tunnel. The flag is true if the other node has opened it.
+/// Callback that receives the stream of a new tunnel. The flag is `true` if the other node opened
+/// the tunnel.
 type Opened = Arc<dyn Fn(DuplexStream, bool) + Send + Sync>;
 
 /// The tunnels of a node.
@@ -44,14 +48,15 @@ pub struct Tunnels {
 }
 
 impl Tunnels {
-    /// Returns an `Env` whose transport passes the calls of tunnels to them.
+    /// Wraps the transport of `env` so that incoming tunnel calls are routed to the returned
+    /// `Tunnels`.
     pub fn through(env: Env) -> (Env, Arc<Self>) {
         let tunnels = Arc::new(Self::default());
         (Env { transport: Arc::new(WithTunnels(env.transport, tunnels.clone())), ..env }, tunnels)
     }
 
-    /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
-    /// earlier call are closed.
+    /// Keeps a tunnel open to every member, and closes tunnels to nodes that are no longer members.
+    /// Never returns. Any tunnels left from an earlier call are closed first.
     pub async fn maintain(&self, supervision: Arc<Supervision>, opened: Opened) {
         *self.user.lock() = Some((supervision.clone(), opened));
         self.open.lock().clear();
@@ -68,7 +73,7 @@ impl Tunnels {
         }
     }
 
-    /// Starts this end of a tunnel. It replaces an older one to the same member.
+    /// Starts the local end of a tunnel, replacing any existing tunnel to the same member.
     fn begin(&self, peer: NodeId, number: Number, is_called: bool) {
         let user = self.user.lock().clone();
         let Some((supervision, opened)) = user.filter(|(supervision, _)| supervision.topology.peers().contains(&peer))
@@ -94,7 +99,8 @@ impl Tunnels {
         });
     }
 
-    /// Takes a call. `None` if it is malformed, or if its tunnel is unknown or full.
+    /// Handles an incoming tunnel call. Returns `None` if the call is malformed, or if its tunnel
+    /// is unknown or full.
     fn take(&self, from: NodeId, body: &[u8]) -> Option<()> {
         let (number, rest) = body.split_first_chunk()?;
         let (opens, part) = rest.split_first().filter(|(_, part)| part.len() <= PART_BYTES)?;
@@ -107,7 +113,7 @@ impl Tunnels {
     }
 }
 
-/// Sends a stream until it ends or a call fails.
+/// Forwards the outgoing stream to the peer until the stream ends or a call fails.
 async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
     let mut part = vec![0; PART_BYTES];
     loop {
@@ -128,7 +134,7 @@ async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut 
     }
 }
 
-/// A transport or its service, with tunnels beside it.
+/// Wraps a transport or its service to add tunnel support.
 struct WithTunnels<T: ?Sized>(Arc<T>, Arc<Tunnels>);
 
 impl Transport for WithTunnels<dyn Transport> {

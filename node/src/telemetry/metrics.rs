@@ -1,8 +1,8 @@
-//! The metrics of the listeners and the process. Dashboards and alerts depend on these names, which
-//! include those in the published targets of V1B3hR/nethical.
+//! Declares the metrics that a node exports. Dashboards and alerts depend on these names, which
+//! include the metric names in the published targets of V1B3hR/nethical.
 //!
-//! Metrics are updated once a batch. Labels are verdicts, listeners and codes, never names of
-//! tenants or agents.
+//! Request metrics are updated once per batch. Labels contain values such as verdicts, listeners
+//! and error codes, but never tenant or agent names.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -86,28 +86,30 @@ pub const ALWAYS_EXPORTED: [&str; 38] = [
 
 /// The type of a metric.
 pub enum Kind {
-    /// A number that only grows.
+    /// A cumulative value that only increases.
     Counter,
-    /// A number that goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
-    /// Counts of values by size.
+    /// A distribution of observed values.
     Histogram,
 }
 
-/// Declares [`METRICS`] and [`touch`] from one row for each metric: `Kind NAME, "meaning";`.
+/// Declares [`METRICS`] and [`touch`] from one row per metric: `Kind NAME, "meaning";`.
 ///
-/// `NAME = "text"` also defines the constant. A row that ends in `zero("label" => values, …)` has
-/// its series from the start, one for each combination of the labels' values.
+/// Writing `NAME = "text"` also defines the constant `NAME`. If a row ends in
+/// `zero("label" => values, …)`, its series are initialized to zero at startup, one for each
+/// combination of label values.
 macro_rules! declare_metrics {
     ($($kind:ident $name:tt $(= $text:literal)?, $meaning:literal $(, zero($($label:literal => $values:expr),*))?;)+) => {
         $($(#[doc = $meaning] pub const $name: &str = $text;)?)+
 
-        /// The table of metrics: type, name and meaning, which becomes the `# HELP` line at
-        /// `/metrics`. [`TransportCounts::METRICS`] lists those of the transport. A test fails for
-        /// a metric that is in neither table.
+        /// The type, name and description of every metric. The description becomes the `# HELP`
+        /// line at `/metrics`. Transport metrics are listed in [`TransportCounts::METRICS`]
+        /// instead. A test fails if a metric is in neither table.
         pub const METRICS: &[(Kind, &str, &str)] = &[$(($kind, $name, $meaning)),+];
 
-        /// Creates all promised series, so that rates start at zero and alerts resolve.
+        /// Creates all series that are declared with `zero(…)`, so that rates start at zero and
+        /// alerts can resolve.
         pub fn touch() {
             $($(create_series(&$kind, $name, Vec::new(), &[$(($label, $values.as_slice())),*]);)?)+
         }
@@ -118,117 +120,127 @@ declare_metrics! {
     Counter ACTIONS_TOTAL = "nethical_actions_total",
         "Actions decided, by verdict and listener",
         zero("verdict" => Verdict::ALL.map(Verdict::as_str), "listener" => ["http", "quic"]);
-    Counter DRY_RUNS_TOTAL = "nethical_dry_runs_total", "Questions answered without a decision, by verdict and listener";
-    Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents whose actor lives on this node", zero();
-    Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data directory", zero();
+    Counter DRY_RUNS_TOTAL = "nethical_dry_runs_total", "Dry runs evaluated, by verdict and listener";
+    Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents with a running actor on this node", zero();
+    Gauge STORAGE_BYTES = "nethical_storage_bytes", "Size of the node's data directory in bytes", zero();
     Gauge FREE_BYTES = "nethical_storage_free_bytes",
-        "Bytes that are free on the disk of the node's data directory",
+        "Free bytes on the disk that contains the node's data directory",
         zero();
     Gauge STORAGE_LOW = "nethical_storage_low",
-        "1 if that disk is nearly full; most nodes of a partition like this decide nothing",
+        "1 if the data disk is nearly full; a partition stops making decisions if most of its nodes report 1",
         zero();
-    Gauge SECONDS_LEFT = "nethical_certificate_seconds_left", "Time until a certificate of this node ends, by its use";
-    Gauge BANNED = "nethical_listener_banned_addresses", "Addresses that the listeners ignore at present", zero();
-    Gauge "nethical_listener_throttled_tenants", "Tenants whose flood the listeners slow at present";
+    Gauge SECONDS_LEFT = "nethical_certificate_seconds_left",
+        "Seconds until this node's TLS certificates expire, by certificate";
+    Gauge BANNED = "nethical_listener_banned_addresses", "Client addresses that are currently banned", zero();
+    Gauge "nethical_listener_throttled_tenants", "Tenants currently throttled for overloading the node";
     Counter THROTTLED_TOTAL = "nethical_listener_throttled_total",
-        "Requests refused because their callers had used up their CPU time";
+        "Requests refused because the caller had used up its share of CPU time";
     Counter BAD_TOTAL = "nethical_listener_bad_requests_total",
-        "Requests that may lead to a ban of their address, by reason",
+        "Invalid requests that count towards a ban of the client address, by reason",
         zero("why" => ["credential", "size", "protocol"]);
     Counter TAKEN_TOTAL = "nethical_listener_connections_evicted_total",
-        "Connections that a full listener evicted, by listener",
+        "Connections evicted because the listener was at its connection limit, by listener",
         zero("listener" => ["http", "quic", "health"]);
-    Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by listener";
+    Histogram LATENCY_SECONDS = "nethical_latency_seconds",
+        "Request latency in seconds, from decoding to response, by listener";
     Counter ERRORS_TOTAL = "nethical_errors_total",
-        "Problems answered, by code",
+        "Errors returned to clients, by error code",
         zero("code" => [Code::Overloaded.as_str()]);
     Gauge CPU_USAGE_PERCENT = "nethical_cpu_usage_percent",
-        "CPU used by the process since the last scrape; 100 is one core",
+        "CPU usage of the process since the last scrape, as a percentage of one core",
         zero();
-    Gauge WITHOUT_LEADER, "Partitions with a replica on this node that have no leader: their agents wait", zero();
-    Gauge UNDER_REPLICATED, "Partitions led by this node with too few copies on nodes that can be reached", zero();
+    Gauge WITHOUT_LEADER, "Partitions with a replica on this node that have no leader to serve their agents", zero();
+    Gauge UNDER_REPLICATED, "Partitions led by this node that have too few replicas on reachable nodes", zero();
     Gauge REPLICA_LAG_ENTRIES,
-        "Entries that the slowest replica has lacked for seconds, of partitions led by this node",
+        "Log entries that the slowest replica has been missing for several seconds, in partitions led by this node",
         zero();
     Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
-    Gauge MOVES_IN_PROGRESS, "Partitions that are on their way to other nodes", zero();
+    Gauge MOVES_IN_PROGRESS, "Partitions that are being moved to other nodes", zero();
     Gauge CONTROL_LAST_CONTACT_SECONDS,
-        "Time since this node reached the control group; from 10 on it decides nothing",
+        "Seconds since this node last reached the control group; at 10 seconds the node stops making decisions",
         zero();
-    Gauge DEGRADATION_LEVEL, "Degradation level as this node sees it, from 0 to 4", zero();
-    Gauge BACKUP_AGE_SECONDS, "Time since the backup had everything, by partition; 0 unless this node leads it";
-    Gauge VERIFIED_AGE_SECONDS, "Time since the backup was verified; 0 unless this node leads the control group";
-    Counter OVERSHOOT_TOTAL, "Units let through beyond limits, added up from sealed leaves; must stay 0", zero();
-    Gauge DAMAGED_LEAVES, "Audit entries whose copy on this node is damaged; must go back to 0", zero();
-    Counter REPAIRED_LEAVES_TOTAL, "Audit entries put back into damaged segments", zero();
-    Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again", zero();
-    Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
+    Gauge DEGRADATION_LEVEL, "Degradation level of the cluster as seen by this node, from 0 to 4", zero();
+    Gauge BACKUP_AGE_SECONDS,
+        "Seconds since the backup was last up to date, by partition; 0 unless this node leads the partition";
+    Gauge VERIFIED_AGE_SECONDS,
+        "Seconds since the backup was last verified; 0 unless this node leads the control group";
+    Counter OVERSHOOT_TOTAL, "Units allowed in excess of limits, computed from the audit log; must stay 0", zero();
+    Gauge DAMAGED_LEAVES, "Audit records that are corrupt on this node; should return to 0 after repair", zero();
+    Counter REPAIRED_LEAVES_TOTAL, "Audit records repaired in corrupt segments", zero();
+    Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments checked for corruption by the scrub", zero();
+    Gauge TIER_BYTES,
+        "Size of closed audit segments in bytes, by tier",
+        zero("tier" => ["hot", "warm", "cold", "archive"]);
     Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
-    Counter OFFLOADED_TOTAL, "Audit segments that left this node because the backup has them", zero();
-    Counter FETCHED_TOTAL, "Offloaded audit segments that were fetched from the backup for readers", zero();
-    Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or rebuilt there", zero();
-    Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
-    Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();
-    Counter FAILED_TOTAL, "Moves to the object store that failed; they are tried again", zero();
-    Gauge TEXT_BYTES, "Bytes of text indexes on this node", zero();
-    Counter TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again", zero();
-    Counter TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated", zero();
-    Counter INDEXED_TOTAL, "Bodies whose words were indexed", zero();
+    Counter OFFLOADED_TOTAL, "Audit segments removed from the local disk after being stored in the backup", zero();
+    Counter FETCHED_TOTAL, "Offloaded audit segments fetched from the backup to serve reads", zero();
+    Counter MOVES_TOTAL, "Audit segments moved to the warm tier or rewritten within it", zero();
+    Counter MOVES_FAILED_TOTAL, "Failed attempts to move audit segments to the warm tier; failures are retried", zero();
+    Counter DROPPED_TOTAL, "Audit record bodies deleted from this node's segments", zero();
+    Counter FAILED_TOTAL, "Failed attempts to move audit segments to the object store; failures are retried", zero();
+    Gauge TEXT_BYTES, "Size of the audit text indexes on this node in bytes", zero();
+    Counter TEXT_DAMAGED_TOTAL, "Text indexes found to be unreadable; such indexes are rebuilt", zero();
+    Counter TEXT_FAILED_TOTAL, "Failed attempts to build a text index; failures are retried", zero();
+    Counter INDEXED_TOTAL, "Audit record bodies added to a text index", zero();
     Gauge APPROVALS_WAITING = "nethical_approvals_waiting", "Pending approvals in partitions led by this node", zero();
-    Gauge APPROVALS_OLDEST_SECONDS = "nethical_approvals_oldest_seconds", "Age of the oldest of these", zero();
-    Gauge HOLDS = "nethical_holds", "Holds in force on more than one agent, in the whole cluster", zero();
+    Gauge APPROVALS_OLDEST_SECONDS = "nethical_approvals_oldest_seconds",
+        "Age in seconds of the oldest pending approval in partitions led by this node",
+        zero();
+    Gauge HOLDS = "nethical_holds", "Active holds that cover more than one agent, across the whole cluster", zero();
     Gauge QUARANTINED_AGENTS = "nethical_quarantined_agents", "Quarantined agents in partitions led by this node", zero();
     Gauge BUDGETS = "nethical_budget_counters",
-        "Counters of budgets in partitions led by this node: warning from 80 % spent, exhausted from 99 %",
+        "Budget counters in partitions led by this node, by state: warning from 80% spent, exhausted from 99%",
         zero("state" => ["warning", "exhausted"]);
     Gauge QUEUE_DEPTH = "nethical_queue_depth",
-        "Actions at leaders, commands before their proposal, and records before the segment writer",
+        "Items per queue: actions waiting at leaders, commands not yet proposed, and records not yet in segments",
         zero("queue" => ["actions", "proposals", "segment_writer"]);
     Counter DELIVERIES_TOTAL,
-        "Notifications by the result of an attempt to deliver them",
+        "Notification delivery attempts, by result",
         zero("result" => ["delivered", "retried", "failed"]);
-    Gauge DELIVERIES_WAITING, "Notifications that wait for their receivers, by partition led by this node";
-    Gauge DELIVERIES_OLDEST_SECONDS, "Age of the oldest of these, by partition";
+    Gauge DELIVERIES_WAITING, "Notifications waiting to be delivered, by partition led by this node";
+    Gauge DELIVERIES_OLDEST_SECONDS, "Age in seconds of the oldest undelivered notification, by partition";
     Counter ALARMS_TOTAL,
-        "Alarms about what many agents do together, by pattern",
+        "Alarms raised about correlated behaviour of multiple agents, by pattern",
         zero("pattern" => Pattern::ALL.map(Pattern::as_str));
-    Counter INDEXES_REBUILT, "Damaged search indexes of audit segments that were made again in memory";
-    Counter COSIGNED_TOTAL, "Cosignatures of the cluster log by witnesses that this node kept", zero();
-    Counter CONFLICTS_TOTAL, "Witnesses that saw another history of the cluster log; must stay 0", zero();
+    Counter INDEXES_REBUILT, "Corrupt search indexes of audit segments that were rebuilt in memory";
+    Counter COSIGNED_TOTAL, "Witness cosignatures of the cluster log that this node has stored", zero();
+    Counter CONFLICTS_TOTAL, "Witnesses that reported a conflicting history of the cluster log; must stay 0", zero();
     Counter SCORES_TOTAL,
-        "Scores held against the rules', by scorer and whether they agree within 100",
+        "Risk scores compared with the rule-based score, by scorer and by whether they agree within 100 points",
         zero("scorer" => SCORERS, "agrees" => ["true", "false"]);
-    Histogram "nethical_raft_entry_commands", "Commands in one entry of a partition's log";
-    Counter "nethical_repeated_denials_total", "Denials by limits that were repeated from memory";
-    Counter "nethical_policy_cache_lookups_total", "Evaluations of policy, by whether memory had the result";
-    Counter "nethical_stale_evaluations_total", "Evaluations made again because policy or the agent had changed";
-    Counter "nethical_canary_verdicts_total", "Decisions under a canary, by the bundle that decided and verdict";
+    Histogram "nethical_raft_entry_commands", "Number of commands per Raft log entry of a partition";
+    Counter "nethical_repeated_denials_total", "Repeated requests over a limit that were refused from the denial cache";
+    Counter "nethical_policy_cache_lookups_total", "Policy evaluations, by whether the result was cached";
+    Counter "nethical_stale_evaluations_total", "Evaluations repeated because the policy or agent state had changed";
+    Counter "nethical_canary_verdicts_total", "Decisions during a canary rollout, by deciding bundle and verdict";
     Counter "nethical_shadow_verdicts_total",
-        "Decisions by verdict of the policy in force and of the one in its shadow";
-    Gauge "nethical_sla_budget_used_permille", "Error budget used by the tenant that has used most of its own";
-    Gauge "nethical_sla_status", "Tenants, by how the promises made to them stand";
-    Counter "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for lack of capacity";
-    Counter NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for lack of capacity in its queue";
-    Counter ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action", zero();
-    Counter PANICS_TOTAL, "Panics and other failures of background tasks, which were started again", zero();
-    Counter "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand";
-    Gauge "nethical_wal_live_segments", "Segments of the write-ahead log that are needed";
-    Counter "nethical_wal_syncs_total", "Batches of the write-ahead log made durable, one sync each";
+        "Decisions evaluated by a shadow policy, by the verdicts of the active policy and the shadow policy";
+    Gauge "nethical_sla_budget_used_permille", "Highest share of the error budget that any tenant has used, per mille";
+    Gauge "nethical_sla_status", "Number of tenants, by service level status";
+    Counter "nethical_sla_uncounted_total",
+        "Responses not counted towards any tenant's service level because the tracking capacity was reached";
+    Counter NAMES_DROPPED_TOTAL, "Agent names not added to the agent directory because its write queue was full";
+    Counter ACTOR_PANICS_TOTAL, "Panics in agent actors; each panic fails one action", zero();
+    Counter PANICS_TOTAL, "Background task restarts caused by panics or other failures", zero();
+    Counter "nethical_peer_messages_ignored_total", "Messages from other nodes that this node did not understand";
+    Gauge "nethical_wal_live_segments", "Write-ahead log segments that are still in use";
+    Counter "nethical_wal_syncs_total", "Syncs of the write-ahead log, each of which makes one batch durable";
     Counter "nethical_wal_written_bytes_total", "Bytes written to the write-ahead log";
 }
 
-/// Buckets from half a millisecond to the longest deadline. Alerts use the thresholds 0.2 and 0.5.
+/// Latency histogram buckets, from half a millisecond up to the longest request deadline. Alerts
+/// depend on the boundaries 0.2 and 0.5.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 14] =
     [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 10.0, 30.0];
 
-/// A request with its actions, from decoding to answer.
+/// Measures one request and its actions, from decoding to response.
 pub struct Batch {
     server: &'static str,
     started: Instant,
 }
 
 impl Batch {
-    /// Starts the clock of a request.
+    /// Starts timing a request on the listener named `server`.
     pub fn start(server: &'static str) -> Self {
         Self { server, started: now() }
     }
@@ -238,8 +250,8 @@ impl Batch {
         now().duration_since(self.started)
     }
 
-    /// Counts the answers to a request's decisions, and to its dry runs. Only decisions have a
-    /// latency.
+    /// Counts the verdicts and errors of a request's decisions and dry runs. Latency is recorded
+    /// only if the request contains at least one action that is not a dry run.
     pub fn finish(self, outcomes: impl Iterator<Item = (Mode, Result<Verdict, Code>)>) {
         let mut verdicts = [[0; Verdict::ALL.len()]; 2];
         let mut codes = BTreeMap::<&'static str, u64>::new();
@@ -265,12 +277,13 @@ impl Batch {
     }
 }
 
-/// Counts a problem that answered a whole request.
+/// Counts an error that failed a whole request.
 pub fn count_problem(code: Code) {
     counter!(ERRORS_TOTAL, "code" => code.as_str()).increment(1);
 }
 
-/// Creates the series that have the labels `chosen`, and any of the values of each label in `open`.
+/// Creates one series for each combination of the label values in `open`. Every series also has the
+/// fixed labels in `chosen`.
 fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&'static str, &[&'static str])]) {
     match (open, kind) {
         ([(label, values), rest @ ..], _) => {
@@ -283,7 +296,7 @@ fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&
     }
 }
 
-/// Registers the meaning of each metric in the table.
+/// Registers the description of every metric, and creates the series that start at zero.
 pub fn describe() {
     for (kind, name, meaning) in METRICS {
         match kind {

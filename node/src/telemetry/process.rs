@@ -1,7 +1,7 @@
-//! Metrics of the process from the operating system: CPU, memory and disk usage. They are read at
-//! each scrape.
+//! Process metrics from the operating system: CPU, memory and disk usage. They are read on every
+//! scrape.
 //!
-//! The `process_*` series are the standard ones of Prometheus' client libraries.
+//! The `process_*` series are the standard metrics of the Prometheus client libraries.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 
 use super::metrics::{CPU_USAGE_PERCENT, STORAGE_BYTES};
 
-/// Maximum depth of the search below the data directory, as a guard against loops of links.
+/// Maximum recursion depth when measuring the data directory, as a guard against link cycles.
 const STORAGE_DEPTH_MAX: usize = 6;
 
 static DATA_DIR: Mutex<Option<PathBuf>> = Mutex::new(None);
 static LAST_CPU: Mutex<Option<(Instant, f64)>> = Mutex::new(None);
 
-/// Sets the directory whose size counts as storage.
+/// Sets the directory whose size is reported in the storage metric.
 pub fn watch_storage(data_dir: PathBuf) {
     *DATA_DIR.lock() = Some(data_dir);
 }
@@ -36,7 +36,8 @@ pub fn refresh() {
     }
 }
 
-/// Returns the CPU usage since the last call, in percent of one core; `None` on the first call.
+/// Returns the CPU usage since the previous call, as a percentage of one core. Returns `None` on
+/// the first call.
 #[allow(clippy::disallowed_methods, reason = "measures this process from its outermost layer; decides nothing")]
 fn cpu_percent() -> Option<f64> {
     let cpu_s = collector::collect().cpu_seconds_total?;

@@ -1,13 +1,13 @@
-//! Traces for a collector of OpenTelemetry, by its protocol: OTLP over HTTP.
+//! Exports traces to an OpenTelemetry collector using OTLP over HTTP.
 //!
-//! The spans are those of `tracing`, exported through tracing-opentelemetry. A request for
-//! decisions is a `decide` span, below the caller's own span, which W3C's `traceparent` names.
-//! Below it are an `execute_tool` span for each decision, and the stages of
-//! [`nethical_cluster::runtime::spans`]. No span has arguments, or names of tenants and agents, and
-//! log events are not exported.
+//! Spans are created with `tracing` and exported through tracing-opentelemetry. Each decision
+//! request has a `decide` span, which is a child of the caller's span if the request has a W3C
+//! `traceparent` header. The `decide` span contains an `execute_tool` span for each decision, and
+//! the stage spans of [`nethical_cluster::runtime::spans`]. Spans never contain action arguments,
+//! tenant names or agent names, and log events are not exported.
 //!
-//! The exporter has a thread and a bounded queue of its own: if the collector is slow or dead,
-//! spans are dropped, and no decision waits.
+//! The exporter has its own thread and a bounded queue. If the collector is slow or unavailable,
+//! spans are dropped and decisions are not delayed.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,23 +35,23 @@ use nethical_cluster::runtime::spans::{self, TARGET};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 
-/// Time limit of one request to the collector.
+/// Timeout for one request to the collector.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for the last spans when the node stops.
+/// How long shutdown waits for the remaining spans to be exported.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
 static TRACES: OnceLock<Traces> = OnceLock::new();
 
-/// A layer of the process's subscriber.
+/// A type-erased layer for the process's `tracing` subscriber.
 pub type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
-/// A way to one collector.
+/// A trace exporter for one collector.
 #[derive(Debug)]
 pub struct Traces {
     provider: SdkTracerProvider,
 }
 
-/// The spans of a request and of its actions. All are disabled unless the request is sampled.
+/// The spans of the actions in one request. No spans are created unless the request is sampled.
 #[derive(Debug)]
 pub struct Spans(Vec<Span>);
 
@@ -61,15 +61,15 @@ pub fn start(url: &str, node: u64) -> anyhow::Result<BoxedLayer> {
     Ok(TRACES.get_or_init(|| traces).layer())
 }
 
-/// Sends the last spans, if the collector takes them at once.
+/// Flushes the remaining spans and shuts down the exporter, waiting at most one second.
 pub fn stop() {
     if let Some(Err(error)) = TRACES.get().map(|traces| traces.provider.shutdown_with_timeout(LAST_WAIT)) {
-        tracing::warn!(%error, "the last traces were not sent");
+        tracing::warn!(%error, "failed to export the remaining traces at shutdown");
     }
 }
 
-/// Returns the span of a request for decisions, below the caller's own span if the headers name one.
-/// It is disabled without a collector.
+/// Returns the span of a decision request. It is a child of the caller's span if `headers` contain
+/// a `traceparent`. The span is disabled if no collector is configured.
 pub fn request(headers: &HeaderMap) -> Span {
     if TRACES.get().is_some() { request_span(read_parent(headers)) } else { Span::none() }
 }
@@ -87,7 +87,8 @@ fn read_parent(headers: &HeaderMap) -> Option<SpanContext> {
 }
 
 impl Traces {
-    /// Creates a way to a collector. It connects when there is something to send.
+    /// Creates an exporter for the collector at `url`. The exporter connects only when it has spans
+    /// to send.
     pub fn to(url: &str, node: u64) -> anyhow::Result<Self> {
         let exporter =
             SpanExporter::builder().with_http().with_http_client(Sender::new()?).with_endpoint(url).build()?;
@@ -97,7 +98,7 @@ impl Traces {
         Ok(Self { provider })
     }
 
-    /// Returns the layer that exports the spans of decisions, whatever the log's level is.
+    /// Returns the layer that exports decision spans, regardless of the log level.
     fn layer(&self) -> BoxedLayer {
         let wanted = filter_fn(|metadata| metadata.is_span() && metadata.target() == TARGET);
         tracing_opentelemetry::layer::<Registry>()
@@ -113,13 +114,15 @@ impl Traces {
 }
 
 impl Spans {
-    /// Begins the spans of actions below the current one, if that is enabled.
+    /// Starts one span per action as a child of the current span, unless the current span is
+    /// disabled.
     pub fn begin(actions: &[Action]) -> Self {
         let request = Span::current();
         Self(actions.iter().filter(|_| !request.is_disabled()).map(|action| action_span(&request, action)).collect())
     }
 
-    /// Ends the spans with the answers to their actions, in the same order.
+    /// Records the result of each action and ends its span. `answers` must be in the same order as
+    /// the actions.
     pub fn end(self, answers: &[ItemAnswer]) {
         for (span, answer) in self.0.into_iter().zip(answers) {
             match &answer.result {
@@ -136,7 +139,8 @@ impl Spans {
     }
 }
 
-/// Begins the span of an action, named as the conventions for generative AI want it.
+/// Starts the span of an action, named according to the OpenTelemetry semantic conventions for
+/// generative AI.
 fn action_span(request: &Span, action: &Action) -> Span {
     let (operation, attribute) = match action.kind {
         ActionKind::ModelCall => ("chat", "gen_ai.request.model"),
@@ -167,7 +171,7 @@ fn action_span(request: &Span, action: &Action) -> Span {
 struct Sender {
     client: reqwest::Client,
     runtime: Runtime,
-    /// True if the last request failed. Only changes are logged.
+    /// Whether the last request failed. Only transitions between success and failure are logged.
     fails: AtomicBool,
 }
 
@@ -192,8 +196,8 @@ impl HttpClient for Sender {
         let sent = self.runtime.block_on(self.send(request));
         let fails = sent.is_err();
         match (&sent, self.fails.swap(fails, Ordering::Relaxed)) {
-            (Err(error), false) => tracing::warn!(%error, "the collector takes no traces; they are dropped"),
-            (Ok(_), true) => tracing::info!("the collector takes traces again"),
+            (Err(error), false) => tracing::warn!(%error, "cannot export traces to the collector; dropping them"),
+            (Ok(_), true) => tracing::info!("resumed exporting traces to the collector"),
             _ => {}
         }
         sent

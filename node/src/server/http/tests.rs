@@ -1,5 +1,5 @@
-//! Tests of the HTTP listener over a real loopback connection, byte by byte: routes, bad inputs,
-//! statuses, headers and bounds.
+//! Tests the HTTP listener by sending raw bytes over a real loopback connection. The tests cover
+//! routes, invalid input, statuses, headers and limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ mod residency;
 mod spreadsheet;
 mod tail;
 
-/// A listener on a free port, with its scripted service.
+/// A test fixture that runs a listener on a free port, backed by a scripted service.
 struct Rig {
     address: std::net::SocketAddr,
     script: Arc<Scripted>,
@@ -58,7 +58,8 @@ impl Response {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Checks that this is a complete problem document. Returns its code and request id.
+    /// Asserts that the response is a complete problem document. Returns its error code and request
+    /// id.
     fn problem(&self) -> (String, String) {
         let document = self.json();
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
@@ -104,10 +105,12 @@ async fn rig(script: Arc<Scripted>) -> Rig {
 }
 
 impl Rig {
-    /// Sends raw bytes, and reads until the response is complete or the listener closes.
+    /// Sends raw bytes, and reads until the response is complete or the listener closes the
+    /// connection.
     async fn raw(&self, bytes: &[u8]) -> Response {
         let mut stream = TcpStream::connect(self.address).await.expect("the listener listens");
-        // A listener that refuses early may close while we still write. Only its answer counts.
+        // Ignore write errors. A listener that refuses the request early may close the connection
+        // during the write, and only its response matters.
         let _ = stream.write_all(bytes).await;
         read_response(&mut stream).await
     }
@@ -136,7 +139,8 @@ impl Rig {
     }
 }
 
-/// Reads one response: by its length if it has one, else to the end of the connection.
+/// Reads one response, using `Content-Length` to find its end. Panics if the connection closes
+/// first.
 async fn read_response(stream: &mut TcpStream) -> Response {
     let mut bytes = Vec::new();
     let mut chunk = [0; 4096];
@@ -167,7 +171,7 @@ fn parse(bytes: &[u8]) -> Option<Response> {
     (body.len() >= length).then(|| Response { status, headers, body: body.to_owned() })
 }
 
-/// Returns a client that speaks HTTP/2 with prior knowledge.
+/// Returns a client that uses HTTP/2 with prior knowledge.
 fn http2_client() -> reqwest::Client {
     let tls = nethical_client::tls::config_with_roots(&[], None).expect("a configuration");
     reqwest::Client::builder()
@@ -184,8 +188,9 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().expect("a vector grows")
 }
 
-/// Sends each request, and checks what the service is asked. A case holds method, path, body, and
-/// the operation's name followed by a part of its debug form.
+/// Sends each request and checks the service call that it causes. Each case consists of the method,
+/// the path, the body and the expected call, which is the operation name followed by a substring of
+/// its `Debug` output.
 async fn expect_calls(rig: &Rig, cases: &[(&str, &str, Value, &str)]) {
     for (method, path, body, call) in cases {
         let text = if body.is_null() { String::new() } else { body.to_string() };
@@ -198,7 +203,7 @@ async fn expect_calls(rig: &Rig, cases: &[(&str, &str, Value, &str)]) {
     }
 }
 
-/// Returns a flat action with a client's request id.
+/// Returns an action in the flat request format, with an optional client-supplied request id.
 fn line(request_id: Option<&str>) -> Value {
     let mut line = json!({
         "tenant": "airline", "agent_id": "agent-1", "session": "s", "step": 1,

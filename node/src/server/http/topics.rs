@@ -1,7 +1,8 @@
-//! Computes the live feed of a tenant, or of the cluster, once a second for all of its readers.
+//! Computes the live feed of a tenant, or of the whole cluster, once per second. Each feed is a
+//! topic that all of its readers share.
 //!
-//! A topic holds only its newest frame (conflation). The cost is the same at any rate of decisions
-//! and for any number of readers, and a slow reader skips frames instead of queueing them.
+//! A topic keeps only its latest frame (conflation). Its cost therefore does not depend on the
+//! decision rate or the number of readers, and a slow reader skips frames instead of queueing them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,48 +27,50 @@ use nethical_protocol::ids::DecisionId;
 use super::mask;
 use crate::server::admission::fair_share::{FairShare, holder_of};
 
-/// Time between two frames.
+/// Interval between frames.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Decisions in a frame.
+/// Maximum number of decisions in a frame.
 const DECISIONS: usize = 20;
-/// Samples of rates in a frame. A topic outlives its last reader by as many intervals.
+/// Maximum number of rate samples in a frame. A topic also keeps running for this many intervals
+/// after its last reader has disconnected.
 const SAMPLES: usize = 120;
-/// Characters of a decision's arguments.
+/// Maximum length in characters of the excerpt of a decision's arguments.
 const ARGUMENTS_CHARS_MAX: usize = 160;
-/// Topics of a node. Each makes two queries an interval.
+/// Maximum number of topics on a node. Each topic runs two queries per interval.
 const TOPICS_MAX: usize = 128;
-/// Age at which the totals behind the rates begin again, so that they stay cheap to sum.
+/// Maximum time span of the running totals that rates are computed from. The totals restart after
+/// this time, so that they remain cheap to sum.
 const TOTALS_AGE_MAX_NS: u64 = 3 * 3_600_000_000_000;
 
-/// What happens now.
+/// The most recent decisions and the current decision rates.
 #[derive(Serialize, ToSchema)]
 pub struct LiveFeed {
-    /// The newest decisions, newest first.
+    /// The most recent decisions, newest first.
     decisions: Vec<LiveDecision>,
-    /// Decisions a second that were allowed, escalated and refused, for each of the last seconds and
-    /// oldest first. Null where the node does not know.
+    /// Decision rates for each of the last seconds, oldest first. Each sample lists the allowed,
+    /// escalated and blocked decisions per second, or is null if the node could not determine them.
     rates: Vec<Option<Vec<u64>>>,
-    /// Partitions whose decisions are missing.
+    /// Partitions whose decisions are missing from the feed.
     missing_partitions: Vec<u32>,
 }
 
-/// A decision in short. Names are absent if its body cannot be read.
+/// A summary of a decision. The names are omitted if the body of its audit record cannot be read.
 #[skip_serializing_none]
 #[derive(Serialize, ToSchema)]
 struct LiveDecision {
     id: DecisionId,
-    /// Log time in RFC 3339.
+    /// The time of the decision (log time), in RFC 3339 format.
     at: String,
     tenant: Option<String>,
     agent: Option<String>,
     /// The kind of action.
     kind: Option<String>,
-    /// The tool or the model.
+    /// The name of the tool or model.
     name: Option<String>,
-    /// The beginning of the arguments as JSON, masked.
+    /// The beginning of the arguments as JSON, with sensitive values masked.
     arguments: Option<String>,
     verdict: Verdict,
-    /// The first reason, unless the action was simply allowed.
+    /// The first reason for the decision. It is omitted if the verdict is `allow`.
     reason: Option<String>,
 }
 
@@ -86,10 +89,11 @@ impl LiveDecision {
     }
 }
 
-/// A [`LiveFeed`] as JSON, or the reason why there is none. `None` before the first one.
+/// A [`LiveFeed`] encoded as JSON, or the error that prevented computing it. It is `None` until the
+/// first frame is ready.
 pub type Frame = Option<Result<Utf8Bytes, Problem>>;
 
-/// The topics of a node, by tenant.
+/// The running topics of a node, keyed by tenant.
 pub struct Topics {
     open: Arc<Mutex<BTreeMap<Option<String>, watch::Sender<Frame>>>>,
     permits: Arc<FairShare>,
@@ -102,10 +106,11 @@ impl Default for Topics {
 }
 
 impl Topics {
-    /// Joins a topic, and starts it if it is new. The caller must be allowed to read its tenant.
+    /// Subscribes to a tenant's topic, and starts the topic if it is not running. The caller must
+    /// already have been authorized to read the tenant.
     ///
     /// # Errors
-    /// `overloaded` if the caller has started its share of topics.
+    /// Returns `overloaded` if the caller has used up its fair share of topics.
     pub fn subscribe(
         &self,
         (service, scope): (&Arc<dyn Service>, &Scope),
@@ -116,7 +121,7 @@ impl Topics {
         if let Some(sender) = open.get(&tenant) {
             return Ok(sender.subscribe());
         }
-        let full = || Problem::new(Code::Overloaded, "this node has live feeds of too many tenants; ask another one");
+        let full = || Problem::new(Code::Overloaded, "this node serves too many live feeds; try another node");
         let permit = self.permits.take(&holder_of(caller, None), 1).ok_or_else(full)?;
         let (sender, receiver) = watch::channel(None);
         let topics = self.open.clone();
@@ -132,7 +137,8 @@ impl Topics {
                 let frame = Some(topic.frame().await);
                 let has_failed = matches!(frame, Some(Err(_)));
                 sender.send_if_modified(|last| std::mem::replace(last, frame.clone()) != frame);
-                // Readers subscribe under this lock, so none joins a topic that ends.
+                // Readers subscribe while holding this lock, so no reader can join a topic that is
+                // about to be removed.
                 let mut open = topics.lock();
                 unread = if sender.receiver_count() == 0 { unread + 1 } else { 0 };
                 if unread > SAMPLES || has_failed {
@@ -144,7 +150,7 @@ impl Topics {
     }
 }
 
-/// Decisions that were allowed, escalated and refused between two times.
+/// The numbers of allowed, escalated and blocked decisions between `from_ns` and `at_ns`.
 #[derive(Clone, Copy)]
 struct Totals {
     from_ns: u64,
@@ -179,7 +185,7 @@ impl Topic {
         Ok(serde_json::to_string(&feed).expect("texts and numbers serialise").into())
     }
 
-    /// `None` if some counts are missing or withheld.
+    /// Queries the current totals. Returns `None` if some counts are missing or withheld.
     async fn totals(&self, reader: &Arc<Caller>) -> Option<Totals> {
         let at_ns = jiff::Timestamp::now().as_nanosecond() as u64;
         let begun = self.totals.map(|last| last.from_ns).filter(|from_ns| at_ns < from_ns + TOTALS_AGE_MAX_NS);
@@ -196,7 +202,8 @@ impl Topic {
     }
 }
 
-/// Decisions a second between two totals, rounded.
+/// Returns the decisions per second between two totals, rounded to the nearest integer. Returns
+/// `None` if the totals are not comparable.
 fn rate(before: Totals, after: Totals) -> Option<Vec<u64>> {
     let elapsed_ns = after.at_ns.checked_sub(before.at_ns).filter(|_| before.from_ns == after.from_ns)?;
     let per_second = |count: u64| (count.saturating_mul(1_000_000_000) + elapsed_ns / 2).checked_div(elapsed_ns);
@@ -208,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_by_the_second_and_unknown_where_totals_do_not_compare() {
+    fn rates_are_per_second_and_unknown_if_totals_are_not_comparable() {
         let totals =
             |from_ns, at_s: u64, allowed| Totals { from_ns, at_ns: at_s * 1_000_000_000, counts: [allowed, 0, 7] };
         assert_eq!(rate(totals(1, 10, 100), totals(1, 12, 110)), Some(vec![5, 0, 0]));

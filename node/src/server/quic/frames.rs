@@ -1,5 +1,5 @@
-//! Reads frames from a stream. Allocates memory for a body only after its header is checked, and
-//! within the listener's budget.
+//! Reads frames from a QUIC stream. Memory for a frame's body is allocated only after its header
+//! has been validated, and only within the listener's memory budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,22 +17,24 @@ use nethical_protocol::message::KIND_IDENTIFY;
 use crate::server::admission::fair_share::{FairShare, Permit};
 use crate::server::authorized::Authorized;
 
-/// The caller of a stream's next frames. It changes once the client has shown a key.
+/// The caller that a stream's subsequent frames are attributed to. It is replaced when the client
+/// presents an API key.
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) api: Authorized,
-    /// The memory that its frames take, and its name there.
+    /// The memory budget that the caller's frames are charged to, under the name `holder`.
     pub(super) budget: Arc<FairShare>,
     pub(super) holder: Arc<str>,
 }
 
-/// Smallest budget that suffices for the largest frame.
+/// The smallest memory budget that can hold the largest frame.
 pub(super) const BYTES_IN_FLIGHT_MIN: usize = FRAME_BYTES_MAX;
-/// Size up to which a frame with a credential needs no capacity. Strangers could take all of it,
-/// and every caller begins as one of them.
+/// A frame that presents a credential is exempt from the memory budget up to this size. Every
+/// caller starts out unauthenticated, so other unauthenticated clients could otherwise lock it out
+/// by exhausting their shared budget.
 const IDENTIFY_BYTES_MAX: usize = 17 * 1024;
-/// Time limit from a frame's header to its last byte. A stalled client occupies memory that others
-/// need.
+/// Timeout for receiving a frame's body after its header. A stalled client occupies memory that
+/// other clients need.
 const BODY_WAIT: Duration = Duration::from_secs(10);
 
 /// A complete frame. Its bytes count against the listener's budget until it is dropped.
@@ -43,8 +45,8 @@ pub(super) struct Frame {
     pub(super) permit: Option<Permit>,
 }
 
-/// Streams the frames of a QUIC stream. Ends after the first problem, when the client ends, or when
-/// the connection breaks.
+/// Returns the frames received on a QUIC stream. The sequence ends after the first error, when the
+/// client finishes the stream, or when the connection is lost.
 pub(super) fn frames(receive: RecvStream, user: Arc<Mutex<User>>) -> impl Stream<Item = Result<Frame, Problem>> {
     futures::stream::unfold(Some((receive, user)), |state| async {
         let (mut receive, user) = state?;
@@ -61,7 +63,7 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     match receive.read_exact(&mut head).await {
         Ok(()) => {}
         Err(ReadExactError::FinishedEarly(0)) | Err(ReadExactError::ReadError(_)) => return Ok(None),
-        // The received part may already be invalid. Report that rather than the truncation.
+        // If the partial header is already invalid, report that error instead of the truncation.
         Err(ReadExactError::FinishedEarly(_)) => {
             return Err(problem_of(decode_header(&head).err().unwrap_or(FrameError::Truncated)));
         }
@@ -69,8 +71,9 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     let header = decode_header(&head).map_err(problem_of)?;
     let User { api, budget, holder } = user.lock().clone();
     let shows_credential = header.kind == KIND_IDENTIFY && header.length <= IDENTIFY_BYTES_MAX;
-    // Backpressure: a caller without CPU time is not read from, which keeps its frames in order. Every
-    // stream begins in the account that strangers share, so its credential does not wait for them.
+    // Apply backpressure by not reading from a caller that is out of CPU time, which keeps its
+    // frames in order. A frame that authenticates the stream is exempt. Every stream starts in the
+    // account shared by all unauthenticated clients, and their usage must not delay it.
     let is_exempt = shows_credential && api.caller.role == Role::Public;
     while !is_exempt && api.throttle().await.is_err() {}
     let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };
@@ -79,10 +82,11 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         Ok(Ok(())) => {}
         Ok(Err(ReadExactError::ReadError(_))) => return Ok(None),
         Ok(Err(ReadExactError::FinishedEarly(_))) => return Err(problem_of(FrameError::Truncated)),
-        Err(_) => return Err(Problem::new(Code::MalformedFrame, "the rest of the frame did not arrive in time")),
+        Err(_) => return Err(Problem::new(Code::MalformedFrame, "timed out waiting for the rest of the frame")),
     }
-    // Frames of several streams that were admitted together must not all be decoded together. This
-    // wait is bounded, because the frame holds memory of its tenant.
+    // Throttle again, so that frames that were admitted together on several streams are not all
+    // decoded at the same time. This wait has a timeout, because the frame already occupies part of
+    // its tenant's memory budget.
     if !is_exempt {
         api.throttle().await.ok();
     }

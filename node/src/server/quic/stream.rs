@@ -1,8 +1,8 @@
-//! Serves one stream of a client: reads frames, and writes answers in the order of their
-//! completion, several in one write.
+//! Serves one QUIC stream. Responses are written in the order in which they complete, and several
+//! responses may be combined into one write.
 //!
-//! A single task passes frames on in the order of their arrival, so that an agent's actions keep
-//! their order.
+//! A single task dispatches the frames in the order in which they arrive, so that an agent's
+//! actions stay in order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,21 +34,22 @@ use crate::server::submit;
 use crate::server::{stopped, token};
 use crate::telemetry::{metrics, traces};
 
-/// Maximum number of unanswered frames of a stream.
+/// Maximum number of in-flight frames per stream.
 const FRAMES_IN_FLIGHT_MAX: usize = 64;
-/// Maximum size of a write that combines several answers.
+/// Responses are combined into one write until it reaches this size.
 const WRITE_BYTES_MAX: usize = 256 * 1024;
-/// Time limit for a write. A client that reads nothing for this long is gone.
+/// Timeout for a write. A client that reads nothing for this long is considered disconnected.
 const WRITE_WAIT: Duration = Duration::from_secs(10);
-/// Time for a refused client to read the reason before its connection is closed.
+/// How long a refused client has to read the error before its connection is closed.
 const LINGER: Duration = Duration::from_secs(1);
-/// Close code for a client that broke the framing.
+/// The QUIC close code for a client that violated the framing.
 const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
 
-/// An encoded answer, and its request's share of the memory budget, which it keeps while it waits.
+/// An encoded response together with its request's memory permit, which is held until the response
+/// is written.
 type Answer = (Vec<u8>, Option<Permit>);
 
-/// Serves a stream to its end.
+/// Serves a stream until it closes or the node shuts down.
 pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendStream, receive: RecvStream) {
     let connection = &client.connection;
     let mut stop = server.stop.clone();
@@ -64,7 +65,8 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
                 Some(Ok(frame)) => {
                     let api = user.lock().api.next_request();
                     let identified = (frame.kind == KIND_IDENTIFY).then(|| identify(&server, &client, &frame, &user));
-                    // The connection may have migrated, and a key may have changed the caller.
+                    // Check the address for every frame: the connection may have migrated, and an
+                    // API key may have changed the caller.
                     let address = connection.remote_address().ip();
                     let blocked = user.lock().api.check_address(address).err().map(Err);
                     let admitted = server.admission.admit_address(address);
@@ -101,9 +103,11 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
     }
 }
 
-/// Writes an answer, and those that complete meanwhile. Returns false if the client is gone.
+/// Writes the response `first`, along with any responses that complete in the meantime. Returns
+/// `false` if the client has disconnected or the write times out.
 ///
-/// Requests go on while the client does not read. They may hold locks that other clients need.
+/// In-flight requests are still polled while the write is blocked, because they may hold locks that
+/// other clients need.
 async fn write(
     send: &mut (impl AsyncWrite + Unpin),
     first: Answer,
@@ -133,20 +137,20 @@ async fn write(
     true
 }
 
-/// Returns the problem of a frame whose body is not the expected message.
+/// Returns the error for a frame whose body cannot be decoded as the expected message.
 fn malformed_body(expected: &str, error: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::MalformedFrame, format!("the body is not {expected}: {error}"))
+    Problem::new(Code::MalformedFrame, format!("failed to decode the frame body as {expected}: {error}"))
 }
 
-/// Reads the client's key. Later frames of the stream ask in its name. After a refused key, the
-/// stream has the rights that it had.
+/// Authenticates the API key in `frame`, and attributes the stream's subsequent frames to that key.
+/// If the key is refused, the stream keeps its previous permissions.
 fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
     let admission = &server.admission;
     let address = client.connection.remote_address().ip();
     let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, &admission.settings, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.is_exempt_from_bans(caller)) {
-        let detail = "this address is banned for a while; only a valid key, token or certificate counts";
+        let detail = "this address is temporarily banned; present a valid API key, token or certificate";
         caller = Err(Problem::new(Code::Unauthenticated, detail));
     }
     admission.bans.judge(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
@@ -156,7 +160,8 @@ fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<Us
     Ok(IdentifiedV1 { name: caller.name.clone() }.to_bytes())
 }
 
-/// Returns the answer to a frame. `early` is the answer to a key, or a refusal by admission control.
+/// Returns the response to a frame. `early` is set if the result is already known, because the
+/// frame presented an API key or was refused by admission control.
 async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Problem>>) -> Answer {
     let work = async {
         match (early, frame.kind) {
@@ -164,7 +169,7 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
             (None, KIND_DECIDE) => decide(&api, &frame).await.map(|body| (KIND_DECIDED, body)),
             (None, KIND_SETTLE) => settle(&api, &frame).await.map(|body| (KIND_SETTLED, body)),
             (None, kind) => {
-                Err(Problem::new(Code::MalformedFrame, format!("a client does not send frames of kind {kind}")))
+                Err(Problem::new(Code::MalformedFrame, format!("frame kind {kind} is not a valid request")))
             }
         }
     };
@@ -176,15 +181,15 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
     (bytes, frame.permit)
 }
 
-/// Settles the outcome of a reservation. A service that exceeds the client's deadline may still
-/// have done it.
+/// Settles a reservation. If the client's deadline expires, the outcome is unknown, because the
+/// service may still have applied the settlement.
 async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let SettleV1 { deadline_ms, decision, outcome } =
         SettleV1::from_bytes(&frame.body).map_err(|error| malformed_body("a SettleV1", error))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
     let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
     let late =
-        |_| Problem::new(Code::OutcomeUnknown, "no answer came inside the deadline; settle it again the same way");
+        |_| Problem::new(Code::OutcomeUnknown, "the settlement timed out but may be applied; resend it unchanged");
     Ok(SettledV1 { settlement: settled.map_err(late)?? }.to_bytes())
 }
 
@@ -193,7 +198,7 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let DecideV1 { deadline_ms, actions } =
         DecideV1::from_bytes(&frame.body).map_err(|error| malformed_body("a DecideV1", error))?;
     if actions.len() > BATCH_ACTIONS_MAX {
-        let detail = format!("{} actions; at most {BATCH_ACTIONS_MAX} are accepted in one frame", actions.len());
+        let detail = format!("the frame has {} actions; at most {BATCH_ACTIONS_MAX} are accepted", actions.len());
         return Err(Problem::new(Code::TooLarge, detail));
     }
     let items = actions.into_iter().map(|action| Ok(identified(action))).collect();
@@ -202,13 +207,14 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let leaders = api.leaders(&answers, |addresses| addresses.quic);
     let body = DecidedV1 { answers, leaders }.to_bytes();
     if body.len() > FRAME_BYTES_MAX {
-        let detail = "the answers do not fit one frame; ask again in smaller batches under the same ids";
+        let detail = "the response is too large for one frame; resend in smaller batches with the same request ids";
         return Err(Problem::new(Code::OutcomeUnknown, detail));
     }
     Ok(body)
 }
 
-/// Returns the action with its id. The id's own time takes precedence, as in the HTTP listener.
+/// Resolves the action's request id, generating one if it is empty. As in the HTTP listener, a
+/// timestamp embedded in the id takes precedence over `issued_at_ms`.
 fn identified(action: Action) -> Action {
     let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
     let id = id::resolve(Some(action.request_id), stated_ms);
@@ -234,7 +240,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_does_not_read_keeps_no_lock_from_others() {
+    async fn a_client_that_does_not_read_cannot_hold_a_lock_that_others_need() {
         let (mut send, mut client) = tokio::io::duplex(4);
         let shared = Mutex::new(());
         let held = shared.lock().await;

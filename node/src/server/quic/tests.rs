@@ -1,5 +1,5 @@
-//! Tests of the QUIC listener over a real loopback endpoint: decisions, their order, and all kinds
-//! of broken frames.
+//! Tests of the QUIC listener over a real loopback endpoint. They cover decisions, ordering and
+//! malformed frames.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ fn request_frame(number: u32, actions: Vec<Action>) -> Vec<u8> {
     frame::encode(KIND_DECIDE, number, &DecideV1 { deadline_ms: 700, actions }.to_bytes())
 }
 
-/// Reads the next frame: kind, number and body.
+/// Reads the next frame and returns its kind, number and body.
 async fn next(receive: &mut RecvStream) -> (u16, u32, Vec<u8>) {
     let mut head = [0; HEADER_BYTES];
     receive.read_exact(&mut head).await.expect("a frame's header");
@@ -108,7 +108,7 @@ fn dated(id: &str) -> Action {
 }
 
 #[tokio::test]
-async fn a_frame_is_answered_under_its_number_and_in_order() {
+async fn a_response_has_the_number_of_its_request_frame_and_keeps_the_item_order() {
     let script = Scripted::deciding(vec![Ok(decision("")), Err(overloaded())]);
     let rig = rig(script.clone()).await;
     let bad = Action { args_json: "[1]".into(), ..dated("bad") };
@@ -124,7 +124,7 @@ async fn a_frame_is_answered_under_its_number_and_in_order() {
 }
 
 #[tokio::test]
-async fn ids_carry_their_own_time_and_are_always_the_clients() {
+async fn supplied_ids_count_as_client_chosen_and_their_embedded_time_takes_precedence() {
     let script = Scripted::deciding((0..3).map(|_| Ok(decision(""))).collect());
     let rig = rig(script.clone()).await;
     let lying = Action { client_chosen: false, issued_at_ms: 9, ..action(ID) };
@@ -164,7 +164,7 @@ async fn frames_of_one_stream_reach_the_service_in_order() {
 }
 
 #[tokio::test]
-async fn a_whole_frame_that_makes_no_sense_is_a_problem_and_the_stream_goes_on() {
+async fn a_frame_with_invalid_content_gets_an_error_and_the_stream_stays_open() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let many = vec![dated("a"); BATCH_ACTIONS_MAX + 1];
     let (mut send, mut receive) = open(&rig, &frame::encode(99, 1, b"")).await;
@@ -183,7 +183,7 @@ async fn a_whole_frame_that_makes_no_sense_is_a_problem_and_the_stream_goes_on()
 }
 
 #[tokio::test]
-async fn an_outcome_reaches_the_service_and_its_record_comes_back() {
+async fn an_outcome_reaches_the_service_and_its_settlement_is_returned() {
     let script = Scripted::deciding(vec![]);
     let rig = rig(script.clone()).await;
     let id = decision("x").decision_id;
@@ -198,7 +198,7 @@ async fn an_outcome_reaches_the_service_and_its_record_comes_back() {
     send.write_all(&settle(2, ActionOutcome::Released)).await.expect("written");
     assert_eq!(next(&mut receive).await.1, 2);
     let asked = [r#"settle 2.1.42 Used([("money", 3), ("tokens", 3)])"#, "settle 2.1.42 Released"];
-    assert_eq!(script.calls(), asked, "sorted, as the content of a settlement is");
+    assert_eq!(script.calls(), asked, "the units of a settlement are sorted");
     script.refuse(Problem::new(Code::ReservationExpired, "late"));
     for (number, bytes, code) in [
         (3, settle(3, used(&["a", "a"])), Code::MalformedRequest),
@@ -213,7 +213,7 @@ async fn an_outcome_reaches_the_service_and_its_record_comes_back() {
 }
 
 #[tokio::test]
-async fn broken_framing_is_told_and_the_connection_closed() {
+async fn a_framing_error_is_reported_and_closes_the_connection() {
     let good = request_frame(1, vec![dated("a")]);
     let changed = |at: usize, value: u8| {
         let mut bytes = good.clone();
@@ -247,7 +247,7 @@ async fn broken_framing_is_told_and_the_connection_closed() {
 }
 
 #[tokio::test]
-async fn who_guesses_keys_loses_its_connection() {
+async fn a_client_that_guesses_api_keys_is_disconnected() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let guess = |number| frame::encode(KIND_IDENTIFY, number, &IdentifyV1 { key: "nth_guess".into() }.to_bytes());
     let _streams = open(&rig, &(0..30).flat_map(guess).collect::<Vec<u8>>()).await;
@@ -257,7 +257,7 @@ async fn who_guesses_keys_loses_its_connection() {
 }
 
 #[tokio::test]
-async fn an_answer_under_way_still_comes_when_a_later_frame_is_broken() {
+async fn an_in_flight_response_is_delivered_even_if_a_later_frame_is_malformed() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let mut bytes = request_frame(1, vec![dated("a")]);
     bytes.extend_from_slice(b"garbage in the place of a header");
@@ -268,7 +268,7 @@ async fn an_answer_under_way_still_comes_when_a_later_frame_is_broken() {
 }
 
 #[tokio::test]
-async fn a_stop_closes_clients_and_ends_the_listener() {
+async fn shutdown_closes_connections_and_stops_the_listener() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let (_send, mut receive) = open(&rig, &request_frame(1, vec![dated("a")])).await;
     answers(&mut receive).await;
@@ -279,7 +279,7 @@ async fn a_stop_closes_clients_and_ends_the_listener() {
 }
 
 #[tokio::test]
-async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
+async fn unauthenticated_clients_at_the_same_address_cannot_block_authentication() {
     let rig = rig_with(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
     let show = |key: &str| frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: key.into() }.to_bytes());
     let mut announced = request_frame(1, vec![])[..HEADER_BYTES].to_vec();
@@ -296,7 +296,7 @@ async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
 }
 
 #[tokio::test]
-async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
+async fn unauthenticated_clients_that_waste_cpu_time_cannot_block_authentication() {
     let floods = Arc::<Floods>::default();
     let clock = Arc::new(RealClock::new());
     let settings = Settings { admin_token: Some("sesame".into()), ..Settings::default() };
@@ -318,7 +318,7 @@ async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
     };
     tokio::select! {
         biased;
-        () = neighbour => panic!("the key waits for the strangers' account"),
+        () = neighbour => panic!("authentication was throttled by the account of unauthenticated clients"),
         kind = identified => assert_eq!(kind, KIND_IDENTIFIED),
     }
 }

@@ -1,4 +1,5 @@
-//! Answers every operation with a sample of its response type, and records it.
+//! Fake operation handlers. Each handler records the operation and returns a sample value of its
+//! response type.
 
 use std::any::Any;
 use std::future::ready;
@@ -39,7 +40,8 @@ struct Recorder<'a>(Registration<'a, Weak<Scripted>>);
 impl Visitor for Recorder<'_> {
     fn visit<O: Operation>(&mut self) {
         self.0.on(|script, caller, operation: O| {
-            // Every operation that a test sends also shows that a client would write the same.
+            // Also check that every operation that a test sends survives a round trip through the
+            // client's encoding.
             let again = O::decode(operation.encode()).map(|again| format!("{again:?}"));
             assert_eq!(again, Ok(format!("{operation:?}")), "the operation changes when it is encoded and decoded");
             let script = script.upgrade().expect("the script is alive");
@@ -55,14 +57,16 @@ impl Scripted {
         self.refusal.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Returns the sample of a type, or `internal` if no test has needed one so far.
+    /// Returns the sample value of type `T`. Fails with `internal` if no sample has been added for
+    /// that type yet.
     fn sample<T: 'static>(&self) -> Result<T, Problem> {
         let mut samples = self.acknowledged().into_iter().chain(views()).chain(empty_lists());
         let sample = samples.find_map(|sample| sample.downcast::<T>().ok()).map(|sample| *sample);
         sample.ok_or_else(|| Problem::new(Code::Internal, format!("no sample of {}", std::any::type_name::<T>())))
     }
 
-    /// Returns the samples that are pending if the script says so.
+    /// Returns the samples that contain an acknowledgement, which is pending if the test has called
+    /// `leave_pending`.
     fn acknowledged(&self) -> Vec<Box<dyn Any>> {
         let hold = HoldSpec::new(HoldScope::All);
         let decision_id = Some(decision("x").decision_id);

@@ -1,5 +1,7 @@
-//! Implements the service by the script. It knows callers by their keys: `ROLE.TENANT`, such as
-//! `operator.bank`. A certificate counts like the key at the end of its first name.
+//! The [`Service`] implementation of the fake service.
+//!
+//! API keys have the form `ROLE.TENANT`, for example `operator.bank`. For a client certificate, the
+//! last path segment of its first name is treated as the API key.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -36,7 +38,7 @@ impl Service for Scripted {
         if self.silent { futures::future::pending().boxed() } else { async move { answers }.boxed() }
     }
 
-    /// Another node leads partition 9.
+    /// Pretends that another node leads partition 9.
     fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
         (group.0 == 9).then(|| Addresses { http: "leader.test:8001".to_owned(), ..Addresses::default() })
     }
@@ -121,7 +123,7 @@ impl Service for Scripted {
         std::future::ready(self.identify(proof)).boxed()
     }
 
-    /// The ticket is the secret itself.
+    /// Returns the secret itself as the ticket.
     fn issue_ticket(&self, _: &str, secret: String) -> String {
         secret
     }
@@ -142,7 +144,7 @@ impl Service for Scripted {
         if *self.is_blocking.lock() { Err(Problem::new(Code::Forbidden, "the address is blocked")) } else { Ok(()) }
     }
 
-    /// This node is outside the home of the tenant `abroad`.
+    /// Pretends that this node is outside the home of the tenant `abroad`.
     fn check_residency(&self, tenant: &str, _agent: Option<&str>) -> Result<(), Problem> {
         let endpoints = vec!["https://eu.test:8001".to_owned()];
         let redirect = Some(Box::new(Redirect { home: "eu".to_owned(), endpoints, whole_tenant: true }));

@@ -1,32 +1,32 @@
-//! A sample audit trail that grows. It is one log, and its cursors are `c` with the number of
-//! entries before them.
+//! A fake audit trail that tests can append to. It consists of a single log. A cursor is the letter
+//! `c` followed by the number of preceding entries, for example `c3`.
 
 use nethical_protocol::api::{EntryPage, EntryQuery, EntryView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
 
-/// A sample audit trail.
+/// The state of the fake audit trail.
 #[derive(Default)]
 pub(super) struct Trail {
     size: u64,
-    /// Partitions that do not answer.
+    /// The partitions that are reported as unreachable.
     silent: Vec<u32>,
 }
 
 impl super::Scripted {
-    /// Appends this many entries.
+    /// Appends the given number of entries to the audit trail.
     pub(crate) fn append(&self, entries: u64) {
         self.trail.lock().size += entries;
     }
 
-    /// From now on, these partitions do not answer queries of the audit trail.
+    /// Makes subsequent audit queries report the given partitions as unreachable.
     pub(crate) fn silence(&self, groups: Vec<u32>) {
         self.trail.lock().silent = groups;
     }
 }
 
-/// Returns the entry at an index.
+/// Returns the sample entry at `leaf_index`.
 pub(crate) fn entry(leaf_index: u64) -> EntryView {
     EntryView {
         details: Default::default(),
@@ -41,7 +41,7 @@ pub(crate) fn entry(leaf_index: u64) -> EntryView {
 }
 
 impl Trail {
-    /// Returns a page, oldest entry first.
+    /// Returns the page of entries that `query` selects, oldest first.
     pub(super) fn page(&self, query: &EntryQuery) -> Result<EntryPage, Problem> {
         let from = match &query.cursor {
             Some(cursor) => cursor.strip_prefix('c').and_then(|from| from.parse().ok()),

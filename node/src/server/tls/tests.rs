@@ -1,5 +1,5 @@
-//! Tests TLS of both listeners over loopback: who clients are by their certificates, and listeners
-//! that change their own.
+//! Tests TLS on the HTTP and QUIC listeners over loopback. The tests cover client authentication by
+//! certificate and reloading of the server certificate.
 
 use std::net::SocketAddr;
 
@@ -32,7 +32,7 @@ fn authorities(ca: &CaFiles) -> Vec<CertificateDer<'static>> {
     load_certificates(&ca.cert_pem).expect("own PEM")
 }
 
-/// Issues a certificate as SPIFFE has them.
+/// Issues a SPIFFE-style client certificate that has `uri` as its only name.
 fn workload(ca: &CaFiles, uri: &str) -> Own {
     let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem).expect("own PEM"));
     let key = KeyPair::generate().expect("a key");
@@ -43,7 +43,7 @@ fn workload(ca: &CaFiles, uri: &str) -> Own {
     (vec![certificate.der().clone()], PrivateKeyDer::try_from(key.serialize_der()).expect("a key"))
 }
 
-/// Opens an HTTP listener with TLS. Clients without a credential may do nothing there.
+/// Starts an HTTP listener with TLS that refuses unauthenticated clients.
 async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<ServerConfig>>, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
@@ -62,7 +62,8 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
     (address, tls, stop)
 }
 
-/// Sends a request that needs the verb `read`. Returns the answer and the listener's certificate.
+/// Sends a request that requires the `read` permission. Returns the response and the listener's
+/// certificate.
 async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::io::Result<(String, Vec<u8>)> {
     let config = config_with_roots(&authorities(trusted), own).expect("sound");
     let stream = TcpStream::connect(address).await.expect("the listener listens");
@@ -76,7 +77,7 @@ async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::i
 }
 
 #[tokio::test]
-async fn a_certificate_says_who_a_client_is() {
+async fn a_certificate_identifies_the_client() {
     let ca = make_ca().expect("made");
     let other = make_ca().expect("made");
     let scope = Scope::new([7; 32]);
@@ -95,7 +96,7 @@ async fn a_certificate_says_who_a_client_is() {
 }
 
 #[tokio::test]
-async fn a_listener_shows_its_new_certificate_and_no_clear_text() {
+async fn a_listener_presents_its_new_certificate_and_refuses_plaintext() {
     let ca = make_ca().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, tls, _stop) = server(&ca, &scope).await;
@@ -110,7 +111,7 @@ async fn a_listener_shows_its_new_certificate_and_no_clear_text() {
 }
 
 #[tokio::test]
-async fn the_quic_listener_knows_the_same_certificates() {
+async fn the_quic_listener_accepts_the_same_certificates() {
     let ca = make_ca().expect("made");
     let scope = Scope::new([7; 32]);
     let (_stop, stopping) = watch::channel(false);

@@ -1,4 +1,4 @@
-//! Sends spans to small collectors: one that works, and others that do not.
+//! Tests trace export against fake collectors, both working and broken.
 
 #![allow(
     clippy::disallowed_methods,
@@ -19,7 +19,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use super::*;
 use crate::server::scripted::{action, decision};
 
-/// `ExportTraceServiceRequest` and what is in it, as far as these tests read it.
+/// The subset of OTLP's `ExportTraceServiceRequest` that these tests read.
 #[derive(Clone, PartialEq, Message)]
 struct Export {
     #[prost(message, repeated, tag = "1")]
@@ -38,7 +38,7 @@ struct OfScope {
     spans: Vec<ExportedSpan>,
 }
 
-/// A span.
+/// The subset of an OTLP span that these tests read.
 #[derive(Clone, PartialEq, Message)]
 struct ExportedSpan {
     #[prost(bytes = "vec", tag = "1")]
@@ -74,7 +74,7 @@ impl ExportedSpan {
     }
 }
 
-/// Serves connections with `answer`. Returns the URL.
+/// Starts a fake collector that passes each connection to `answer`. Returns the collector's URL.
 fn collector(answer: impl FnMut(TcpStream) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
@@ -82,7 +82,7 @@ fn collector(answer: impl FnMut(TcpStream) + Send + 'static) -> String {
     format!("http://{address}/v1/traces")
 }
 
-/// Reads one request. Returns the body.
+/// Reads one HTTP request and returns its body.
 fn body(stream: &mut TcpStream) -> Vec<u8> {
     let mut read = Vec::new();
     let mut chunk = [0; 4_096];
@@ -105,7 +105,7 @@ fn working() -> (String, Receiver<ExportedSpan>) {
         let export = Export::decode(&*body(&mut stream)).expect("an export");
         let scopes = export.resources.into_iter().flat_map(|resource| resource.scopes);
         scopes.flat_map(|scope| scope.spans).for_each(|span| sender.send(span).expect("the test waits"));
-        // The answer ends the test's flush, so it comes last.
+        // Respond only after forwarding the spans, because the response completes the test's flush.
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").expect("an answer");
     });
     (url, spans)
@@ -128,7 +128,8 @@ fn caller(flags: &str) -> SpanContext {
     read_parent(&headers).expect("a parent")
 }
 
-/// Runs a request for decisions as a listener does. Returns the number of its actions' spans.
+/// Traces a decision request in the same way as a listener. Returns the number of action spans
+/// created.
 fn decide(parent: Option<SpanContext>, actions: &[Action]) -> usize {
     request_span(parent).in_scope(|| {
         let spans = Spans::begin(actions);
@@ -151,7 +152,7 @@ fn a_request_that_is_not_sampled_has_no_spans() {
 }
 
 #[test]
-fn a_collector_gets_each_decision_below_the_callers_span() {
+fn each_decision_is_exported_as_a_descendant_of_the_callers_span() {
     let (url, spans) = working();
     let traces = Traces::to(&url, 7).expect("a way");
     let _subscribed = subscribe(&traces);
@@ -180,7 +181,7 @@ fn a_collector_gets_each_decision_below_the_callers_span() {
 }
 
 #[test]
-fn contexts_that_are_none_begin_a_trace_of_their_own() {
+fn an_invalid_traceparent_header_is_ignored() {
     for odd in ["", "00-0-0-01", "ff-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01x", "é"] {
         let mut headers = HeaderMap::new();
         headers.insert("traceparent", reqwest::header::HeaderValue::from_bytes(odd.as_bytes()).expect("bytes"));
@@ -188,7 +189,8 @@ fn contexts_that_are_none_begin_a_trace_of_their_own() {
     }
 }
 
-/// Collectors that do not work, by what they do with a connection.
+/// Returns the URLs of collectors that fail in different ways, each with a description of the
+/// failure.
 fn broken() -> Vec<(&'static str, String)> {
     let mut held = Vec::new();
     vec![
@@ -212,13 +214,14 @@ fn no_decision_waits_for_a_collector_that_does_not_work() {
         let traces = Traces::to(&url, 7).expect("a way");
         let _subscribed = subscribe(&traces);
         let began = Instant::now();
-        // More than the exporter keeps. One that waited for the collector would wait for TIMEOUT.
+        // Create more spans than the exporter can queue. An exporter that blocked on the collector
+        // would take at least `TIMEOUT`.
         for _ in 0..2_000 {
             decide(None, &[action("a"), action("b")]);
         }
         let took = began.elapsed();
         assert!(took < TIMEOUT, "a collector that {name} delayed decisions by {took:?}");
-        // Only the end of a node waits for the last spans.
+        // Skip the exporter's shutdown, which would wait for the remaining spans.
         std::mem::forget(traces);
     }
 }

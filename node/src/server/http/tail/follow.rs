@@ -1,9 +1,9 @@
-//! Follows a query of the audit trail: page after page, and then again and again for new entries,
-//! until the reader or the node stops.
+//! Follows an audit query: fetches all existing pages, and then polls for new entries until the
+//! client disconnects or the node shuts down.
 //!
-//! Each page is requested with the cursor of the previous one, so no entry is skipped or sent
-//! twice. Partitions that do not answer are named, and their entries follow on a later page. The
-//! next page is requested once the last one is sent.
+//! Each page is requested with the cursor of the previous page, so no entry is skipped or sent
+//! twice. Unresponsive partitions are reported to the client, and their entries are delivered on a
+//! later page. The next page is only requested after the previous page has been sent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,13 +24,13 @@ use crate::server::authorized::Authorized;
 use crate::server::http::problem::Document;
 use crate::server::{Stop, stopped};
 
-/// The intervals of a tail.
+/// The polling and heartbeat intervals of a tail.
 #[derive(Debug, Clone, Copy)]
 pub struct Intervals {
-    /// Interval between two requests if there are no more entries, and so the maximum delay of an
-    /// entry. Each request asks every partition once.
+    /// Polling interval once the tail has caught up, which is also the maximum delay that polling
+    /// adds to an entry. Each poll queries every partition once.
     pub idle: Duration,
-    /// Silence after which the reader gets a sign of life.
+    /// Idle time after which a heartbeat is sent to the client.
     pub beat: Duration,
 }
 
@@ -40,23 +40,25 @@ impl Default for Intervals {
     }
 }
 
-/// One of the node's few tails, and the client's permit at the listener.
+/// The permits that a tail holds: one of the node's tail permits, and the guard that marks the
+/// client's connection as active.
 type TailPermit = (Permit, PendingResponseGuard);
 
 type PageFuture = BoxFuture<'static, Result<EntryPage, Problem>>;
 
-/// A tail in progress. [`TailFollower::next`] can be cancelled at any await without loss.
+/// The state of a running tail. [`TailFollower::next`] is cancel safe: dropping its future loses no
+/// events.
 pub struct TailFollower {
     api: Authorized,
-    /// The query, with the cursor after all pages requested so far.
+    /// The query. Its cursor points past all pages that have been fetched so far.
     query: EntryQuery,
-    /// The request's id, for problems.
+    /// The request id, which is included in error events.
     correlation: String,
-    /// Events of the last page that are not sent yet.
+    /// Events from the last page that have not been sent yet.
     ready: VecDeque<Event>,
-    /// The request for the next page, which starts when it is polled.
+    /// The request for the next page. It does not start until it is polled.
     asking: PageFuture,
-    /// Partitions that did not answer the last request.
+    /// Partitions that did not respond to the last request.
     missing: Vec<u32>,
     intervals: Intervals,
     beat: Interval,
@@ -67,11 +69,11 @@ pub struct TailFollower {
 }
 
 impl TailFollower {
-    /// Requests the first page, so that the reader misses nothing from the moment at which the tail
-    /// is open.
+    /// Starts a tail. The first page is fetched before this function returns, so that the client
+    /// misses no entry written after the tail was opened.
     ///
     /// # Errors
-    /// Errors of the query.
+    /// Returns the error of the first query, if it fails.
     pub async fn begin(
         api: Authorized,
         query: EntryQuery,
@@ -98,7 +100,8 @@ impl TailFollower {
             is_over: false,
             _permits: permit,
         };
-        // Send the starting cursor, for readers that lose the connection before the first entry.
+        // Send the starting cursor, so that a client that is disconnected before the first entry
+        // can still resume.
         if page.entries.is_empty() {
             follow.ready.push_back(Event::Alive { id: page.cursor.clone() });
         }
@@ -106,7 +109,7 @@ impl TailFollower {
         Ok(follow)
     }
 
-    /// Returns the next event; `None` at the end of the tail.
+    /// Returns the next event, or `None` when the tail has ended.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
             if self.is_over && self.ready.is_empty() || *self.stop.borrow() {
@@ -128,7 +131,7 @@ impl TailFollower {
     fn take(&mut self, answer: Result<EntryPage, Problem>) {
         let whole = answer.and_then(|page| match page.cursors.len() == page.entries.len() {
             true => Ok(page),
-            false => Err(Problem::new(Code::Internal, "a page has entries without cursors")),
+            false => Err(Problem::new(Code::Internal, "an audit page contains entries without cursors")),
         });
         let page = match whole {
             Ok(page) => page,
@@ -152,9 +155,12 @@ impl TailFollower {
         self.asking = self.fetch_page(if page.more { Duration::ZERO } else { self.intervals.idle });
     }
 
-    /// The query runs as a task, which ends with the returned future. Nobody polls that future while
-    /// a reader is slow to take a sign of life, and the query holds locks of the audit store.
-    #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]
+    /// Returns a future that waits for `wait` and then fetches the next page.
+    ///
+    /// The query runs in a separate task, which is cancelled when the future is dropped. The query
+    /// holds locks on the audit store, and the future is not polled while a slow client is being
+    /// sent a heartbeat. Without the task, such a client could keep the locks held.
+    #[allow(clippy::disallowed_methods, reason = "the HTTP layer polls for new entries in real time")]
     fn fetch_page(&self, wait: Duration) -> PageFuture {
         let api = self.api.clone();
         let query = self.query.clone();
@@ -171,7 +177,7 @@ impl TailFollower {
                     page = api.call(ListEntries { query }) => drop(answer.send(page)),
                 }
             });
-            page.await.unwrap_or_else(|_| Err(Problem::new(Code::NotReady, "the node stops")))
+            page.await.unwrap_or_else(|_| Err(Problem::new(Code::NotReady, "the node is shutting down")))
         }
         .boxed()
     }

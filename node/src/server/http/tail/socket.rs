@@ -1,5 +1,5 @@
-//! Sends a tail over a WebSocket (RFC 6455), one text frame for each event. Messages of the client
-//! are bounded and ignored. The library answers pings and closes.
+//! Streams a tail over a WebSocket (RFC 6455), with one text frame per event. Messages from the
+//! client are limited in size and ignored. The WebSocket library responds to ping and close frames.
 
 use std::time::Duration;
 
@@ -12,15 +12,17 @@ use super::event::Event;
 use super::follow::TailFollower;
 use crate::server::{Stop, stopped};
 
-/// Maximum size of a client's message.
+/// Maximum size of a message from the client.
 const CLIENT_BYTES_MAX: usize = 4 * 1024;
-/// Time limit for a frame that the client does not read.
+/// Timeout for sending one frame. A client that does not accept the frame in time is disconnected.
 const SEND_WAIT: Duration = Duration::from_secs(60);
-/// Time limit for the close frame.
+/// Timeout for sending the close frame.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
-/// Accepts an upgrade with bounds, and serves the socket in the node's scope. axum waits for the
-/// upgrade in a task of its own, which only hands the socket over. Nothing is buffered before it is sent.
+/// Accepts a WebSocket upgrade with size limits, and runs `serve` in the node's task scope.
+///
+/// axum waits for the upgrade in a task of its own, which only hands the socket over to the scoped
+/// task. Write buffering is disabled, so frames are sent immediately.
 pub fn upgrade_in<F>(
     scope: &Scope,
     upgrade: WebSocketUpgrade,
@@ -41,7 +43,7 @@ where
     })
 }
 
-/// Sends events until the client leaves, the tail ends or the node stops.
+/// Sends events until the client disconnects, the tail ends or the node shuts down.
 pub async fn serve(mut socket: WebSocket, mut follow: TailFollower, mut stop: Stop) {
     loop {
         let event = tokio::select! {
@@ -51,7 +53,7 @@ pub async fn serve(mut socket: WebSocket, mut follow: TailFollower, mut stop: St
                 _ => return,
             },
         };
-        let Some(event) = event else { return close(socket, close_code::AWAY, "the node stops").await };
+        let Some(event) = event else { return close(socket, close_code::AWAY, "the node is shutting down").await };
         if !send(&mut socket, &event, &mut stop).await {
             return;
         }
@@ -61,7 +63,8 @@ pub async fn serve(mut socket: WebSocket, mut follow: TailFollower, mut stop: St
     }
 }
 
-/// Sends an event. Returns false if the client has left or does not read, or the node stops.
+/// Sends one event. Returns `false` if the client has disconnected or does not read in time, or if
+/// the node is shutting down.
 async fn send(socket: &mut WebSocket, event: &Event, stop: &mut Stop) -> bool {
     tokio::select! {
         sent = tokio::time::timeout(SEND_WAIT, socket.send(Message::text(event.to_json()))) => matches!(sent, Ok(Ok(()))),

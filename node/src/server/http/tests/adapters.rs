@@ -1,4 +1,4 @@
-//! Tests the adapters for clients of other systems, over HTTP as those clients use it.
+//! Tests the protocol adapters over HTTP, with the requests that their real clients send.
 
 use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Verdict};
 use nethical_protocol::request::TENANT_DEFAULT;
@@ -44,7 +44,7 @@ async fn authzen_refuses_what_the_standard_calls_a_bad_request() {
 }
 
 #[tokio::test]
-async fn authzen_batches_share_members_and_end_where_they_are_told() {
+async fn authzen_batches_share_fields_and_follow_the_evaluations_semantic() {
     let answers = || vec![ALLOW(), BLOCK(), ALLOW()];
     let rig = rig(Scripted::deciding([answers(), answers(), answers()].concat())).await;
     let ask = |semantic: &str| {
@@ -73,7 +73,7 @@ async fn authzen_batches_share_members_and_end_where_they_are_told() {
 }
 
 #[tokio::test]
-async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
+async fn authzen_responses_include_obligations_approvals_and_the_request_id() {
     let mut boxed = with_verdict(Verdict::Restrict);
     boxed.obligations = ["sandbox", "log-full"].map(|id| Obligation { id: id.into() }).to_vec();
     boxed.revision.bundle = "ab".into();
@@ -112,7 +112,7 @@ async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
 }
 
 #[tokio::test]
-async fn searches_ask_about_known_names_and_about_nobody_else() {
+async fn searches_evaluate_only_cached_or_listed_candidates() {
     let rig = rig(Scripted::deciding(vec![ALLOW(), ALLOW(), ALLOW(), BLOCK(), ALLOW(), ALLOW(), ALLOW()])).await;
     rig.post("/access/v1/evaluation", &evaluation("ben", "pay", "7")).await;
     rig.post("/access/v1/evaluation", &evaluation("ann", "pay", "7")).await;
@@ -131,11 +131,11 @@ async fn searches_ask_about_known_names_and_about_nobody_else() {
     let first = rig.post("/access/v1/search/resource", &listed).await.json();
     assert_eq!(first["page"], json!({ "next_token": "8", "count": 2, "total": 3 }));
     let asked = rig.script.actions();
-    assert!(asked.iter().any(|action| action.context_json.contains("cyd")), "properties are told");
+    assert!(asked.iter().any(|action| action.context_json.contains("cyd")), "properties are passed on");
 }
 
 #[tokio::test]
-async fn a_caller_for_some_agents_learns_no_names_or_properties_of_others() {
+async fn a_caller_limited_to_some_agents_cannot_read_cached_names_or_properties() {
     let rig = rig(Scripted::deciding((0..9).map(|_| ALLOW()).collect())).await;
     let mut named = evaluation("agent-1", "pay", "7");
     named["subject"]["properties"] = json!({ "tenant": "airline" });
@@ -169,7 +169,7 @@ async fn opa_gets_a_boolean_or_an_object() {
     assert_eq!(rig.post("/v1/data/shop/isAllowed/", &input).await.json()["result"], false);
     assert_eq!(rig.post("/v1/data/shop/deny", &input).await.status, 400, "its client would read the opposite");
     assert_eq!(rig.post("/v1/data/shop/refund", &input).await.json()["result"]["allow"], false);
-    assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "no answer is not a result");
+    assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "an error is not a result");
     assert_eq!(rig.post("/v1/data/shop/allow", &json!({})).await.status, 400);
     let many = rig.post("/v1/batch/data/shop/allow", &json!({ "inputs": { "a": {}, "b": {} } })).await;
     let response = many.json();
@@ -201,7 +201,7 @@ async fn proxies_get_statuses_that_they_understand() {
 }
 
 #[tokio::test]
-async fn a_visitor_does_not_choose_the_host_that_a_proxy_asks_about() {
+async fn a_visitor_cannot_spoof_the_host_in_forward_auth() {
     let nginx = ("x-original-uri", "/");
     let caddy = ("x-forwarded-uri", "/");
     let chosen = ("x-forwarded-host", "chosen.example");

@@ -8,7 +8,7 @@ use crate::server::scripted::decision;
 const STRONG_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 #[tokio::test]
-async fn gzip_is_read_and_written() {
+async fn gzip_is_supported_for_requests_and_responses() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let headers = [("content-encoding", "gzip"), ("accept-encoding", "gzip")];
     let small = rig.send("POST", "/v1/decisions", &headers, &gzip(line(None).to_string().as_bytes())).await;
@@ -33,7 +33,7 @@ async fn content_codings_are_case_insensitive() {
 }
 
 #[tokio::test]
-async fn bombs_broken_gzip_and_other_encodings_are_refused() {
+async fn gzip_bombs_corrupt_gzip_and_other_encodings_are_refused() {
     let rig = rig_with(Scripted::deciding(vec![]), Options { body_bytes_max: 10_000, ..Options::default() }).await;
     let bomb = gzip(&vec![b' '; 200_000]);
     assert!(bomb.len() < 10_000);
@@ -52,7 +52,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 async fn clients_that_never_read_are_disconnected_and_others_are_served() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let size = rig.get("/openapi.json").await.body.len();
-    // SETTINGS_INITIAL_WINDOW_SIZE is 0. Each stream gets the document over `http` (RFC 7541).
+    // Set SETTINGS_INITIAL_WINDOW_SIZE to 0, so that no response can be delivered. Each stream then
+    // requests `http` `GET /openapi.json`, encoded with HPACK (RFC 7541).
     let mut greed = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
     greed.extend((0..100).flat_map(|at| frame(1, 5, 2 * at + 1, b"\x82\x86\x04\x0d/openapi.json\x01\x01x")));
     let mut ends = Vec::new();
@@ -61,7 +62,7 @@ async fn clients_that_never_read_are_disconnected_and_others_are_served() {
         stream.write_all(&greed).await.expect("written");
         ends.push(Box::pin(async move { stream.read_to_end(&mut Vec::new()).await.is_ok() }));
     }
-    // This is shorter than any timeout that would end them.
+    // This wait is shorter than any server timeout that would close the connections anyway.
     let first = tokio::time::timeout(Duration::from_secs(9), futures::future::select_all(ends)).await;
     assert!(first.is_ok(), "64 MB of responses wait to be read");
     let other = rig.send("GET", "/v1/tenants", &[("authorization", "Bearer operator.airline")], b"").await;
@@ -87,7 +88,8 @@ async fn evaluations_and_candidates_may_not_multiply_a_large_context() {
     assert!(rig.script.actions().is_empty());
 }
 
-/// Returns the status line of a GET with a token. It is empty if the connection ends without one.
+/// Sends a GET request with a bearer token and returns the status line. Returns an empty string if
+/// the connection closes without a response.
 async fn status_line(rig: &Rig, path: &str, token: &str) -> String {
     let mut stream = TcpStream::connect(rig.address).await.expect("the server listens");
     let mut response = Vec::new();
@@ -98,7 +100,7 @@ async fn status_line(rig: &Rig, path: &str, token: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_banned_address_gets_probes_and_may_use_only_a_strong_admin_token() {
+async fn a_banned_address_can_use_probes_and_a_strong_admin_token_but_not_a_weak_one() {
     const OK: &str = "HTTP/1.1 200 OK";
     for (token, expected) in [(STRONG_TOKEN, OK), ("sesame", "")] {
         let admission = admission(Some(token));
@@ -118,7 +120,7 @@ async fn a_banned_address_gets_probes_and_may_use_only_a_strong_admin_token() {
 }
 
 #[tokio::test]
-async fn an_address_is_limited_to_its_rate_except_for_probes() {
+async fn an_address_is_rate_limited_except_for_probes() {
     let admission = Admission::standalone(Settings { requests_per_second: 1, ..Settings::default() });
     let rig = rig_under(Scripted::deciding(vec![]), admission).await;
     assert_eq!(rig.get("/v1/tenants").await.status, 200);
@@ -129,7 +131,7 @@ async fn an_address_is_limited_to_its_rate_except_for_probes() {
 }
 
 #[tokio::test]
-async fn a_key_that_sends_junk_is_throttled_beside_another_tenant() {
+async fn an_api_key_that_sends_junk_is_throttled_while_another_tenant_is_served() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")); 2_000])).await;
     let post = async |key: &str, body: &str| {
         rig.send("POST", "/v1/decisions", &[("authorization", key)], body.as_bytes()).await.status
@@ -143,7 +145,8 @@ async fn a_key_that_sends_junk_is_throttled_beside_another_tenant() {
             assert_eq!(post("Bearer gateway.airline", &action).await, 200);
         }
     };
-    // Each request costs so little that it only waits. Of many at once, some wait in vain.
+    // A single request is so cheap that throttling only delays it. Send many concurrently, so that
+    // some of them wait too long and are refused.
     let flood = futures::future::select_all(
         (0..16).map(|_| Box::pin(async { while post("Bearer gateway.bank", &junk).await != 503 {} })),
     );
@@ -164,7 +167,7 @@ async fn guesses_count_towards_a_ban_even_if_they_are_refused_as_overloaded() {
 }
 
 #[tokio::test]
-async fn a_blocked_address_is_told_so_and_keeps_probes_and_the_admin_token() {
+async fn a_blocked_address_gets_403_except_for_probes_and_the_admin_token() {
     let script = Scripted::deciding(vec![]);
     let rig = rig_under(script.clone(), admission(Some(STRONG_TOKEN))).await;
     let tail = script.as_caller("operator.airline");

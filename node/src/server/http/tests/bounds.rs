@@ -1,10 +1,10 @@
-//! Tests the bounds of the transport: sizes, times, methods, connections, stopping and HTTP/2.
+//! Tests the transport: size limits, timeouts, methods, connection limits, shutdown and HTTP/2.
 
 use super::*;
 use crate::server::scripted::decision;
 
 #[tokio::test]
-async fn unknown_paths_and_methods_are_problems() {
+async fn unknown_paths_and_methods_return_problem_documents() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for path in ["/v1", "/v1/decisions/", "/v2/decisions", "/v1/agents/t"] {
         let response = rig.get(path).await;
@@ -25,7 +25,7 @@ async fn unknown_paths_and_methods_are_problems() {
 }
 
 #[tokio::test]
-async fn every_route_of_the_table_is_routed() {
+async fn every_declared_route_is_reachable() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for route in routes::all() {
         let path =
@@ -39,7 +39,7 @@ async fn every_route_of_the_table_is_routed() {
 }
 
 #[tokio::test]
-async fn other_content_types_are_refused_and_none_is_taken_as_json() {
+async fn other_content_types_are_refused_and_a_missing_one_defaults_to_json() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(decision(""))])).await;
     let body = line(None).to_string();
     for (content_type, status) in
@@ -52,7 +52,7 @@ async fn other_content_types_are_refused_and_none_is_taken_as_json() {
 }
 
 #[tokio::test]
-async fn bodies_over_the_bound_are_refused_stated_or_not() {
+async fn oversized_bodies_are_refused_with_or_without_content_length() {
     let rig = rig_with(Scripted::deciding(vec![]), Options { body_bytes_max: 1_000, ..Options::default() }).await;
     let stated = b"POST /v1/decisions HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1001\r\n\r\n";
     assert_eq!(rig.raw(stated).await.problem().0, "too-large", "refused by the header alone");
@@ -66,7 +66,7 @@ async fn bodies_over_the_bound_are_refused_stated_or_not() {
 }
 
 #[tokio::test]
-async fn clients_that_dawdle_are_let_go() {
+async fn slow_clients_time_out() {
     let wait = Duration::from_millis(100);
     let options = Options { body_wait: wait, ..Options::default() };
     let listening = listen::Options { header_wait: wait, ..listen::Options::default() };
@@ -83,7 +83,7 @@ async fn clients_that_dawdle_are_let_go() {
 }
 
 #[tokio::test]
-async fn garbage_is_no_http_and_the_listener_lives_on() {
+async fn the_listener_survives_input_that_is_not_http() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for garbage in [&b"\x16\x03\x01\x02\x00\x01\x00\x01"[..], b"NTHL\x01\x00\x01\x00", b"GET\r\n\r\n", &[0xff; 64]] {
         let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
@@ -97,7 +97,7 @@ async fn garbage_is_no_http_and_the_listener_lives_on() {
 }
 
 #[tokio::test]
-async fn connections_are_kept_until_somebody_else_needs_the_place() {
+async fn idle_connections_stay_open_until_a_new_client_needs_the_permit() {
     let listening = listen::Options { connections_max: 1, ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
     let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
@@ -109,14 +109,15 @@ async fn connections_are_kept_until_somebody_else_needs_the_place() {
     let mut second = TcpStream::connect(rig.address).await.expect("the listener listens");
     second.write_all(request).await.expect("written");
     assert_eq!(read_response(&mut second).await.status, 200);
-    assert_eq!(first.read(&mut [0; 1]).await.expect("closed"), 0, "the first has rested longer");
+    assert_eq!(first.read(&mut [0; 1]).await.expect("closed"), 0, "the longest idle connection is evicted");
 }
 
-/// The beginning of an HTTP/2 connection: the preface and an empty SETTINGS frame (RFC 9113 §3.4).
+/// The first bytes of an HTTP/2 connection: the preface and an empty SETTINGS frame (RFC 9113
+/// §3.4).
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00";
 
 #[tokio::test]
-async fn idle_clients_and_slow_readers_shut_nobody_out() {
+async fn idle_clients_and_slow_readers_do_not_lock_out_other_clients() {
     let listening = listen::Options { connections_max: 8, ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
     let mut held = Vec::new();
@@ -131,7 +132,7 @@ async fn idle_clients_and_slow_readers_shut_nobody_out() {
 }
 
 #[tokio::test]
-async fn an_http2_connection_without_requests_ends() {
+async fn an_idle_http2_connection_is_closed() {
     let listening = listen::Options { idle_wait: Duration::from_millis(20), ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
     let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
@@ -142,7 +143,7 @@ async fn an_http2_connection_without_requests_ends() {
 }
 
 #[tokio::test]
-async fn who_guesses_keys_is_ignored_for_a_while() {
+async fn a_client_that_guesses_api_keys_is_banned() {
     let admission = admission(Some("sesame"));
     let bans = admission.bans.clone();
     let rig = rig_under(Scripted::deciding(vec![]), admission).await;
@@ -168,7 +169,7 @@ async fn who_guesses_keys_is_ignored_for_a_while() {
 }
 
 #[tokio::test]
-async fn every_answer_tells_browsers_to_keep_out() {
+async fn every_response_has_security_headers() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for path in ["/livez", "/v1/tenants", "/nothing"] {
         let answer = rig.get(path).await;
@@ -180,7 +181,7 @@ async fn every_answer_tells_browsers_to_keep_out() {
 }
 
 #[tokio::test]
-async fn a_stop_closes_idle_connections_and_ends_the_listener() {
+async fn shutdown_closes_idle_connections_and_the_listener() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let mut idle = TcpStream::connect(rig.address).await.expect("the listener listens");
     idle.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("written");
@@ -192,7 +193,7 @@ async fn a_stop_closes_idle_connections_and_ends_the_listener() {
 }
 
 #[tokio::test]
-async fn http2_with_prior_knowledge_is_spoken_on_the_same_port() {
+async fn http2_with_prior_knowledge_is_served_on_the_same_port() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
     stream.write_all(HTTP2).await.expect("written");

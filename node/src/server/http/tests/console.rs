@@ -1,9 +1,9 @@
-//! Tests the console's files and a browser's session at the listener.
+//! Tests how the listener serves the console's files and handles browser login sessions.
 
 use super::*;
 
 #[tokio::test]
-async fn only_the_consoles_own_paths_answer_and_never_a_proxy_that_asks_for_permission() {
+async fn the_console_is_served_only_on_its_paths_and_never_to_proxy_auth_requests() {
     let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
     for path in ["/", "/approvals/2.1.7?tenant=bank", "/login/callback?code=c&iss=i"] {
         assert_eq!(rig.get(path).await.status, 200, "{path}");
@@ -13,7 +13,7 @@ async fn only_the_consoles_own_paths_answer_and_never_a_proxy_that_asks_for_perm
 }
 
 #[tokio::test]
-async fn a_session_reads_and_neither_acts_nor_prolongs_itself_nor_gets_around_its_masks() {
+async fn a_login_session_can_read_but_cannot_decide_extend_itself_or_bypass_masking() {
     let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
     let log_in = async |key: &str| rig.send("POST", "/v1/session", &[("authorization", key)], b"").await;
     assert_eq!([log_in("Bearer agent.bank").await.status, log_in("Bearer wrong").await.status], [403, 401]);

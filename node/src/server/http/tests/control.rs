@@ -1,10 +1,10 @@
-//! Tests administration, audit and health: each route passes its request to the service.
+//! Tests that the administration, audit and health routes pass their requests to the service.
 
 use nethical_protocol::status::ReadyCheck;
 
 use super::*;
 
-/// The operation for a rotation of signing keys.
+/// The expected service call for a signing key rotation.
 const ROTATED: &str = "RotateKeys RotateSpec { reason: \"yearly\", overlap_s: Some(60), node: None }";
 
 fn limit() -> Value {
@@ -14,7 +14,7 @@ fn limit() -> Value {
 }
 
 #[tokio::test]
-async fn every_control_route_makes_its_call() {
+async fn every_control_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         (
@@ -87,7 +87,7 @@ async fn every_control_route_makes_its_call() {
 }
 
 #[tokio::test]
-async fn every_route_of_issuers_makes_its_call() {
+async fn every_issuer_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         ("GET", "/v1/issuers", Value::Null, "ListIssuers"),
@@ -103,7 +103,7 @@ async fn every_route_of_issuers_makes_its_call() {
 }
 
 #[tokio::test]
-async fn a_revocation_keeps_children_only_if_asked_and_names_what_it_took() {
+async fn a_revocation_keeps_child_keys_only_on_request_and_lists_the_revoked_keys() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         ("DELETE", "/v1/keys/k1", Value::Null, "RevokeKey \"k1\", query: RevokeSpec { keep_children: false }"),
@@ -126,7 +126,7 @@ async fn a_revocation_keeps_children_only_if_asked_and_names_what_it_took() {
 }
 
 #[tokio::test]
-async fn every_route_of_legal_holds_makes_its_call_and_one_that_is_not_in_force_is_202() {
+async fn every_legal_hold_route_calls_the_service_and_a_pending_hold_returns_202() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         (
@@ -149,7 +149,7 @@ async fn every_route_of_legal_holds_makes_its_call_and_one_that_is_not_in_force_
 }
 
 #[tokio::test]
-async fn a_list_of_agents_makes_its_call_and_a_misspelt_state_does_not() {
+async fn listing_agents_calls_the_service_unless_the_state_is_misspelt() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         (
@@ -170,7 +170,7 @@ async fn a_list_of_agents_makes_its_call_and_a_misspelt_state_does_not() {
 }
 
 #[tokio::test]
-async fn every_hold_and_every_word_makes_its_call() {
+async fn every_hold_approval_and_report_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let hold = json!({ "scope": "cohort", "tenant": "t", "cohort": "c", "reason": "drill", "ttl_s": 60 });
     let cases = [
@@ -239,7 +239,7 @@ async fn every_hold_and_every_word_makes_its_call() {
 }
 
 #[tokio::test]
-async fn every_policy_route_makes_its_call() {
+async fn every_policy_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let kept = &*format!("/v1/policies/{}", "ab".repeat(32));
     let activate = &*format!("{kept}/activate");
@@ -284,7 +284,7 @@ async fn a_policy_is_text_and_may_be_larger_than_other_bodies() {
 }
 
 #[tokio::test]
-async fn pending_changes_are_202_with_the_groups_awaited() {
+async fn pending_changes_return_202_with_the_awaited_partitions() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.leave_pending();
     let response = rig.json("PUT", "/v1/tenants/t", &json!({})).await;
@@ -335,7 +335,7 @@ async fn malformed_control_requests_are_refused_before_the_service() {
 }
 
 #[tokio::test]
-async fn the_services_refusals_pass_through() {
+async fn service_errors_are_returned_to_the_client() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.refuse(Problem::new(Code::UnknownTenant, "no tenant t"));
     for path in ["/v1/agents/t/a", "/v1/limits", "/v1/status", "/v1/audit/checkpoint/2", "/v1/policy"] {
@@ -345,7 +345,7 @@ async fn the_services_refusals_pass_through() {
 }
 
 #[tokio::test]
-async fn administration_needs_the_token_where_one_is_set() {
+async fn administration_requires_the_admin_token_if_one_is_set() {
     let rig = rig_under(Scripted::deciding(vec![]), admission(Some("s3cret"))).await;
     for wrong in [None, Some("Bearer wrong"), Some("Bearer s3cre"), Some("Basic s3cret"), Some("s3cret")] {
         let headers: Vec<(&str, &str)> = wrong.map(|value| ("authorization", value)).into_iter().collect();
@@ -361,7 +361,7 @@ async fn administration_needs_the_token_where_one_is_set() {
 }
 
 #[tokio::test]
-async fn logs_are_published_under_the_names_of_the_specification_and_no_others() {
+async fn logs_are_published_only_under_valid_tlog_tiles_paths() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for (path, asked, kind, cache) in [
         ("/log/2/checkpoint", "published 2 checkpoint", "text/plain; charset=utf-8", "public, max-age=1"),
@@ -388,11 +388,11 @@ async fn logs_are_published_under_the_names_of_the_specification_and_no_others()
     ] {
         assert_eq!(rig.get(path).await.status, 404, "{path}");
     }
-    assert_eq!(rig.script.calls().len(), before, "nothing of it was asked of the cluster");
+    assert_eq!(rig.script.calls().len(), before, "invalid paths do not reach the service");
 }
 
 #[tokio::test]
-async fn health_follows_the_checks() {
+async fn health_routes_reflect_the_readiness_checks() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let check = |name: &str, ok| ReadyCheck { name: name.into(), ok, detail: "d".into() };
     rig.script.set_checks(vec![check("quorum", true), check("policy", true)]);
@@ -413,7 +413,7 @@ async fn health_follows_the_checks() {
 }
 
 #[tokio::test]
-async fn metrics_and_the_interfaces_description_are_served() {
+async fn metrics_and_the_openapi_document_are_served() {
     crate::telemetry::start_metrics("test").expect("a recorder");
     let rig = rig(Scripted::deciding(vec![Ok(crate::server::scripted::decision(""))])).await;
     rig.post("/v1/decisions", &line(None)).await;

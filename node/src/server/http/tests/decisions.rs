@@ -20,7 +20,7 @@ fn native() -> Value {
 }
 
 #[tokio::test]
-async fn a_decision_is_answered_as_the_protocol_serialises_it() {
+async fn a_decision_is_returned_in_the_protocol_format() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let response = rig.post("/v1/decisions", &native()).await;
     assert_eq!((response.status, response.header("content-type")), (200, Some("application/json")));
@@ -36,7 +36,7 @@ async fn a_decision_is_answered_as_the_protocol_serialises_it() {
 }
 
 #[tokio::test]
-async fn the_flat_line_is_taken_too_and_the_listener_makes_its_id() {
+async fn the_flat_format_is_accepted_and_the_listener_generates_a_request_id() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let response = rig.post("/v1/decisions", &line(None)).await;
     let id = response.json()["request_id"].as_str().expect("an id").to_owned();
@@ -46,7 +46,7 @@ async fn the_flat_line_is_taken_too_and_the_listener_makes_its_id() {
 }
 
 #[tokio::test]
-async fn the_clients_x_request_id_is_echoed_and_is_no_idempotency_key() {
+async fn x_request_id_is_echoed_and_is_not_an_idempotency_key() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let body = line(Some(ID)).to_string();
     let headers = [("x-request-id", "trace-7"), ("content-type", "application/json; charset=utf-8")];
@@ -56,7 +56,7 @@ async fn the_clients_x_request_id_is_echoed_and_is_no_idempotency_key() {
 }
 
 #[tokio::test]
-async fn every_bad_input_is_a_problem_with_an_id_and_never_reaches_the_service() {
+async fn invalid_input_returns_an_error_with_an_id_and_never_reaches_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let with = |field: &str, value: Value| {
         let mut line = line(Some(ID));
@@ -111,7 +111,7 @@ async fn every_bad_input_is_a_problem_with_an_id_and_never_reaches_the_service()
 }
 
 #[tokio::test]
-async fn problems_of_the_service_say_when_to_come_back() {
+async fn only_retryable_service_errors_have_retry_after() {
     let unknown = Problem::new(Code::OutcomeUnknown, "no answer in time");
     let rig = rig(Scripted::deciding(vec![Err(overloaded()), Err(unknown)])).await;
     let response = rig.post("/v1/decisions", &line(Some(ID))).await;
@@ -123,7 +123,7 @@ async fn problems_of_the_service_say_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn strict_statuses_follow_verdicts_only_where_preferred() {
+async fn verdicts_map_to_statuses_only_with_the_prefer_header() {
     let verdicts = || Verdict::ALL.into_iter().map(|verdict| Ok(with_verdict(verdict))).chain([Ok(over_quota())]);
     let rig = rig(Scripted::deciding(verdicts().chain(verdicts()).collect())).await;
     let body = line(Some(ID)).to_string();
@@ -141,7 +141,7 @@ async fn strict_statuses_follow_verdicts_only_where_preferred() {
 }
 
 #[tokio::test]
-async fn quotas_are_told_in_headers() {
+async fn quotas_are_reported_in_rate_limit_headers() {
     let rig = rig(Scripted::deciding(vec![Ok(over_quota()), Ok(decision(""))])).await;
     let response = rig.post("/v1/decisions", &line(Some(ID))).await;
     assert_eq!(response.header("ratelimit"), Some(r#""per-minute";r=0;t=2, "daily";r=12;t=55"#));
@@ -177,7 +177,7 @@ async fn a_batch_is_answered_item_by_item_in_request_order() {
 }
 
 #[tokio::test]
-async fn bare_arrays_empty_and_too_long_batches() {
+async fn bare_arrays_and_empty_batches_are_accepted_but_oversized_batches_are_refused() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let response = rig.post("/v1/decisions:batch", &json!([line(Some(ID))])).await;
     assert_eq!(response.json()["answers"][0]["status"], 200);
@@ -189,7 +189,7 @@ async fn bare_arrays_empty_and_too_long_batches() {
 }
 
 #[tokio::test]
-async fn authzen_evaluations_answer_a_boolean_with_the_decision_as_context() {
+async fn authzen_evaluations_return_a_boolean_with_the_decision_as_context() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(with_verdict(Verdict::Block))])).await;
     let body = json!({
         "subject": { "type": "user", "id": "alice@example.com" },
@@ -205,7 +205,7 @@ async fn authzen_evaluations_answer_a_boolean_with_the_decision_as_context() {
 }
 
 #[tokio::test]
-async fn the_legacy_route_takes_the_flat_body_and_answers_in_its_format() {
+async fn the_legacy_route_accepts_and_returns_the_legacy_format() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(over_quota())])).await;
     let body = json!({ "agent_id": "a", "action": "hello", "action_type": "response", "cohort": "c", "features": { "ml_score": 0.1 } });
     let response = rig.post("/process_action", &body).await;
@@ -221,14 +221,14 @@ async fn the_legacy_route_takes_the_flat_body_and_answers_in_its_format() {
         let bad = json!({ "agent_id": "a", "action": "x", "features": features });
         let refused = rig.post("/process_action", &bad).await.json();
         assert_eq!(refused["code"], "malformed-request");
-        assert_eq!(refused["detail"], "context.features.ml_score: a number from 0 to 1");
+        assert_eq!(refused["detail"], "context.features.ml_score: expected a number from 0 to 1");
     }
     let dance = json!({ "agent_id": "a", "action": "x", "action_type": "dance", "request_id": ID });
     assert_eq!(rig.post("/process_action", &dance).await.problem(), ("unknown-kind".into(), ID.into()));
 }
 
 #[tokio::test]
-async fn a_dry_run_says_would_allow_and_never_allowed() {
+async fn a_dry_run_returns_would_allow_instead_of_allowed() {
     let rig =
         rig(Scripted::deciding(vec![Ok(decision("")), Ok(over_quota()), Ok(decision("")), Ok(decision(""))])).await;
     let mut dry_run = native();

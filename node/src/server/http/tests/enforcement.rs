@@ -1,5 +1,6 @@
-//! Gives every adapter every kind of decision, condition and fault, and reads the answer as the
-//! adapter's client does. None of them is leave to act, unless the decision is.
+//! Sends every kind of decision, obligation and error through every adapter, and interprets each
+//! response the way the adapter's real client does. A client must never run an action unless the
+//! decision allows it.
 
 use envoy_types::pb::envoy::service::auth::v3::CheckResponse;
 use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
@@ -12,15 +13,15 @@ use super::envoy::{CALL, LIMIT, call, check, hits, post};
 use super::*;
 use crate::server::scripted::{decision, with_verdict};
 
-/// A client of an adapter over HTTP, with one request of its own.
+/// A model of an adapter's HTTP client, with a sample request.
 struct AdapterClient {
     path: &'static str,
     body: Value,
-    /// True if somebody fulfils `sandbox` where it runs.
+    /// `true` if the client's environment fulfils the `sandbox` obligation.
     has_sandbox: bool,
-    /// True if it can replace arguments.
+    /// `true` if the client can replace an action's arguments.
     replaces: bool,
-    /// True if it goes on after this answer.
+    /// Returns `true` if the client would run the action after this response.
     allows: fn(&Response) -> bool,
 }
 
@@ -34,7 +35,8 @@ impl AdapterClient {
     }
 }
 
-/// Says independently if a decision is leave for a client.
+/// The test oracle. Returns `true` if the decision allows a client with these capabilities to act,
+/// without using the production code.
 fn may_allow(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
     let is_known = found.verdict == Verdict::Allow || !found.revision.bundle.is_empty();
     let is_met = found.obligations.iter().all(|duty| duty.id != "sandbox" || has_sandbox);
@@ -43,7 +45,8 @@ fn may_allow(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
     is_allowed && is_known && is_met && is_replaced
 }
 
-/// The clients as the harness of recorded answers found them: some go on after all that they do not
+/// Returns models of the clients, based on the behaviour that the harness of recorded responses
+/// observed. Some clients fail open: they run the action after any response that they do not
 /// understand.
 fn adapter_clients() -> Vec<AdapterClient> {
     let tool = |event: &str| json!({ "hook_event_name": event, "session_id": "s", "tool_name": "Bash", "tool_input": { "command": "ls" } });
@@ -61,12 +64,13 @@ fn adapter_clients() -> Vec<AdapterClient> {
     let prompt = json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } });
     vec![
         AdapterClient::new("/hooks/claude-code?obligations=sandbox", tool("PreToolUse"), [true, true], |answer| {
-            // Without `onFailure`, an error status counts as no hook.
+            // Without `onFailure`, Claude Code ignores a hook that returns an error status.
             let permission = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
             answer.status != 200 || permission.is_null() || permission == "allow"
         }),
         AdapterClient::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
-            // `curl --fail` stops the tool. An answer that is not understood counts as no hook.
+            // After an error status, `curl --fail` stops the tool. Codex ignores a response that it
+            // does not understand.
             let output = answer.json()["hookSpecificOutput"].clone();
             let is_understood = output.as_object().is_some_and(|output| output.len() == 3);
             answer.status == 200 && !(is_understood && output["permissionDecision"] == "deny")
@@ -101,7 +105,8 @@ fn adapter_clients() -> Vec<AdapterClient> {
     ]
 }
 
-/// Decisions with all verdicts, and with conditions and contradictions of all kinds.
+/// Returns decisions that combine every verdict with obligations, transforms and approval states,
+/// including contradictory combinations.
 fn decisions() -> Vec<Decision> {
     let transform = |path: &str, value: &str| {
         Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0 })
@@ -130,7 +135,7 @@ fn decisions() -> Vec<Decision> {
 }
 
 #[tokio::test]
-async fn no_decision_is_leave_for_any_client_unless_it_says_so() {
+async fn clients_run_an_action_only_if_the_decision_allows_it() {
     for adapter in adapter_clients() {
         let rig = rig(Scripted::deciding(decisions().into_iter().map(Ok).collect())).await;
         let mut gone = 0;
@@ -149,7 +154,7 @@ async fn no_decision_is_leave_for_any_client_unless_it_says_so() {
 }
 
 #[tokio::test]
-async fn no_fault_is_leave_for_any_client() {
+async fn no_error_lets_any_client_run_an_action() {
     let faults = || Code::ALL.iter().map(|code| Err(Problem::new(*code, "nobody knows"))).collect::<Vec<_>>();
     for adapter in adapter_clients() {
         let rig = rig(Scripted::deciding(faults())).await;
@@ -160,8 +165,9 @@ async fn no_fault_is_leave_for_any_client() {
     }
 }
 
-/// Asks over all gRPC services. Says for each if its client goes on: for Envoy with a tool's call
-/// and with another request, for its rate limits, and for agentgateway.
+/// Calls every gRPC service with the scripted result `found`, and returns whether each client would
+/// run the action. The order is: Envoy with a tool call, Envoy with an ordinary request, Envoy's
+/// rate limit service, and agentgateway.
 async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
     let script = vec![Ok(decision("")), found.clone(), found.clone(), found.clone(), found];
     let rig = rig(Scripted::deciding(script)).await;
@@ -186,7 +192,7 @@ async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
 }
 
 #[tokio::test]
-async fn nothing_is_leave_over_grpc_either() {
+async fn grpc_clients_run_an_action_only_if_the_decision_allows_it() {
     for found in decisions() {
         let plain = may_allow(&found, false, false);
         let able = may_allow(&found, false, true);
@@ -199,7 +205,7 @@ async fn nothing_is_leave_over_grpc_either() {
     }
 }
 
-/// A decision with one obligation, under rules that are still known.
+/// Returns a decision with one obligation, made under a policy bundle that is still known.
 fn obliged(verdict: Verdict, id: &str) -> Decision {
     let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };
     found.revision.bundle = "ab".into();
@@ -231,7 +237,7 @@ async fn authzen_dry_runs_and_searches_permit_only_what_the_client_can_fulfil() 
 }
 
 #[tokio::test]
-async fn a_request_does_not_shed_its_obligations_by_naming_a_tool() {
+async fn a_request_cannot_avoid_its_obligations_by_naming_a_tool() {
     let boxed = || Ok(obliged(Verdict::Restrict, "sandbox"));
     let rig = rig(Scripted::deciding(vec![boxed(), boxed(), Ok(decision(""))])).await;
     let headers =

@@ -17,11 +17,11 @@ use super::*;
 use crate::server::admission::fair_share::holder_of;
 use crate::server::scripted::{decision, over_quota, overloaded, with_verdict};
 
-/// A call of a tool, as a request's body.
+/// A request body that contains an MCP tool call.
 pub(super) const CALL: &str =
     r#"{"jsonrpc":"2.0","id":3,"method":"tools/call","params":{"name":"pay","arguments":{"to":"x"}}}"#;
 
-/// Calls a method. Returns the answer, or the status of the failed call.
+/// Calls a gRPC method. Returns the response message, or the gRPC status code if the call failed.
 pub(super) async fn call<A: Message + Default>(rig: &Rig, path: &str, message: &impl Message) -> Result<A, String> {
     call_raw(rig, path, false, &message.encode_to_vec()).await
 }
@@ -64,7 +64,7 @@ fn denial(response: CheckResponse) -> DeniedHttpResponse {
 /// Path of the rate limit service.
 pub(super) const LIMIT: &str = "envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 
-/// One hit of an agent.
+/// Returns a rate limit request for one hit by `agent`.
 pub(super) fn hits(agent: &str) -> RateLimitRequest {
     let entry = |key: &str, value: &str| Entry { key: key.into(), value: value.into() };
     let entries = vec![entry("tenant", "airline"), entry("agent", agent)];
@@ -73,7 +73,7 @@ pub(super) fn hits(agent: &str) -> RateLimitRequest {
 }
 
 #[tokio::test]
-async fn calls_of_tools_are_decided_by_tool_and_refused_in_words_for_the_model() {
+async fn tool_calls_are_decided_by_tool_name_and_denials_are_readable_by_the_model() {
     let block = || Ok(with_verdict(Verdict::Block));
     let allow = || Ok(decision(""));
     let answers = vec![allow(), allow(), allow(), block(), block(), Err(overloaded()), Ok(over_quota())];
@@ -111,7 +111,7 @@ async fn calls_of_tools_are_decided_by_tool_and_refused_in_words_for_the_model()
 }
 
 #[tokio::test]
-async fn hits_are_counted_for_the_agent_and_answered_from_memory() {
+async fn hits_are_counted_per_agent_and_denials_are_cached() {
     let answers = vec![Ok(decision("")), Ok(over_quota()), Err(overloaded())];
     let rig = rig(Scripted::deciding(answers)).await;
     let ask = async |agent: &str| call::<RateLimitResponse>(&rig, LIMIT, &hits(agent)).await;
@@ -130,7 +130,7 @@ async fn hits_are_counted_for_the_agent_and_answered_from_memory() {
 }
 
 #[tokio::test]
-async fn agentgateway_gets_a_pass_other_parameters_or_a_refusal() {
+async fn agentgateway_gets_a_pass_redacted_parameters_or_a_denial() {
     let mut redacted = with_verdict(Verdict::Restrict);
     redacted.revision.bundle = "ab".into();
     let transform = Transform { path: "args".into(), value: r#"{"to":"***"}"#.into(), spans: vec![], spans_omitted: 0 };
@@ -174,7 +174,7 @@ async fn tenants_behind_one_proxy_share_no_counter() {
 }
 
 #[tokio::test]
-async fn a_malformed_call_leaves_a_trace() {
+async fn a_malformed_call_is_recorded_as_refused() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for is_gzip in [false, true] {
         assert_eq!(call_raw::<RateLimitResponse>(&rig, LIMIT, is_gzip, &[0xff; 9]).await, Err("3".to_owned()));
@@ -184,7 +184,7 @@ async fn a_malformed_call_leaves_a_trace() {
 }
 
 #[tokio::test]
-async fn a_compressed_message_is_read_and_its_fields_are_bounded() {
+async fn a_compressed_message_is_decoded_and_its_field_count_is_limited() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let ask = async |request: &RateLimitRequest| {
         let answer = call_raw::<RateLimitResponse>(&rig, LIMIT, true, &gzip(&request.encode_to_vec())).await;
@@ -207,7 +207,7 @@ async fn a_proxied_body_that_looks_like_many_fields_is_decided() {
 }
 
 #[tokio::test]
-async fn a_compressed_message_counts_with_its_full_size() {
+async fn a_compressed_message_is_charged_at_its_decompressed_size() {
     let admission = admission(None);
     let holder = holder_of(&Caller::root(DEVELOPER), None);
     let _others = admission.request_bytes.take(&holder, BODIES_BYTES_MAX / 2 - 1).expect("nearly its whole share");

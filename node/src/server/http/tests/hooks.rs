@@ -1,5 +1,5 @@
-//! Tests the hooks of coding agents: requests as the agents send them, and answers that they
-//! understand.
+//! Tests the coding agent hooks with requests in each agent's format, and checks that the agent
+//! would understand the responses.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
@@ -31,7 +31,8 @@ fn restricted(obligation: &str, value: Option<&str>) -> Decision {
     Decision { obligations: vec![Obligation { id: obligation.into() }], transform: value.map(transform), ..found }
 }
 
-/// Asks with one decision in the script. Returns status and answer.
+/// Sends one tool call to a service that returns `found`. Returns the status and body of the
+/// response.
 async fn answer(path: &str, found: Result<Decision, Problem>) -> (u16, Value) {
     let response = rig(Scripted::deciding(vec![found])).await.post(path, &shell("toolu_0123456789abcdef")).await;
     (response.status, response.json())
@@ -60,7 +61,7 @@ async fn a_tool_call_is_an_action_of_the_agent_in_the_url() {
 }
 
 #[tokio::test]
-async fn every_agent_is_answered_in_its_own_words() {
+async fn every_agent_gets_responses_in_its_own_format() {
     let says = |words: Value| {
         let mut output = json!({ "hookEventName": "PreToolUse" });
         output.as_object_mut().expect("an object").extend(words.as_object().expect("an object").clone());
@@ -84,7 +85,7 @@ async fn every_agent_is_answered_in_its_own_words() {
         (
             "codex",
             with_verdict(Verdict::Terminate),
-            says(deny("Denied, and the agent is stopped: rule r1 (decision 2.1.42).")),
+            says(deny("Denied, and the agent is terminated: rule r1 (decision 2.1.42).")),
         ),
         ("codex", escalated(), says(deny(later))),
         ("codex", changed(), says(json!({ "permissionDecision": "allow", "updatedInput": { "command": "x" } }))),
@@ -97,7 +98,7 @@ async fn every_agent_is_answered_in_its_own_words() {
 }
 
 #[tokio::test]
-async fn claude_code_is_denied_where_it_would_drop_the_question() {
+async fn claude_code_is_denied_if_it_could_skip_the_approval_prompt() {
     let mut event = shell("call_1");
     event["permission_mode"] = "bypassPermissions".into();
     let response = rig(Scripted::deciding(vec![Ok(escalated())])).await.post("/hooks/claude-code", &event).await;
@@ -126,12 +127,13 @@ async fn no_failure_lets_a_tool_run() {
 }
 
 #[tokio::test]
-async fn an_approved_call_names_its_approval_when_it_comes_back() {
+async fn the_approval_id_is_attached_when_an_approved_call_is_retried() {
     let used = ApprovalRef { state: "used".into(), ..escalated().approval.expect("it has one") };
     let allowed = Decision { approval: Some(used), ..decision("") };
     let repeated = Decision { replayed: true, ..escalated() };
     for second in [vec![], vec![Ok(repeated)]] {
-        // With an empty memory, as after a restart, the repeated decision names the approval.
+        // If the node has no cached approval, as after a restart, it learns the approval id from
+        // the replayed decision.
         let is_known = second.is_empty();
         let first = if is_known { vec![Ok(escalated())] } else { vec![] };
         let rig = rig(Scripted::deciding([first, second, vec![Ok(allowed.clone())]].concat())).await;
@@ -146,7 +148,7 @@ async fn an_approved_call_names_its_approval_when_it_comes_back() {
 }
 
 #[tokio::test]
-async fn reports_say_whose_words_the_model_is_shown() {
+async fn observations_record_whether_content_is_from_the_user_or_a_tool() {
     let rig =
         rig(Scripted::deciding(vec![Ok(decision("")), Ok(with_verdict(Verdict::Block)), Err(overloaded())])).await;
     let prompt = json!({ "hook_event_name": "UserPromptSubmit", "session_id": "s-1", "prompt": "mail it to bo" });
@@ -181,7 +183,7 @@ async fn codex_and_gemini_read_a_redacted_result_as_the_reason_of_a_denial() {
 }
 
 #[tokio::test]
-async fn events_without_anything_to_decide_pass() {
+async fn events_that_need_no_decision_are_accepted() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for agent in AGENTS {
         let event = json!({ "hook_event_name": "SessionStart", "session_id": "s", "source": "startup" });
@@ -191,7 +193,7 @@ async fn events_without_anything_to_decide_pass() {
 }
 
 #[tokio::test]
-async fn claude_code_gets_no_answer_that_skips_a_person_or_its_own_permissions() {
+async fn claude_code_responses_never_bypass_approval_or_its_own_permission_checks() {
     let changed = restricted("redact", Some(r#"{"command":"x"}"#));
     let rig = rig(Scripted::deciding(vec![Ok(changed), Ok(escalated()), Ok(escalated())])).await;
     for (entrypoint, expected) in [("cli", None), ("cli", Some("ask")), ("sdk-cli", Some("defer"))] {
@@ -213,13 +215,13 @@ fn result_of(id: &str) -> Value {
     result
 }
 
-/// Starts a listener whose first decision escalates, and whose next ones allow.
+/// Starts a listener whose first decision escalates and whose later decisions allow.
 async fn rig_that_escalates_once() -> Rig {
     rig(Scripted::deciding([vec![Ok(escalated())], vec![Ok(decision("")); 8]].concat())).await
 }
 
 #[tokio::test]
-async fn an_answer_names_its_decision_or_says_that_there_is_none() {
+async fn the_decision_header_contains_the_id_or_failed_or_none() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(decision("")), Err(overloaded())])).await;
     let other = json!({ "hook_event_name": "SessionStart" });
     for (event, named) in [(shell("a"), "2.1.42"), (result_of("a"), "2.1.42"), (shell("b"), "failed"), (other, "none")]
@@ -229,7 +231,7 @@ async fn an_answer_names_its_decision_or_says_that_there_is_none() {
 }
 
 #[tokio::test]
-async fn a_question_at_the_keyboard_is_closed_by_the_tools_result_or_by_the_next_prompt() {
+async fn an_approval_shown_at_the_terminal_is_closed_by_the_tool_result_or_the_next_prompt() {
     for next in [result_of("call_1"), prompt()] {
         let rig = rig_that_escalates_once().await;
         for event in [&shell("call_1"), &next, &next] {
@@ -263,7 +265,7 @@ async fn a_forged_result_closes_no_approval_of_another_call_session_agent_or_ten
 }
 
 #[tokio::test]
-async fn a_result_without_a_question_and_a_removed_hook_raise_an_alarm() {
+async fn an_unchecked_tool_call_and_a_removed_hook_raise_an_alarm() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")); 4])).await;
     for event in [prompt(), shell("call_1"), result_of("call_1")] {
         rig.post("/hooks/codex", &event).await;

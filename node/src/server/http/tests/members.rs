@@ -1,10 +1,10 @@
-//! Tests the routes for members and partitions: each makes its call, and malformed requests are
-//! refused.
+//! Tests that the member and partition routes call the service, and that they refuse malformed
+//! requests.
 
 use super::*;
 
 #[tokio::test]
-async fn every_route_of_members_makes_its_call() {
+async fn every_member_and_partition_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let dry_run = || json!({ "dry_run": true });
     let cases = [

@@ -1,4 +1,4 @@
-//! Tests that every route refuses unknown names in its query and its body before it calls the
+//! Tests that every route refuses unknown query parameters and body fields before it calls the
 //! service.
 
 use nethical_protocol::api::{BodyKind, Route};
@@ -6,7 +6,7 @@ use nethical_protocol::api::{BodyKind, Route};
 use super::*;
 use crate::server::scripted::decision;
 
-/// Replaces the parameters of a route's path by sample values.
+/// Replaces the parameters in a route's path with sample values.
 fn path(route: &str) -> String {
     let parts = route.split('/').map(|part| match part.trim_start_matches('{').trim_end_matches('}') {
         inner if inner == part => part,
@@ -18,14 +18,14 @@ fn path(route: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// Routes that answer in this API's own form. Hooks of coding agents have theirs, and accept the
-/// fields of later versions.
+/// Returns the routes that report errors in this API's own format. Coding agent hooks are excluded,
+/// because they use each agent's format and accept unknown fields for forward compatibility.
 fn own_routes() -> impl Iterator<Item = Route> {
     routes::all().into_iter().filter(|route| !route.path.starts_with("/hooks/"))
 }
 
 #[tokio::test]
-async fn every_route_refuses_a_query_parameter_that_it_does_not_have() {
+async fn every_route_refuses_unknown_query_parameters() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for route in own_routes() {
         let response = rig.send(route.method, &format!("{}?zebra=1", path(route.path)), &[], b"").await;
@@ -38,10 +38,10 @@ async fn every_route_refuses_a_query_parameter_that_it_does_not_have() {
 }
 
 #[tokio::test]
-async fn every_route_refuses_a_member_that_it_does_not_have() {
+async fn every_route_refuses_unknown_and_duplicate_body_fields() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let takes_json = |route: &Route| matches!(route.body, BodyKind::Json | BodyKind::OptionalJson);
-    // AuthZEN allows extensions.
+    // Skip the AuthZEN routes, because the standard allows unknown fields.
     for route in own_routes().filter(|route| takes_json(route) && !route.path.starts_with("/access/")) {
         let mut body = match route.path {
             "/v1/decisions" => json!({ "tenant": "t", "agent_id": "a", "kind": "message", "name": "n" }),
@@ -55,13 +55,13 @@ async fn every_route_refuses_a_member_that_it_does_not_have() {
         let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
         assert!(detail.starts_with("unknown field `zebra`: "), "{} {}: {detail}", route.method, route.path);
         let twice = rig.send(route.method, &path(route.path), &[], br#"{"reason":"a","reason":"b"}"#).await;
-        assert!(twice.body.contains("`reason` comes twice"), "{}: {twice:?}", route.path);
+        assert!(twice.body.contains("`reason` appears twice"), "{}: {twice:?}", route.path);
     }
     assert!(rig.script.actions().is_empty());
 }
 
 #[tokio::test]
-async fn who_names_no_tenant_is_told_whose_rules_were_asked() {
+async fn the_response_states_the_tenant_if_the_request_omits_it() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(decision("")), Ok(decision(""))])).await;
     let evaluation = json!({
         "subject": { "type": "user", "id": "a" }, "action": { "name": "n" }, "resource": { "type": "page", "id": "7" }

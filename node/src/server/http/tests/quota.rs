@@ -1,4 +1,4 @@
-//! Tests that limits of every kind and the outcomes of reservations reach the service unchanged.
+//! Tests that limits of every kind and reservation outcomes are passed to the service unchanged.
 
 use super::*;
 
@@ -42,7 +42,7 @@ async fn limits_of_every_kind_and_outcomes_reach_the_service() {
 }
 
 #[tokio::test]
-async fn an_outcome_that_says_both_or_nothing_or_too_much_is_refused() {
+async fn contradictory_empty_and_oversized_outcomes_are_refused() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let many: serde_json::Map<String, Value> = (0..10).map(|unit| (unit.to_string(), json!(1))).collect();
     for (path, body, status) in [

@@ -1,10 +1,11 @@
-//! Tests that a node sends clients to a better place: into an action's home, and to its leader.
+//! Tests that a node redirects clients to the home of an action, and tells them which leader a
+//! decision was forwarded to.
 
 use super::*;
 use crate::server::scripted::decision;
 
 #[tokio::test]
-async fn single_items_of_a_batch_are_redirected() {
+async fn batch_items_are_redirected_individually() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let mut abroad = line(None);
     abroad["tenant"] = "abroad".into();
@@ -16,7 +17,7 @@ async fn single_items_of_a_batch_are_redirected() {
 }
 
 #[tokio::test]
-async fn a_credential_of_a_tenant_abroad_is_redirected_before_the_body_is_sent() {
+async fn a_credential_of_a_tenant_with_another_residency_is_redirected_before_the_body_is_sent() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let head = "POST /v1/decisions HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
         authorization: Bearer gateway.abroad\r\ncontent-type: application/json\r\ncontent-length: 90\r\n\r\n";

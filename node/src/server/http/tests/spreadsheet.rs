@@ -1,4 +1,4 @@
-//! Tests the CSV route: paging, and that it never returns an incomplete page.
+//! Tests that the CSV export is paginated and never returns an incomplete page.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Tests live tails through the listener: server-sent events and WebSockets, resuming by cursor,
-//! the number of tails, and the node's stop.
+//! Tests live tails through the listener: server-sent events, WebSockets, resuming from a cursor,
+//! the limit on concurrent tails, and node shutdown.
 
 use super::*;
 use crate::server::scripted::entry;
@@ -7,7 +7,7 @@ use crate::server::scripted::entry;
 /// A connection with a streaming response.
 struct Open {
     stream: TcpStream,
-    /// Received bytes that are not parsed yet.
+    /// Bytes that have been received but not parsed yet.
     bytes: Vec<u8>,
 }
 
@@ -19,7 +19,8 @@ impl Open {
         Self { stream, bytes: Vec::new() }
     }
 
-    /// Reads up to `end` and drops it. Returns `None` if the connection ends first.
+    /// Returns the bytes before the delimiter `end`, and discards the delimiter. Returns `None` if
+    /// the connection closes first.
     async fn up_to(&mut self, end: &[u8]) -> Option<Vec<u8>> {
         loop {
             if let Some(at) = self.bytes.windows(end.len()).position(|part| part == end) {
@@ -51,8 +52,8 @@ impl Open {
         String::from_utf8(head).expect("text").to_lowercase()
     }
 
-    /// Reads the next chunk of a chunked body. The listener writes one for each event. Returns
-    /// `None` at the end.
+    /// Reads the next chunk of a chunked body. The listener writes one chunk per event. Returns
+    /// `None` at the end of the body.
     async fn event(&mut self) -> Option<String> {
         let size = self.up_to(b"\r\n").await.expect("a chunk's size");
         let size = usize::from_str_radix(std::str::from_utf8(&size).expect("text"), 16).expect("hex");
@@ -90,7 +91,7 @@ fn entry_event(at: u64) -> String {
 }
 
 #[tokio::test]
-async fn events_come_as_entries_do_and_a_reader_that_comes_back_misses_none_and_gets_none_twice() {
+async fn new_entries_are_streamed_and_a_reconnecting_client_gets_each_exactly_once() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.append(3);
     let mut open = Open::get(&rig, "/v1/audit/tail?verdict=block", "").await;
@@ -114,7 +115,7 @@ async fn events_come_as_entries_do_and_a_reader_that_comes_back_misses_none_and_
 }
 
 #[tokio::test]
-async fn silent_groups_are_an_event_of_their_own() {
+async fn unresponsive_partitions_are_reported_in_an_incomplete_event() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.silence(vec![3, 5]);
     let mut open = Open::get(&rig, "/v1/audit/tail", "").await;
@@ -124,7 +125,7 @@ async fn silent_groups_are_an_event_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_websocket_gets_the_same_as_text_frames_and_is_answered_when_it_pings_and_closes() {
+async fn a_websocket_receives_events_as_text_frames_and_replies_to_ping_and_close() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.append(1);
     let mut open = Open::get(&rig, "/v1/audit/tail?cursor=c0", UPGRADE).await;
@@ -132,7 +133,8 @@ async fn a_websocket_gets_the_same_as_text_frames_and_is_answered_when_it_pings_
     assert!(head.starts_with("http/1.1 101") && head.contains("s3pplmbitxaq9kygzzhzrbk+xoo="), "{head}");
     let entry_of = |at: u64| json!({ "event": "entry", "id": format!("c{}", at + 1), "data": entry(at) });
     assert_eq!(open.message().await, entry_of(0));
-    // Send a text, which is ignored, and a ping with one byte; both masked with zeroes.
+    // Send a text frame, which the server ignores, and a ping with a one-byte payload. Both use an
+    // all-zero mask.
     let frames = [&[0x81, 0x82, 0, 0, 0, 0][..], b"hi", &[0x89, 0x81, 0, 0, 0, 0], b"p"].concat();
     open.stream.write_all(&frames).await.expect("sent");
     assert_eq!(open.frame().await, Some((10, b"p".to_vec())), "a pong");
@@ -144,18 +146,18 @@ async fn a_websocket_gets_the_same_as_text_frames_and_is_answered_when_it_pings_
 }
 
 #[tokio::test]
-async fn a_websocket_that_says_too_much_is_cut_off() {
+async fn a_websocket_that_sends_an_oversized_message_is_disconnected() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let mut open = Open::get(&rig, "/v1/audit/tail", UPGRADE).await;
     open.head().await;
     assert_eq!(open.message().await, json!({ "event": "alive", "id": "c0" }));
-    // Announce a text of 64 KiB.
+    // Send a frame header that announces a 64 KiB text message.
     let _ = open.stream.write_all(&[0x81, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]).await;
     while open.frame().await.is_some() {}
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_before_anything_is_open() {
+async fn invalid_requests_are_refused_before_the_stream_opens() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for path in ["?order=desc", "?limit=3", "?x=1", "?from=noon", "?cursor=rubbish"] {
         let response = rig.get(&format!("/v1/audit/tail{path}")).await;
@@ -163,7 +165,7 @@ async fn what_makes_no_sense_is_refused_before_anything_is_open() {
     }
     let mut foreign = Open::get(&rig, "/v1/audit/tail", &format!("{UPGRADE}origin: https://evil.example\r\n")).await;
     assert!(foreign.head().await.starts_with("http/1.1 403"));
-    // A page whose name was changed to point to this machine.
+    // Simulate DNS rebinding: the attacker's domain now resolves to this host.
     let rebound = "host: evil.example\r\norigin: http://evil.example\r\n";
     let rebound = format!("GET /v1/audit/tail HTTP/1.1\r\n{rebound}{UPGRADE}\r\n");
     assert_eq!(rig.raw(rebound.as_bytes()).await.status, 403);
@@ -176,7 +178,7 @@ async fn what_makes_no_sense_is_refused_before_anything_is_open() {
 }
 
 #[tokio::test]
-async fn a_caller_has_half_of_the_places_and_who_goes_leaves_one() {
+async fn a_caller_gets_half_of_the_tail_permits_and_disconnecting_releases_one() {
     let rig = rig_with(Scripted::deciding(vec![]), Options { tails_max: 4, ..Options::default() }).await;
     let mut first = Open::get(&rig, "/v1/audit/tail", "").await;
     let mut second = Open::get(&rig, "/v1/audit/tail", UPGRADE).await;
@@ -185,7 +187,8 @@ async fn a_caller_has_half_of_the_places_and_who_goes_leaves_one() {
     assert_eq!((refused.status, refused.problem().0.as_str()), (503, "overloaded"), "{refused:?}");
     for gone in [first, second] {
         drop(gone);
-        // The node notices the closed connection after a moment. Until then the permit stays taken.
+        // The node needs a moment to notice the closed connection and release its permit, so retry
+        // until then.
         let mut next = Open::get(&rig, "/v1/audit/tail", "").await;
         while next.head().await.contains(" 503 ") {
             next = Open::get(&rig, "/v1/audit/tail", "").await;
@@ -195,7 +198,7 @@ async fn a_caller_has_half_of_the_places_and_who_goes_leaves_one() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_ends_its_tails_and_is_not_held_up() {
+async fn shutdown_ends_open_tails_without_waiting_for_clients() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let mut events = Open::get(&rig, "/v1/audit/tail", "").await;
     let mut socket = Open::get(&rig, "/v1/audit/tail", UPGRADE).await;
@@ -211,7 +214,7 @@ async fn a_node_that_stops_ends_its_tails_and_is_not_held_up() {
 }
 
 #[tokio::test]
-async fn the_admin_token_is_asked_for_at_both_listeners() {
+async fn the_admin_token_is_required_for_server_sent_events_and_websockets() {
     let rig = rig_under(Scripted::deciding(vec![]), admission(Some("secret"))).await;
     for headers in ["", UPGRADE] {
         let mut open = Open::get(&rig, "/v1/audit/tail", headers).await;

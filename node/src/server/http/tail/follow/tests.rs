@@ -1,5 +1,5 @@
-//! Tests that a tail sends everything exactly once and in order, names silent partitions, sends
-//! signs of life, and ends when the node stops.
+//! Tests that a tail delivers every entry exactly once and in order, reports unresponsive
+//! partitions, sends heartbeats, and ends when the node shuts down.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::server::admission::connections::ConnectionTable;
 use crate::server::admission::fair_share::FairShare;
 use crate::server::scripted::Scripted;
 
-/// Creates a tail with very short intervals, and the switch that stops it.
+/// Creates a tail with a very short polling interval. Also returns the sender that signals node
+/// shutdown.
 async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (TailFollower, watch::Sender<bool>) {
     let (stop, stopping) = watch::channel(false);
     let permit = FairShare::new(1).take(&"x".into(), 1).expect("a permit");
@@ -45,7 +46,7 @@ async fn entry_id(follow: &mut TailFollower) -> (String, u64) {
 }
 
 #[tokio::test]
-async fn every_entry_is_told_once_whatever_the_pages_and_each_has_the_cursor_behind_it() {
+async fn every_entry_is_delivered_once_across_pages_with_its_resume_cursor() {
     let script = Scripted::deciding(vec![]);
     script.append(7);
     let (mut follow, _keep) = follow(&script, asked(Some("c2"), 3), NEVER).await;
@@ -59,7 +60,7 @@ async fn every_entry_is_told_once_whatever_the_pages_and_each_has_the_cursor_beh
 }
 
 #[tokio::test]
-async fn a_tail_from_now_says_where_it_begins_before_anything_comes() {
+async fn a_new_tail_sends_its_starting_cursor_before_any_entry() {
     let script = Scripted::deciding(vec![]);
     script.append(5);
     let (mut follow, _keep) = follow(&script, asked(None, 3), NEVER).await;
@@ -69,7 +70,7 @@ async fn a_tail_from_now_says_where_it_begins_before_anything_comes() {
 }
 
 #[tokio::test]
-async fn groups_that_do_not_answer_are_named_when_that_changes_and_not_again() {
+async fn unresponsive_partitions_are_reported_only_when_the_set_changes() {
     let script = Scripted::deciding(vec![]);
     script.append(1);
     script.silence(vec![3]);
@@ -83,7 +84,7 @@ async fn groups_that_do_not_answer_are_named_when_that_changes_and_not_again() {
 }
 
 #[tokio::test]
-async fn silence_is_broken_by_heartbeats_with_the_cursor() {
+async fn an_idle_tail_sends_heartbeats_with_the_cursor() {
     let script = Scripted::deciding(vec![]);
     let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), Duration::from_millis(1)).await;
     for _ in 0..3 {
@@ -92,7 +93,7 @@ async fn silence_is_broken_by_heartbeats_with_the_cursor() {
 }
 
 #[tokio::test]
-async fn a_reader_that_stops_at_a_heartbeat_keeps_no_lock_from_others() {
+async fn a_client_that_stalls_at_a_heartbeat_does_not_hold_the_store_lock() {
     let script = Scripted::deciding(vec![]);
     let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), Duration::from_millis(5)).await;
     let held = script.store_lock.lock().await;
@@ -106,7 +107,7 @@ async fn a_reader_that_stops_at_a_heartbeat_keeps_no_lock_from_others() {
 }
 
 #[tokio::test]
-async fn a_query_that_ends_with_the_node_is_told_as_a_problem() {
+async fn a_query_cancelled_by_shutdown_is_reported_as_an_error() {
     let script = Scripted::deciding(vec![]);
     let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), NEVER).await;
     assert_eq!(follow.next().await, Some(Event::Alive { id: "c0".into() }));
@@ -116,7 +117,7 @@ async fn a_query_that_ends_with_the_node_is_told_as_a_problem() {
 }
 
 #[tokio::test]
-async fn a_problem_is_told_and_ends_it_and_so_does_a_stop_with_events_left() {
+async fn a_tail_ends_after_an_error_and_on_shutdown_even_with_unsent_events() {
     let script = Scripted::deciding(vec![]);
     script.append(4);
     let (mut first, _keep) = follow(&script, asked(Some("c3"), 3), NEVER).await;
@@ -134,7 +135,7 @@ async fn a_problem_is_told_and_ends_it_and_so_does_a_stop_with_events_left() {
 }
 
 #[tokio::test]
-async fn a_page_without_its_cursors_ends_it_instead_of_being_told_in_part() {
+async fn a_page_without_cursors_ends_the_tail_without_partial_delivery() {
     let script = Scripted::deciding(vec![]);
     script.append(2);
     let query = EntryQuery { cursors: false, ..asked(Some("c0"), 3) };
