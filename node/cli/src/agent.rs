@@ -18,30 +18,31 @@ use crate::{one_of, when};
 /// List, show, quarantine and release agents.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
-    /// List agents of all partitions, by default those with the highest risk first.
+    /// List agents, by default with the highest risk score first.
     #[command(
-        after_help = "An agent whose name is not known, because it was erased or its records have expired, has its keyed id.\n\
-        Exits 10 where a partition did not answer: its agents are missing.\n\n\
+        after_help = "If an agent's name was erased or its records have expired, the list shows its keyed id (a \
+        pseudonym) instead.\n\n\
+        Exits with 10 if a partition did not respond. The agents of that partition are missing from the list.\n\n\
         Examples:\n  nethical agent list --tenant airline\n  nethical agent list --state quarantined --sort last -o json"
     )]
     List {
         /// List only the agents in this state.
         #[arg(long, value_parser = one_of(AgentStatus::ALL, AgentStatus::as_str))]
         state: Option<AgentStatus>,
-        /// Order: highest risk, most denied actions or latest action first, or by name.
+        /// Sort order: highest risk score, most denied actions, most recent action, or name.
         #[arg(long, default_value = "risk", value_parser = one_of(AgentSort::ALL, AgentSort::as_str))]
         sort: AgentSort,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Show an agent's state, risk and numbers of actions, denials and violations.
+    /// Show an agent's state, risk score and action counts.
     #[command(after_help = "Example:\n  nethical agent show airline gpt-4o-airline-00")]
     Show(AgentArgs),
     /// Block or restrict all actions of an agent until it is released.
-    #[command(after_help = "Once the quarantine is acknowledged, no node allows an action that the agent submits \
-        afterwards.\n\n\
-        If no such agent has ever acted, the command places nothing and exits with 5. --allow-unmatched \
-        places the quarantine anyway. Exits with 4 while the quarantine is pending.\n\n\
+    #[command(after_help = "This is the kill switch for one agent. Once all partitions have acknowledged the \
+        quarantine, no node allows any further action that the agent submits.\n\n\
+        If the agent has never submitted an action, the command does nothing and exits with 5. Use \
+        --allow-unmatched to quarantine it anyway. Exits with 4 if the quarantine is not acknowledged yet.\n\n\
         Examples:\n  nethical agent quarantine airline bot-7 --reason 'sends cards abroad'\n  \
         nethical agent quarantine airline bot-7 --effect restrict --ttl 1h\n  \
         nethical agent quarantine airline bot-7 --approvers 2 --approver-names ann,ben,cy")]
@@ -51,15 +52,15 @@ pub enum AgentCommand {
         #[command(flatten)]
         hold: HoldArgs,
     },
-    /// Lift an agent's quarantine, or bring a terminated agent back.
-    #[command(after_help = "If the hold needs several approvers, each of them runs this once. The answer says how \
-        many are missing. A terminated agent needs two.\n\n\
-        Exits with 3 until none is missing, and with 5 if the agent is not held.\n\n\
+    /// Release an agent from quarantine, or reinstate a terminated agent.
+    #[command(after_help = "If the release requires several approvers, each approver runs this command once. The \
+        output shows how many approvals are still needed. Reinstating a terminated agent requires two approvers.\n\n\
+        Exits with 3 if more approvals are needed, and with 5 if the agent is not quarantined.\n\n\
         Examples:\n  nethical agent release airline bot-7\n  nethical agent release airline bot-7 --approver ann")]
     Release {
         #[command(flatten)]
         agent: AgentArgs,
-        /// Name of the person who asks for the release.
+        /// Name of the person who approves the release.
         #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
         approver: String,
     },
@@ -67,37 +68,37 @@ pub enum AgentCommand {
 
 #[derive(Debug, Args)]
 pub struct AgentArgs {
-    /// The tenant.
+    /// Tenant that owns the agent.
     tenant: String,
-    /// The agent.
+    /// Name of the agent.
     agent: String,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// The options of a hold, for every scope.
+/// The hold options that `agent quarantine` and `hold place` share.
 #[derive(Debug, Args)]
 pub struct HoldArgs {
-    /// Reason for the hold. For an agent it is stored encrypted in the audit trail; for any other
-    /// scope it is readable until the hold ends.
+    /// Reason for the hold. For a hold on one agent, the reason is stored encrypted in the audit
+    /// trail. For any other scope, it remains readable until the hold ends.
     #[arg(long, default_value = "")]
     pub reason: String,
-    /// Name of the person who places the hold; stored like the reason.
+    /// Name of the person who places the hold. It is stored in the same way as the reason.
     #[arg(long, default_value = "", value_name = "NAME")]
     pub by: String,
-    /// Place the hold even if no agent in its scope has acted yet.
+    /// Place the hold even if no agent in its scope has submitted an action yet.
     #[arg(long)]
     pub allow_unmatched: bool,
-    /// Time until the hold ends by itself, such as 90s, 30m or 7d; 0 for never.
+    /// Time until the hold expires, such as 90s, 30m or 7d. With 0, it never expires.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
-    /// Effect on actions in the hold's scope.
+    /// Whether to block or restrict the actions in the hold's scope.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     pub effect: HoldEffect,
-    /// Number of different approvers that must ask for the release.
+    /// Number of different people who must approve the release.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub approvers: u8,
-    /// Names of the people who may approve the release; anybody if omitted.
+    /// Names of the people who may approve the release. If omitted, any approver is accepted.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub approver_names: Vec<String>,
 }
@@ -157,7 +158,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
     let row = row![view.tenant, view.agent, view.state.as_str(), risk, view.actions, view.denied, view.violations];
     format.list(&view, &header, [row], "")?;
     if !view.known && format == Format::Table {
-        output::remark("nothing is known of this agent yet: it has not acted and no hold names it");
+        output::remark("this agent is unknown: it has not submitted an action, and there is no hold on it");
     }
     Ok(())
 }
@@ -169,25 +170,26 @@ fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     require_acknowledged(&view.ack)
 }
 
-/// Names the state of a control change: in force everywhere, or pending.
+/// Returns the label for a control change: `acknowledged` once it is in effect everywhere,
+/// otherwise `PENDING`.
 pub fn state_of(ack: &ControlAck) -> &'static str {
     if ack.state == AckState::Acknowledged { "acknowledged" } else { "PENDING" }
 }
 
-/// Prints the node's remark on a hold that was placed, if it has one.
+/// Prints the warning, if any, that the node returned when it placed a hold.
 pub fn print_warning(view: &HoldView) {
     if let Some(warning) = &view.warning {
-        output::remark(&format!("it was placed, and may stop nobody: {warning}"));
+        output::remark(&format!("the hold was placed, but it may not match any agent: {warning}"));
     }
 }
 
-/// Fails if the release still needs more approvers: nothing is lifted then.
+/// Fails with exit code 3 if the hold was not lifted because the release needs more approvals.
 pub fn require_lifted(view: &HoldView) -> anyhow::Result<()> {
     match view.approvals_needed {
         0 => Ok(()),
         missing => {
-            let remains = view.warning.as_ref().map(|why| format!("another hold stays in force: {why}"));
-            let waits = || format!("nothing is released yet: {missing} more approvers must ask");
+            let remains = view.warning.as_ref().map(|why| format!("another hold remains active: {why}"));
+            let waits = || format!("not released yet; approvals still needed: {missing}");
             Err(stop(Exit::Refused, remains.unwrap_or_else(waits)))
         }
     }

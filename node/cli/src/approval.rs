@@ -15,56 +15,59 @@ use crate::connect::homes::page_of_all;
 use crate::output::{self, Format};
 use crate::when::{self, time};
 
-/// List, approve and deny actions that policy escalated.
+/// List, approve and deny actions that require human approval.
 #[derive(Debug, Subcommand)]
 pub enum ApprovalCommand {
-    /// List approvals; pending ones by default.
-    #[command(after_help = "Asks every partition. Exits with 10 if one did not answer. Its approvals are missing.\n\n\
+    /// List approvals. By default, only pending approvals are shown.
+    #[command(after_help = "Queries every partition. Exits with 10 if a partition did not respond. The approvals of \
+        that partition are missing from the list.\n\n\
         Examples:\n  nethical approval list\n  nethical approval list --tenant bank --state approved\n  \
         nethical approval list --state any --limit 200 -o json")]
     List(ListArgs),
-    /// Show an approval with its exact action.
+    /// Show an approval and the exact action that it covers.
     #[command(after_help = "Example:\n  nethical approval show 3.1.42")]
     Show {
-        /// Id of the approval, which is the id of the decision that escalated.
+        /// Id of the approval. It is the same as the id of the decision that escalated the action.
         id: DecisionId,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Approve an action: the agent may do exactly this action once, before the approval expires.
-    #[command(after_help = "The agent must then submit the same action again and name the approval.\n\n\
-        With --variable-arg or --for-session, the approval also covers similar actions. \
-        The agent need not name it for them. \
-        It counts only while the same rules of the same policy ask for a person.\n\n\
-        The first answer counts. The same answer again returns its record.\n\n\
+    /// Approve an escalated action.
+    #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
+        do so, it must submit the same action again with the approval id.\n\n\
+        With --variable-arg or --for-session, the approval also covers similar actions, which the agent can submit \
+        without the approval id. The approval applies only while the same rules of the same policy require \
+        approval.\n\n\
+        The first approval or denial is final. Repeating it returns the existing record.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
         nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10\n  \
         nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]
     Approve {
         #[command(flatten)]
         answer: AnswerArgs,
-        /// Number of actions that the approval may let through.
+        /// Maximum number of actions that the approval allows.
         #[arg(long, value_name = "N", default_value_t = 1,
             value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
-        /// Time from now until the approval expires, such as 1h; by default it keeps its time.
+        /// Time from now until the approval expires, such as 1h. If omitted, the expiry time is
+        /// unchanged.
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
         ttl: Option<u64>,
-        /// Also cover all other calls of this tool by the agent in its session, with any arguments.
+        /// Also allow the agent's other calls to this tool in the same session, with any arguments.
         #[arg(long, conflicts_with = "variable_args")]
         for_session: bool,
-        /// Also cover the same call with any other value of this argument; may be repeated.
+        /// Also allow the same call with any other value for this argument. May be repeated.
         #[arg(long = "variable-arg", value_name = "ARG")]
         variable_args: Vec<String>,
     },
-    /// Deny an action.
+    /// Deny an escalated action.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
     Deny(AnswerArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only approvals in this state.
+    /// List only approvals in this state.
     #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
     state: String,
     #[command(flatten)]
@@ -73,12 +76,13 @@ pub struct ListArgs {
 
 #[derive(Debug, Args)]
 pub struct AnswerArgs {
-    /// Id of the approval, which is the id of the decision that escalated.
+    /// Id of the approval. It is the same as the id of the decision that escalated the action.
     id: DecisionId,
-    /// Name of the person who decides; stored encrypted in the audit trail.
+    /// Name of the person who approves or denies the action. It is stored encrypted in the audit
+    /// trail.
     #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME", default_value = "", hide_default_value = true)]
     approver: String,
-    /// Reason for the decision; stored encrypted in the audit trail.
+    /// Reason for approving or denying the action. It is stored encrypted in the audit trail.
     #[arg(long, default_value = "")]
     reason: String,
     #[command(flatten)]
@@ -109,12 +113,13 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let ask = |home, cursor| endpoint.call(ListApprovals { query: ApprovalQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(cursor, ask).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
-    format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
+    format.list(&found, &header, found.approvals.iter().map(row), "no approvals found")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.missing_partitions, "what waits there is missing")
+    output::require_answers("partitions", &found.missing_partitions, "their approvals are missing")
 }
 
-/// Returns the state, with what a widened approval may still let through.
+/// Formats the state of an approval. If the approval has a scope, the text includes the number of
+/// remaining uses.
 fn state_of(view: &ApprovalView) -> String {
     match (view.invalidated, &view.scope, view.uses_left) {
         (true, ..) => format!("{} (invalidated)", view.state),
@@ -124,7 +129,7 @@ fn state_of(view: &ApprovalView) -> String {
 }
 
 fn row(view: &ApprovalView) -> [String; 7] {
-    const SEALED: &str = "(sealed)";
+    const SEALED: &str = "(encrypted)";
     let name = view.action.as_ref().and_then(|action| action["name"].as_str());
     row![
         view.id,
@@ -179,20 +184,20 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     output::print_table(&table, "")
 }
 
-/// Prints an approver's answer. `past` is `approved` or `denied`.
+/// Prints the result of approving or denying an action. `past` is the word `approved` or `denied`.
 fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(view);
     }
     let record = view.decided_in.map_or(String::new(), |id| format!(", recorded as {id}"));
-    let before = if view.replayed { " before" } else { "" };
+    let before = if view.replayed { " earlier" } else { "" };
     let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;
     if let Some(scope) = &view.scope {
-        output::remark(&format!("it covers {}", describe_scope(scope)));
+        output::remark(&format!("the approval covers {}", describe_scope(scope)));
     }
     if view.invalidated {
-        output::remark("the policy has changed since it was opened: the action will not be let through");
+        output::remark("the policy has changed since the approval was requested, so the action will not be allowed");
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! `nethical audit`: reads, proves, verifies and repairs the audit trail.
+//! `nethical audit`: queries, verifies, exports and repairs the audit trail.
 //!
-//! Verification trusts keys and hashes, never the node that serves the data.
+//! Verification relies only on public keys and hashes. It does not trust the node that serves the
+//! data.
 
 use std::path::{Path, PathBuf};
 
@@ -36,62 +37,66 @@ pub mod tail;
 pub mod verify;
 pub mod witness;
 
-/// Read, prove and verify the audit trail.
+/// Query, verify and export the audit trail.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Verify every log: recompute its root and compare it with the signed checkpoints.
+    /// Verify the audit logs against their signed checkpoints.
     #[command(
-        after_help = "Exits with 0 only if everything verifies. Otherwise it names the first entry that does not.\n\n\
-            Examples:\n  nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
-            nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
-            nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
+        after_help = "Recomputes the Merkle root of every log and compares it with the signed checkpoints. Exits with \
+        0 only if all logs pass. Otherwise, reports the first entry that fails verification.\n\n\
+        Examples:\n  \
+        nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
+        nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
+        nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
     )]
     Verify(VerifyArgs),
-    /// Read all closed segments again, and repair those that disks have damaged.
+    /// Check all sealed segments for corruption, and repair them.
     #[command(after_help = fsck::EXAMPLES)]
     Fsck(fsck::FsckArgs),
-    /// Show the size of each storage tier, or how long a tenant's records are kept.
+    /// Show storage tier sizes, or a tenant's retention periods.
     #[command(after_help = storage::EXAMPLES)]
     Storage(storage::StorageArgs),
-    /// Fetch and check the proof of one decision.
+    /// Fetch and verify the inclusion proof of a decision.
     #[command(
         after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --out decision.tlog-proof"
     )]
     Prove(prove::ProveArgs),
-    /// Show and rotate the keys that sign logs and cosign checkpoints.
+    /// List and rotate the keys that sign and cosign checkpoints.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Run a witness: cosign a log's checkpoints, and refuse any that contradicts an earlier one.
+    /// Run an independent witness that cosigns a log's checkpoints.
     #[command(
-        after_help = "The directory remembers what the witness has signed. Never replace it with an older copy.\n\n\
-            Examples:\n  nethical audit witness --data w --print-key\n  \
-            nethical audit witness --data w --listen 127.0.0.1:8700 --log \"$(nethical audit key vkey --cluster)\""
+        after_help = "The witness refuses to cosign a checkpoint that contradicts an earlier one. Its data directory \
+        records the checkpoints that it has signed, so never replace the directory with an older copy.\n\n\
+        Examples:\n  nethical audit witness --data w --print-key\n  \
+        nethical audit witness --data w --listen 127.0.0.1:8700 --log \"$(nethical audit key vkey --cluster)\""
     )]
     Witness(witness::WitnessArgs),
-    /// Erase the records of an agent or a person: make them unreadable everywhere, for good.
-    #[command(after_help = "Once the command answers, nobody can read the records. Every node then destroys the keys \
-        that could open copies in old logs and snapshots. A node that is down is named, and \
-        destroys its keys when it is back.\n\n\
-        Every proof stays valid. If the agent acts again, it gets a new key, and its new records \
-        are kept.\n\n\
+    /// Permanently erase the records of an agent or a person.
+    #[command(after_help = "The records are unreadable as soon as the cluster acknowledges the erasure. Every node \
+        then destroys the keys that could decrypt copies in old logs and snapshots. If a node is down, the output \
+        lists it, and the node destroys its keys when it comes back.\n\n\
+        All proofs remain valid. If the agent acts again, it gets a new encryption key, and its new records are \
+        retained.\n\n\
         Examples:\n  nethical audit erase --tenant bank --agent assistant-7 --reason 'ticket 4711'\n  \
         nethical audit erase --tenant bank --person maria@example.org --reason 'GDPR Art. 17' --wait 0")]
     Erase(erase::EraseArgs),
     /// Show the progress of erasures.
     #[command(after_help = "Examples:\n  nethical audit erasures\n  nethical audit erasures 17 -o json")]
     Erasures(erase::ErasuresArgs),
-    /// Keep records under a legal hold regardless of their age, and lift such holds.
+    /// Manage legal holds, which exempt records from expiry and erasure.
     #[command(subcommand)]
     LegalHold(legal::LegalHoldCommand),
-    /// Find entries in the logs of all partitions.
-    #[command(after_help = "Lists the newest entries first. Each page ends with a cursor. --cursor continues there, \
-        and neither skips nor repeats an entry.\n\n\
-        Exits with 10 if a partition did not answer. It is named, and its entries are missing.\n\n\
+    /// Search the audit logs of all partitions.
+    #[command(after_help = "Lists the newest entries first. Each page ends with a cursor. Pass it to --cursor to get \
+        the next page; no entry is skipped or repeated.\n\n\
+        Exits with 10 if a partition did not respond. The error names the partition, and its entries are missing from \
+        the results.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
         nethical audit query --verdict block --since 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]
     Query(query::QueryArgs),
-    /// Show calls that were refused before anything was decided.
+    /// List requests that were refused before a decision was made.
     #[command(after_help = refusals::EXAMPLES)]
     Refusals(refusals::RefusalsArgs),
     /// Print new entries as they are recorded.
@@ -100,14 +105,15 @@ pub enum AuditCommand {
     /// Export entries as NDJSON, CSV, OCSF or Parquet.
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
-    /// Make a signed report for auditors, or verify one.
+    /// Create or verify a signed report for auditors.
     Report(crate::report::ReportArgs),
-    /// Compare a client's journal (`nethical load --journal`) with the audit trail.
-    #[command(after_help = "Exits with 1 if a decision is not recorded as the client was told, or if a request was \
-        executed twice.\n\n\
-        Examples:\n  nethical load --rps 500 --duration 30 --journal load.journal\n  nethical audit compare load.journal")]
+    /// Compare the journal of `nethical load` with the audit trail.
+    #[command(after_help = "Exits with 1 if a decision that the client received is missing from the audit trail or \
+        differs from its record, or if a request was executed twice.\n\n\
+        Examples:\n  nethical load --rps 500 --duration 30 --journal load.journal\n  \
+        nethical audit compare load.journal")]
     Compare {
-        /// Journal that `nethical load --journal` wrote.
+        /// Journal file written by `nethical load --journal`.
         #[arg(value_name = "FILE")]
         journal: PathBuf,
         #[command(flatten)]
@@ -117,20 +123,20 @@ pub enum AuditCommand {
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Data directory of one node, or of a whole `nethical dev` cluster. Its files are verified
-    /// offline.
+    /// Verify the files in this directory offline. Use the data directory of one node or of a whole
+    /// `nethical dev` cluster.
     #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
     data: Option<PathBuf>,
-    /// HTTP listener of any node, if --data is not given [env: NETHICAL_ENDPOINT].
+    /// URL of any node's HTTP listener. Used unless --data is given [env: NETHICAL_ENDPOINT].
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// Verify only these partitions (online).
+    /// Verify only these partitions. Cannot be used with --data.
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     group: Vec<u32>,
-    /// Verify only this file of `audit prove --out`, without a cluster.
+    /// Verify only this proof file, written by `audit prove --out`. No running cluster is needed.
     #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
     proof: Option<PathBuf>,
-    /// For --proof: a key that `nethical audit key vkey` printed, or a file of such keys.
+    /// Verifier key for --proof, as printed by `nethical audit key vkey`, or a file of such keys.
     #[arg(long, value_name = "KEY|FILE", requires = "proof")]
     key: Option<String>,
     /// Administrator's bearer token.
@@ -141,66 +147,68 @@ pub struct VerifyArgs {
 /// The output of `audit verify -o json`.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct VerifyReport {
-    /// True if everything verifies.
+    /// Whether all logs passed verification.
     pub ok: bool,
-    /// Number of leaves in all logs; copies of one log count once.
+    /// Total number of leaves in all logs. A log with several replicas is counted once.
     pub entries: u64,
-    /// The sums over all logs.
+    /// Numbers of erased and expired bodies, summed over all logs.
     #[serde(flatten)]
     pub bodies: BodyCounts,
     /// Number of logs verified.
     #[serde(rename = "partitions")]
     pub groups: u64,
-    /// Number of replicas' copies verified (offline).
+    /// Number of replica copies verified. Only offline verification sets this field.
     pub copies: u64,
-    /// Number of checkpoints with a matching root and signature.
+    /// Number of checkpoints whose root hash and signature are valid.
     pub checkpoints: u64,
-    /// Number of checkpoints in the cluster log whose root matches the log verified here.
+    /// Number of checkpoints in the cluster log whose root hash matches the recomputed partition
+    /// log.
     pub covered: u64,
-    /// Number of checkpoints in the cluster log that cover more leaves than the only copy verified
-    /// here (offline).
+    /// Number of checkpoints in the cluster log that could not be checked offline, because the only
+    /// available copy of the partition log is shorter than the checkpoint.
     pub beyond: u64,
-    /// Number of checkpoints in the cluster log that cover entries which a restore has lost.
+    /// Number of checkpoints in the cluster log that cover entries lost in a restore.
     pub lost: u64,
-    /// One report for each log.
+    /// The verification result of each log.
     pub logs: Vec<LogReport>,
-    /// The first entry that does not verify.
+    /// The first entry that failed verification, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_bad: Option<BadEntry>,
 }
 
-/// The result for one log.
+/// The verification result of one log.
 #[derive(Debug, Clone, Serialize)]
 pub struct LogReport {
-    /// The log's partition.
+    /// The partition that the log belongs to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The log's era.
+    /// The log's era. Each restore from backup starts a new era.
     pub era: u32,
-    /// Number of leaves.
+    /// Number of leaves in the log.
     pub entries: u64,
-    /// Recomputed root hash, hex.
+    /// The recomputed Merkle root hash, in hex.
     pub root: String,
-    /// Of several copies, the highest numbers.
+    /// Numbers of erased and expired bodies. If several copies of the log were verified, each
+    /// number is the maximum over the copies.
     #[serde(flatten)]
     pub bodies: BodyCounts,
-    /// True if the log verifies.
+    /// Whether the log passed verification.
     pub ok: bool,
 }
 
-/// Numbers of bodies that cannot be read here.
+/// Counts of record bodies that are unreadable because they were erased or have expired.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct BodyCounts {
-    /// Bodies that their log says are erased.
+    /// Number of bodies that the log marks as erased.
     pub erased: u64,
-    /// Erased bodies that are no longer stored.
+    /// Number of erased bodies that have also been removed from storage.
     pub dropped: u64,
-    /// Bodies that are no longer stored because their retention time was over.
+    /// Number of bodies that were removed from storage because their retention period ended.
     pub expired: u64,
 }
 
 impl VerifyReport {
-    /// Adds the result of one log, of which the leaves in `tree` are valid.
+    /// Adds the result of one log. `tree` contains the leaves that passed verification.
     fn add(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, ok: bool) {
         let entries = tree.size();
         let root = hex::encode(tree.root());
@@ -213,7 +221,9 @@ impl VerifyReport {
         self.logs.push(LogReport { group: log.group.0, era: log.era, entries, root, bodies, ok });
     }
 
-    /// Adds a log that was fetched with one checkpoint. `fault` is about the leaf after `tree`.
+    /// Adds the result of a log that was fetched from a node and verified against one checkpoint.
+    /// If verification failed, `fault` is the reason, and it is attributed to the first leaf after
+    /// `tree`.
     fn add_fetched(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, fault: Option<String>) {
         self.add(log, tree, bodies, fault.is_none());
         match fault {
@@ -222,19 +232,20 @@ impl VerifyReport {
         }
     }
 
-    /// Records a bad entry for which no single segment is at fault.
+    /// Records a verification failure that cannot be attributed to a single segment.
     fn blame_leaf(&mut self, log: LogId, leaf_index: u64, reason: String) {
         self.blame(BadEntry { group: log.group.0, era: log.era, leaf_index, segment: String::new(), reason });
     }
 
-    /// Records a bad entry. Only the first one is kept.
+    /// Marks the report as failed and records the bad entry, unless an earlier one is already
+    /// recorded.
     pub fn blame(&mut self, bad: BadEntry) {
         self.ok = false;
         self.first_bad.get_or_insert(bad);
     }
 }
 
-/// Runs the command.
+/// Runs a subcommand of `nethical audit`.
 pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
     match command {
         AuditCommand::Verify(args) => verify(args, format).await,
@@ -288,8 +299,8 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     let BodyCounts { erased, dropped, expired } = bodies;
     let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
     if covered + beyond > 0 {
-        let beyond = unless_zero(beyond, format!("; {beyond} cover more than the one copy that is here"));
-        output::print_line(&format!("{covered} checkpoints in the cluster log fit their logs{beyond}"))?;
+        let beyond = unless_zero(beyond, format!("; {beyond} extend beyond the only local copy"));
+        output::print_line(&format!("{covered} checkpoints in the cluster log match their logs{beyond}"))?;
     }
     if report.lost > 0 {
         output::print_line(&format!("{} checkpoints cover entries that were lost in a restore", report.lost))?;
@@ -302,36 +313,38 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     output::print_line(&format!("{entries} entries in {groups} logs{copies}: {verdict}{erased}{expired}"))
 }
 
-/// Parses the verifier keys that a node serves.
+/// Parses the verifier keys returned by a node.
 pub fn keys_of(vkeys: &[String]) -> anyhow::Result<Vec<VerifierKey>> {
     let parsed = vkeys.iter().map(|vkey| VerifierKey::parse(vkey)).collect::<Result<Vec<_>, _>>();
-    parsed.context("the node serves a malformed verifier key")
+    parsed.context("the node returned a malformed verifier key")
 }
 
-/// Parses the verifier key that a user brings, or reads a file with one a line.
+/// Parses the value of `--key`, which is either a verifier key or the path of a file with one key
+/// per line.
 pub fn trusted_keys(given: &str) -> anyhow::Result<Vec<VerifierKey>> {
     const BYTES_MAX: usize = 1024 * 1024;
     let is_key = given.contains('+') && !Path::new(given).exists();
     let text = if is_key { given.to_owned() } else { crate::files::read_within(Path::new(given), BYTES_MAX)? };
     let keys = text.split_whitespace().map(VerifierKey::parse).collect::<Result<Vec<_>, _>>();
-    keys.context("--key takes what `nethical audit key vkey` prints")
+    keys.context("invalid --key; use the output of `nethical audit key vkey`")
 }
 
-/// The keys that checkpoints are verified with.
+/// The public keys used to verify checkpoints.
 pub struct LogKeys {
-    /// The keys of all logs and generations, newest first.
+    /// The keys of all logs and all key generations, newest first.
     pub all: Vec<VerifierKey>,
-    /// The keys that sign checkpoints now.
+    /// The keys that currently sign checkpoints.
     pub in_force: Vec<VerifierKey>,
-    /// The time in which each generation of keys signed.
+    /// The period during which each key generation was allowed to sign.
     pub generations: Generations,
 }
 
-/// Every restore takes a new generation of the cluster's key, so there are no more eras than that.
+/// Maximum number of eras. Each restore starts a new era and a new generation of the cluster's
+/// signing key, so there cannot be more eras than generations.
 const ERAS_MAX: u32 = nethical_audit::signing_keys::GENERATIONS_MAX as u32;
 
 impl LogKeys {
-    /// The keys of the partitions' logs and of the cluster log, as a node serves them.
+    /// Derives the keys of the partition logs and the cluster log from a node's response.
     pub fn of(keys: &VerifierKeys) -> anyhow::Result<Self> {
         let newest = [keys_of(&keys.vkeys)?, keys_of(std::slice::from_ref(&keys.cluster_log))?].concat();
         let generations = generations_of(keys);
@@ -339,7 +352,8 @@ impl LogKeys {
             return Ok(Self { all: newest.clone(), in_force: newest, generations });
         }
         let names = newest.iter().map(VerifierKey::name);
-        // The cluster log has checkpoints of earlier eras too.
+        // The cluster log also contains checkpoints from earlier eras, so their keys are needed
+        // too.
         let logs = names.clone().filter_map(|name| LogId::of_origin(&keys.cluster, name));
         let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
         let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));
@@ -348,7 +362,7 @@ impl LogKeys {
         Ok(Self { all, in_force, generations })
     }
 
-    /// Opens a checkpoint of any log that a key in force has signed.
+    /// Parses a checkpoint of any log and verifies that a currently active key signed it.
     fn open(&self, note: &str) -> anyhow::Result<Checkpoint> {
         let claimed = Checkpoint::parse_unverified(note)?;
         Ok(Checkpoint::open(note, &claimed.origin, &self.in_force)?)

@@ -1,8 +1,9 @@
-//! Fetches the cluster log from any node (c2sp.org/tlog-tiles), recomputes it and compares it with
-//! its checkpoint.
+//! Fetches the cluster log from any node (c2sp.org/tlog-tiles), recomputes its Merkle root and
+//! compares the root with the signed checkpoint.
 //!
-//! The node is not trusted, only keys and hashes are. The caller compares the log's statements
-//! about other logs with those logs.
+//! Verification relies only on keys and hashes, and does not trust the node. Each leaf of the
+//! cluster log is a checkpoint of a partition log, called a *claim*. The caller checks these claims
+//! against the partition logs.
 
 use reqwest::Method;
 
@@ -14,10 +15,10 @@ use nethical_protocol::ids::{GroupId, LogId};
 use super::{BodyCounts, LogKeys, VerifyReport};
 use crate::connect::http::Admin;
 
-/// HTTP status of a log that is not published yet.
+/// The HTTP status that a node returns if the cluster log has not been published yet.
 const NOT_FOUND: u16 = 404;
 
-/// The part of a log that was read so far.
+/// The state accumulated from the leaves read so far.
 #[derive(Default)]
 struct ReadProgress {
     tree: Frontier,
@@ -25,8 +26,10 @@ struct ReadProgress {
     era: u32,
 }
 
-/// Fetches and recomputes the cluster log, and adds it to the report. Returns its statements about
-/// other logs; none if it is not published yet or does not verify.
+/// Fetches and verifies the cluster log, and adds the result to `report`.
+///
+/// Returns the partition checkpoints that the log contains. The result is empty if the cluster log
+/// has not been published yet or fails verification.
 pub async fn verify(admin: &Admin, cluster: &str, keys: &LogKeys, report: &mut VerifyReport) -> anyhow::Result<Claims> {
     let ask = || admin.request(Method::GET, &["log", "cluster", "checkpoint"], &[]);
     if ask().raw().await?.0 == NOT_FOUND {
@@ -45,7 +48,8 @@ pub async fn verify(admin: &Admin, cluster: &str, keys: &LogKeys, report: &mut V
     Ok(claims)
 }
 
-/// Reads all leaves. Stops at one that does not verify, and returns the reason.
+/// Reads and verifies all leaves that the checkpoint `note` covers. Stops at the first verification
+/// failure and returns its reason.
 async fn read(
     admin: &Admin,
     cluster: &str,
@@ -55,11 +59,11 @@ async fn read(
 ) -> anyhow::Result<Option<String>> {
     let checkpoint = match keys.open(note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(Some(format!("the cluster log's checkpoint is not to be believed: {error}"))),
+        Err(error) => return Ok(Some(format!("the cluster log's checkpoint is invalid: {error}"))),
     };
     match LogId::of_origin(cluster, &checkpoint.origin) {
         Some(LogId { group: GroupId::CONTROL, era }) => reading.era = era,
-        _ => return Ok(Some(format!("the cluster log's checkpoint is of {}", checkpoint.origin))),
+        _ => return Ok(Some(format!("the cluster log's checkpoint has the wrong origin: {}", checkpoint.origin))),
     }
     while reading.tree.size() < checkpoint.size {
         let index = reading.tree.size() / TILE_LEAVES;
@@ -69,7 +73,7 @@ async fn read(
         let segments: Vec<&str> = ["log", "cluster"].into_iter().chain(path.split('/')).collect();
         let bytes = admin.request(Method::GET, &segments, &[]).bytes().await?;
         let leaves = unbundle(&bytes).filter(|leaves| leaves.len() as u64 == width);
-        let Some(leaves) = leaves else { return Ok(Some(format!("{path} is not {width} leaves"))) };
+        let Some(leaves) = leaves else { return Ok(Some(format!("{path} does not contain {width} leaves"))) };
         for leaf in leaves {
             if let Err(reason) = reading.claims.add(cluster, leaf, &keys.all, &keys.generations) {
                 return Ok(Some(reason));
@@ -78,5 +82,5 @@ async fn read(
         }
     }
     let differs = reading.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the leaves before this one do not have the root that was signed".to_owned()))
+    Ok(differs.then(|| "the root hash of the preceding leaves differs from the signed root".to_owned()))
 }

@@ -15,7 +15,8 @@ use crate::connect::http::Admin;
 use crate::load::journal::{self, DecisionRecord, Record};
 use crate::output::Format;
 
-/// Maximum number of pages of 1,000 entries: ten million decisions, about 2 GB of memory.
+/// Maximum number of pages to read, at 1,000 entries per page. Ten million decisions take about 2
+/// GB of memory.
 const PAGES_MAX: usize = 10_000;
 
 #[derive(Debug, Serialize)]
@@ -24,14 +25,15 @@ struct Report {
     sent: usize,
     told: usize,
     recorded: usize,
-    /// Number of recorded actions that may go ahead. Limits count these.
+    /// Number of recorded actions that were allowed. These are the actions that count against
+    /// limits.
     allowed: usize,
-    /// Number of actions that were decided without the client receiving the answer.
+    /// Number of recorded decisions that the client never received.
     untold: usize,
     broken: Vec<String>,
 }
 
-/// Runs the command.
+/// Runs `nethical audit compare`.
 pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let records = journal::read(journal)?;
     let (sent, told) = split(&records);
@@ -53,7 +55,8 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     Ok(())
 }
 
-/// Splits a journal into the request ids sent and the decisions received.
+/// Splits a journal into the ids of the requests that were sent and the decisions that were
+/// received.
 fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     let mut sent = BTreeSet::new();
     let mut answered = Vec::new();
@@ -67,7 +70,7 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     (sent, answered)
 }
 
-/// Reads all decisions in the audit trail, page by page through one node.
+/// Reads all decisions in the audit trail, page by page, through one node.
 pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
     let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
     let mut records = Vec::new();
@@ -98,7 +101,7 @@ mod tests {
     use nethical_protocol::error::{Class, Code};
 
     #[test]
-    fn a_journal_splits_into_what_was_sent_and_what_was_told() {
+    fn a_journal_splits_into_sent_requests_and_received_decisions() {
         let sent = |id: &str| Record::Sent { request_id: id.into(), tenant: "t".into(), agent: "a".into() };
         let record = DecisionRecord {
             request_id: "r1".into(),

@@ -1,5 +1,5 @@
-//! `nethical audit erase`: erases the records of an agent or a person, and waits until every key to
-//! them is destroyed.
+//! `nethical audit erase`: erases the records of an agent or a person by crypto-shredding, and
+//! waits until every key that could decrypt them is destroyed.
 
 use std::time::{Duration, Instant};
 
@@ -14,26 +14,27 @@ use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, stop};
 use crate::when;
 
-/// Interval between two looks at an erasure.
+/// Interval for polling the progress of an erasure.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(group(clap::ArgGroup::new("subject").args(["agent", "person"]).required(true)))]
 pub struct EraseArgs {
-    /// Tenant whose records are erased.
+    /// Tenant that owns the records.
     #[arg(long)]
     tenant: String,
-    /// Agent whose actions are erased.
+    /// Erase the records of this agent.
     #[arg(long)]
     agent: Option<String>,
-    /// Person whose records are erased, as actions named them in `context.data_subject`.
+    /// Erase the records about this person, identified by the value of `context.data_subject` in
+    /// actions.
     #[arg(long)]
     person: Option<String>,
-    /// Reason for the erasure, for the record. It is stored unencrypted, so name no person in it.
+    /// Reason for the erasure. It is stored unencrypted, so do not include personal data.
     #[arg(long, default_value = "")]
     reason: String,
-    /// Time to wait until every key is destroyed, such as 60 or 2m. 0 returns as soon as nobody can
-    /// read the records.
+    /// How long to wait for all keys to be destroyed, such as 60 or 2m. With 0, the command returns
+    /// as soon as the records are unreadable.
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
     wait: u64,
     #[command(flatten)]
@@ -59,7 +60,8 @@ pub async fn run(args: EraseArgs, format: Format) -> anyhow::Result<()> {
     follow(&client, view, args.wait, format).await
 }
 
-/// Shows the progress of an erasure until it is complete or the time is over, and prints its state.
+/// Shows the progress of an erasure until it completes or `wait_s` seconds have passed, then prints
+/// its state.
 pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: Format) -> anyhow::Result<()> {
     let spinner = output::spinner("");
     let until = Instant::now() + Duration::from_secs(wait_s);
@@ -72,11 +74,12 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
     format.print(&view, || print(std::slice::from_ref(&view)))?;
     match view.state.as_str() {
         "pending" => {
-            let detail = format!("{}; look again: nethical audit erasures {}", progress(&view), view.id);
+            let detail = format!("{}; check progress: nethical audit erasures {}", progress(&view), view.id);
             Err(stop(Exit::Unhealthy, detail))
         }
         "erasing" if wait_s > 0 => {
-            let detail = format!("nobody can read it; {}: nethical audit erasures {}", progress(&view), view.id);
+            let detail =
+                format!("the records are unreadable; {}; see `nethical audit erasures {}`", progress(&view), view.id);
             Err(stop(Exit::Unhealthy, detail))
         }
         _ => Ok(()),
@@ -98,7 +101,7 @@ fn print(found: &[ErasureView]) -> anyhow::Result<()> {
         let subject = format!("{:.16}", view.subject);
         row![view.id, view.tenant, view.kind, subject, time(view.at_ns), view.state, awaited(view)]
     });
-    output::print_rows(&["ID", "TENANT", "KIND", "SUBJECT", "ASKED", "STATE", "AWAITS"], rows, "nothing was erased")
+    output::print_rows(&["ID", "TENANT", "KIND", "SUBJECT", "REQUESTED", "STATE", "WAITING FOR"], rows, "no erasures")
 }
 
 fn awaited(view: &ErasureView) -> String {
@@ -111,7 +114,7 @@ fn awaited(view: &ErasureView) -> String {
 
 fn progress(view: &ErasureView) -> String {
     match view.awaiting.len() {
-        0 => "every key of it is destroyed".to_owned(),
-        groups => format!("{groups} partitions are not done ({})", awaited(view)),
+        0 => "all keys are destroyed".to_owned(),
+        groups => format!("{groups} partitions have not finished ({})", awaited(view)),
     }
 }

@@ -1,9 +1,10 @@
-//! `nethical audit export`: writes every matching entry to a file, a directory or standard output,
-//! in a format that other programs read.
+//! `nethical audit export`: writes all matching entries to a file, a directory or standard output,
+//! in a format that other programs can read.
 //!
-//! A place file beside the output records the query and the cluster's cursor. It is written after
-//! each page of a file or each part of a directory. An export that was interrupted, or that is run
-//! again later, continues there: no entry is missing and none is written twice.
+//! A progress file (`*.place`) next to the output records the query and the cursor. It is updated
+//! after each page written to a file, or after each part written to a directory. If the export is
+//! interrupted or run again later, it resumes from that cursor, so no entry is skipped or written
+//! twice.
 
 use std::path::{Path, PathBuf};
 
@@ -30,14 +31,14 @@ pub mod parts;
 pub mod progress;
 pub mod sheet;
 
-/// Number of entries of a page.
+/// Number of entries to request per page.
 const PAGE: usize = 500;
 
-/// The examples below `nethical audit export --help`.
-pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with the same --out, and it continues where it \
-    ended. FILE.place or DIR/export.place remembers the place, and what `--since 7d` meant the first \
-    time.\n\n\
-    Parquet becomes a directory of parts with about 50,000 entries each. A part appears once it is \
+/// The description and examples at the end of `nethical audit export --help`.
+pub const EXAMPLES: &str = "Writes the oldest entries first. To resume an export or append new entries, run the \
+    command again with the same --out. The progress is saved in FILE.place or DIR/export.place. A relative time such \
+    as `--since 7d` keeps the value that it had in the first run.\n\n\
+    Parquet is written as a directory of files with about 50,000 entries each. A file appears only when it is \
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
     nethical audit export --tenant airline --lines csv --out airline.csv\n  \
@@ -48,13 +49,13 @@ pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with t
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Form {
-    /// One entry a line, as `audit query -o json` prints it.
+    /// One JSON object per line, in the format of `audit query -o json`.
     Ndjson,
-    /// One row a line, with a header, safe to open in a spreadsheet.
+    /// CSV with a header row, escaped so that it is safe to open in a spreadsheet.
     Csv,
-    /// One OCSF 1.9.0 event a line, class API Activity.
+    /// One OCSF 1.9.0 event of the class API Activity per line.
     Ocsf,
-    /// One row of a Parquet file. Needs --out, which is then a directory.
+    /// A directory of Parquet files, with one row per entry. Requires --out.
     Parquet,
 }
 
@@ -62,21 +63,21 @@ pub enum Form {
 pub struct ExportArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// File or directory to write; standard output if omitted. An export that is there already is
-    /// continued.
+    /// File or directory to write to. Defaults to standard output. If it contains an earlier
+    /// export, that export is resumed.
     #[arg(long, value_name = "FILE|DIR", required_if_eq("lines", "parquet"))]
     out: Option<PathBuf>,
     /// Format of the entries.
     #[arg(long, value_enum, default_value_t = Form::Ndjson)]
     lines: Form,
-    /// Continue after this cursor (standard output only; a file remembers its own).
+    /// Continue from this cursor. Only for standard output, because --out saves its own cursor.
     #[arg(long, conflicts_with = "out")]
     cursor: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// The summary that `audit export` prints to standard error at its end.
+/// The summary that `audit export` prints to standard error when it finishes.
 #[derive(Debug, Serialize)]
 struct Summary<'a> {
     entries: u64,
@@ -86,13 +87,14 @@ struct Summary<'a> {
     cursor: &'a str,
 }
 
-/// The destination of entries, and the progress so far.
+/// The destination of an export, together with its progress.
 enum Sink {
     Lines { lines: Lines, progress: ExportProgress, form: Form, cluster: String },
     Parts(Parts),
 }
 
-/// Runs the command. Exports the oldest entries first, so that later ones are appended.
+/// Runs `nethical audit export`. The oldest entries are exported first, so that a later run can
+/// append newer entries.
 pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
@@ -103,7 +105,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
     let spinner = output::spinner("exporting");
     let all = write_all(&mut pages, &mut sink, &spinner).await;
-    // Keep the pages that came before a node or a partition failed.
+    // Write out the pages already fetched, even if a node or partition has since failed.
     let kept = sink.finish();
     spinner.finish_and_clear();
     let is_read = all?;
@@ -111,7 +113,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     if is_read { print_summary(sink.progress(), before, format) } else { Ok(()) }
 }
 
-/// Writes page after page. Returns false if the output is closed.
+/// Fetches and writes all pages. Returns `false` if the output was closed.
 async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) -> anyhow::Result<bool> {
     loop {
         let page = pages.next().await?;
@@ -119,7 +121,8 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) ->
             return Ok(false);
         }
         spinner.set_message(format!("exporting: {} entries", sink.entries()));
-        // Continuing later skips nothing, but a file that lacks a partition must not look complete.
+        // Fail if a partition is missing, so that the export does not appear complete. A later run
+        // fetches the missing entries.
         complete(&page)?;
         if !page.more {
             return Ok(true);
@@ -144,7 +147,8 @@ fn query_of(args: &ExportArgs) -> ExportQuery {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
     let mut question = args.filter.query();
     question.push(("lines".to_owned(), form));
-    // Times are stored as typed, so that a later run with `--since 7d` is the same export.
+    // Store times as the user typed them, so that a later run with `--since 7d` is recognized as
+    // the same export.
     question.retain(|(key, _)| key != "from" && key != "to");
     for (name, time) in args.filter.clone().times() {
         question.push((name.to_owned(), time.text.clone()));
@@ -153,7 +157,8 @@ fn query_of(args: &ExportArgs) -> ExportQuery {
     question
 }
 
-/// Resolves relative times such as `7d` as the first run did, because the cursor is bound to them.
+/// Replaces relative times such as `7d` with the absolute times that the first run resolved them
+/// to. The saved cursor is only valid for that time range.
 fn take_times(filter: &mut FilterArgs, question: &ExportQuery) {
     for (name, time) in filter.times() {
         let meant = question.iter().find(|(key, _)| key.strip_suffix(MEANT) == Some(name));
@@ -178,7 +183,7 @@ impl Sink {
         Ok(Self::Lines { lines, progress, form, cluster })
     }
 
-    /// Takes a page. Returns false if the output is closed.
+    /// Writes or buffers a page of entries. Returns `false` if the output is closed.
     fn take(&mut self, page: &EntryPage) -> anyhow::Result<bool> {
         match self {
             Self::Parts(parts) => parts.take(&page.entries, &page.cursor).map(|()| true),
@@ -192,7 +197,7 @@ impl Sink {
         }
     }
 
-    /// Writes the entries that are still in memory.
+    /// Writes the entries that are still buffered in memory.
     fn finish(&mut self) -> anyhow::Result<()> {
         match self {
             Self::Parts(parts) => parts.write(),
@@ -227,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_of_a_week_goes_on_with_the_week_of_its_first_run() {
+    fn a_resumed_export_resolves_relative_times_as_its_first_run_did() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("trail.place");
         let of = dir.path().join("trail");

@@ -1,8 +1,8 @@
-//! `nethical audit fsck`: finds damaged files of the audit trail, and repairs them from other
+//! `nethical audit fsck`: finds corrupt or missing audit segments and repairs them from other
 //! replicas.
 //!
-//! A running node checks its own segments; this command asks it to, and waits. The directories of
-//! stopped nodes are read here ([`files`]).
+//! Running nodes scan their own segments, so this command only starts the scan and waits for it to
+//! finish. For stopped nodes, the command reads the data directories itself (see [`files`]).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,35 +19,36 @@ use crate::when;
 
 pub mod files;
 
-/// Interval between two looks at a pass.
+/// Interval for polling the progress of a scan.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The text below `nethical audit fsck --help`.
-pub const EXAMPLES: &str = "Asks all nodes to read their closed segments now, and waits for the end. Nodes \
-    also do this by themselves every six hours. They repair damage from other replicas.\n\n\
-    With --data, reads the files of stopped nodes and changes nothing. A node starts with damaged \
-    segments, and repairs them.\n\n\
-    Exits with 10 if a running cluster has damage left or a node does not answer, and with 1 if \
-    files have damage left.\n\n\
-    Examples:\n  nethical audit fsck --endpoint http://127.0.0.1:8002\n  nethical audit fsck --status -o json\n  \
+/// The description and examples at the end of `nethical audit fsck --help`.
+pub const EXAMPLES: &str = "Starts a scan of the sealed segments on all nodes, and waits for it to finish. Nodes also \
+    scan automatically every six hours. They repair corrupt segments from other replicas.\n\n\
+    With --data, checks the files of stopped nodes without changing them. A node can start with corrupt segments, and \
+    repairs them once it is running.\n\n\
+    Exits with 10 if a running cluster has unrepaired segments or a node does not respond. With --data, exits with 1 \
+    if a segment is corrupt or missing.\n\n\
+    Examples:\n  nethical audit fsck --endpoint http://127.0.0.1:8002\n  \
+    nethical audit fsck --status -o json\n  \
     nethical audit fsck --data nethical-data/node-1";
 
 /// See `nethical audit fsck --help`.
 #[derive(Debug, Args)]
 pub struct FsckArgs {
-    /// Check the files below this directory instead of asking a node.
+    /// Check the files below this directory instead of contacting a node.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Show the last results without starting a new pass.
+    /// Show the latest results without starting a new scan.
     #[arg(long, conflicts_with = "data")]
     status: bool,
-    /// Time to wait for the pass, such as 90s or 10m. The pass itself continues after that.
+    /// How long to wait for the scan, such as 90s or 10m. The scan continues if the wait times out.
     #[arg(long, default_value = "1h", value_name = "TIME", value_parser = when::seconds)]
     wait: u64,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Runs the command.
+/// Runs `nethical audit fsck`.
 pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
     if let Some(dir) = &args.data {
         return files::run(dir, format);
@@ -62,10 +63,10 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
         return Ok(());
     }
     output::require_answers("nodes", &found.missing_nodes, "")?;
-    Err(stop(Exit::Unhealthy, "the audit trail has damaged or missing copies"))
+    Err(stop(Exit::Unhealthy, "the audit trail has corrupt or missing copies"))
 }
 
-/// Asks all nodes for a pass, and waits until it ends on those that answered.
+/// Starts a scan on all nodes, and waits until every node that responded has finished it.
 async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
     let asked = admin.call(BeginFsck {}).await?;
     let wanted: BTreeMap<u64, u64> = asked.nodes.iter().map(|node| (node.node, node.scan_requested)).collect();
@@ -74,7 +75,8 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
     for _ in 0..wait.as_millis() / POLL_INTERVAL.as_millis() {
         let found = admin.call(GetFsck {}).await?;
         let has_ended = |node: &FsckNode| wanted.get(&node.node).is_none_or(|pass| node.scans_completed >= *pass);
-        // A node that restarted has forgotten the request. Its answer holds its present results.
+        // A node that has restarted has lost the scan request. Use its current results instead of
+        // waiting for it.
         let is_new = |node: &FsckNode| wanted.get(&node.node).is_some_and(|pass| node.scan_requested < *pass);
         if found.nodes.iter().all(|node| has_ended(node) || is_new(node)) {
             bar.finish_and_clear();
@@ -91,18 +93,18 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     bar.finish_and_clear();
-    Err(stop(Exit::Unknown, "the pass has not ended yet; `nethical audit fsck --status` says how far it is"))
+    Err(stop(Exit::Unknown, "the scan is still running; check its progress with `nethical audit fsck --status`"))
 }
 
 fn print(found: &FsckList) -> anyhow::Result<()> {
-    let header = ["NODE", "SEGMENTS", "READ", "PASSES", "REPAIRED ENTRIES", "DAMAGED SEGMENTS", "WHOLE"];
+    let header = ["NODE", "SEGMENTS", "READ", "SCANS", "REPAIRED ENTRIES", "DAMAGED SEGMENTS", "INTACT"];
     let rows = found.nodes.iter().map(|node| {
         let damaged = node.damage.len() as u64 + node.damage_omitted;
         let whole = if node.is_whole() { "yes" } else { "NO" };
         row![node.node, node.segments, node.read, node.scans_completed, node.repaired, damaged, whole]
     });
     output::print_rows(&header, rows, "no nodes")?;
-    let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "WHAT", "WHY NOT REPAIRED"]);
+    let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "PROBLEM", "WHY NOT REPAIRED"]);
     for node in &found.nodes {
         for damage in &node.damage {
             let entries = format!("{}..{}", damage.first, damage.last);
@@ -111,7 +113,7 @@ fn print(found: &FsckList) -> anyhow::Result<()> {
         }
         for gap in &node.gaps {
             let entries = format!("{}..{}", gap.first, gap.last);
-            table.add_row(row![node.node, gap.group, "-", entries, "not here yet", "being fetched"]);
+            table.add_row(row![node.node, gap.group, "-", entries, "missing", "being fetched"]);
         }
     }
     if table.is_empty() { Ok(()) } else { output::print_table(&table, "") }

@@ -1,5 +1,5 @@
-//! `nethical audit key`: shows and rotates the public keys that verifiers need. The command never
-//! handles a secret key.
+//! `nethical audit key`: lists the public keys that verifiers need, and starts key rotations. The
+//! command never handles private keys.
 
 use clap::Subcommand;
 use itertools::Itertools;
@@ -14,7 +14,7 @@ use crate::output::{self, Format, or_dash};
 
 pub mod rotate;
 
-/// Show and rotate the keys that sign logs and cosign checkpoints.
+/// List and rotate the keys that sign and cosign checkpoints.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
     /// List the keys of all generations.
@@ -23,7 +23,7 @@ pub enum KeyCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Print C2SP verifier keys for other programs, one a line.
+    /// Print verifier keys in C2SP format, one per line.
     #[command(
         after_help = "Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
         nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys"
@@ -32,13 +32,13 @@ pub enum KeyCommand {
         /// Print only the key of this partition's log.
         #[arg(long = "partition", value_name = "PARTITION", conflicts_with = "cosigners")]
         group: Option<u32>,
-        /// Print the key of the cluster log instead of the partitions' logs.
+        /// Print the key of the cluster log instead of the keys of the partition logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners"])]
         cluster: bool,
-        /// Print the keys of the nodes that cosign checkpoints, instead of the logs' keys.
+        /// Print the nodes' cosigning keys instead of the log keys.
         #[arg(long)]
         cosigners: bool,
-        /// Print the keys of the cluster log's witnesses, instead of the logs' keys.
+        /// Print the keys of the cluster log's witnesses instead of the log keys.
         #[arg(long, conflicts_with_all = ["group", "cosigners", "cluster"])]
         witnesses: bool,
         /// Include keys of earlier generations, newest first.
@@ -47,7 +47,7 @@ pub enum KeyCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Rotate the cluster's key, or the key of one node.
+    /// Rotate the cluster's signing key or a node's cosigning key.
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::RotateArgs),
 }
@@ -58,20 +58,21 @@ struct KeyRow {
     name: String,
     /// `log`, `cosigner` or `witness`.
     kind: &'static str,
-    /// Generation, from 1; 0 for witnesses.
+    /// The key's generation, starting at 1. Witness keys have generation 0.
     generation: u32,
-    /// Key id as in signature lines: eight hex digits.
+    /// The key id as it appears in signature lines: eight hex digits.
     id: String,
-    /// `current`, `overlapping`, `retiring` or `retired`.
+    /// `distributing`, `current`, `overlapping`, `retiring` or `retired`.
     state: String,
-    /// Start of the generation, in nanoseconds since 1970; 0 for the initial one.
+    /// Start of the generation, in nanoseconds since the Unix epoch. It is 0 for the initial
+    /// generation.
     since_ns: u64,
     until_ns: Option<u64>,
     vkey: String,
 }
 
 impl KeyRow {
-    /// A row for a key of which only the key itself is known.
+    /// Creates a row for a key without rotation metadata. The key is shown as `current`.
     fn of(key: &VerifierKey, kind: &'static str, generation: u32) -> Self {
         Self {
             name: key.name().to_owned(),
@@ -86,7 +87,7 @@ impl KeyRow {
     }
 }
 
-/// Runs the command.
+/// Runs a subcommand of `nethical audit key`.
 pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
     match command {
         KeyCommand::List { endpoint } => {
@@ -121,7 +122,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 
 fn remark_on_missing(keys: &VerifierKeys) {
     for node in &keys.missing_nodes {
-        output::remark(&format!("node {node} did not answer, so its cosigning key may be missing"));
+        output::remark(&format!("node {node} did not respond, so its cosigning key may be missing"));
     }
 }
 
@@ -129,8 +130,8 @@ fn is_cluster_log(keys: &VerifierKeys, name: &str) -> bool {
     keys.cluster_log.split('+').next() == Some(name)
 }
 
-/// Lists all keys: those of each log, then those of each node, newest first, then those of
-/// witnesses.
+/// Lists the log keys, then the nodes' cosigning keys, then the witness keys. The generations of
+/// each log or node are listed newest first.
 fn rows(keys: &VerifierKeys) -> anyhow::Result<Vec<KeyRow>> {
     let mut rows = Vec::new();
     for newest in keys_of(&keys.vkeys)?.iter().chain(&keys_of(std::slice::from_ref(&keys.cluster_log))?) {
@@ -191,18 +192,19 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
     keys.signing.iter().filter_map(pending).try_for_each(|line| output::print_line(&line))
 }
 
-/// Describes the step that a generation waits for.
+/// Describes the rotation step that a key generation is in. Returns `None` if it has no step in
+/// progress.
 fn pending(view: &ClusterKeyView) -> Option<String> {
     let generation = view.generation;
     let nodes = view.awaiting_nodes.iter().join(", ");
-    let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
+    let waits = if nodes.is_empty() { nodes } else { format!("; waiting for nodes {nodes}") };
     let step = match view.state.as_str() {
-        "distributing" => format!("is being distributed: nodes are given it{waits}"),
+        "distributing" => format!("is being distributed to the nodes{waits}"),
         "overlapping" => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", time(until_ns)));
-            format!("signs beside the newest{until}; --now ends that")
+            format!("still signs alongside the new key{until}; --now ends the overlap")
         }
-        "retiring" => format!("signs nothing; nodes destroy it{waits}"),
+        "retiring" => format!("no longer signs and is being destroyed{waits}"),
         _ => return None,
     };
     Some(format!("generation {generation} of the cluster's key {step}"))
@@ -214,7 +216,7 @@ mod tests {
     use nethical_audit::note::Signer;
 
     #[test]
-    fn each_log_is_listed_with_all_generations_the_newest_first() {
+    fn each_log_lists_all_key_generations_newest_first() {
         let key = |origin: &str, seed| Signer::from_seed(origin, &[seed; 32]).expect("a good name").verifier_key();
         let view = |generation, state: &str, seed| ClusterKeyView {
             generation,
@@ -246,7 +248,7 @@ mod tests {
         let waits: Vec<String> = keys.signing.iter().filter_map(pending).collect();
         assert_eq!(
             waits,
-            ["generation 1 of the cluster's key signs nothing; nodes destroy it; nodes 3 are waited for"]
+            ["generation 1 of the cluster's key no longer signs and is being destroyed; waiting for nodes 3"]
         );
         let bare = VerifierKeys { signing: Vec::new(), ..keys };
         assert_eq!(rows(&bare).expect("they read").len(), 2);

@@ -12,53 +12,55 @@ use super::{EndpointArgs, time};
 use crate::output::{self, Exit, Format, stop};
 use crate::when::TimeArg;
 
-/// Keep records under a legal hold regardless of their age, and lift such holds.
+/// Manage legal holds, which exempt records from expiry and erasure.
 #[derive(Debug, Subcommand)]
 pub enum LegalHoldCommand {
-    /// Set a legal hold: matching records neither expire nor are erased until it is lifted.
-    #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. It does not bring back \
-        what was erased, or what expired more than an hour ago.\n\n\
-        Exits with 10 if a partition has not heard of the hold yet.\n\n\
+    /// Protect records from expiry and erasure until the hold is lifted.
+    #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. It cannot recover records \
+        that were erased, or that expired more than an hour ago.\n\n\
+        Exits with 10 if a partition has not applied the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
         nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01")]
     Set {
-        /// Tenant whose records are held.
+        /// Tenant whose records the hold covers.
         #[arg(long)]
         tenant: String,
         /// Hold only the records of this agent.
         #[arg(long, conflicts_with = "person")]
         agent: Option<String>,
-        /// Hold only the records about this person, as actions named them in `context.data_subject`.
+        /// Hold only the records about this person, identified by the value of
+        /// `context.data_subject` in actions.
         #[arg(long)]
         person: Option<String>,
-        /// Hold only records from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
+        /// Hold only records at or after this time: 7d (ago), 2026-01-31, 2026-01-31T09:00,
+        /// yesterday.
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         since: Option<TimeArg>,
-        /// Hold only records before this log time, in the same formats.
+        /// Hold only records before this time. Accepts the same formats as --since.
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         until: Option<TimeArg>,
-        /// Reason for the hold, for the record. It is stored unencrypted, so name no person in it.
+        /// Reason for the hold. It is stored unencrypted, so do not include personal data.
         #[arg(long, default_value = "")]
         reason: String,
-        /// Name of the person who sets the hold, for the record; stored unencrypted.
+        /// Name of the person setting the hold. It is stored unencrypted.
         #[arg(long, default_value = "", value_name = "NAME")]
         by: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Lift a legal hold: records past their retention time expire at once.
+    /// Lift a legal hold. Records past their retention expire immediately.
     #[command(after_help = "Example:\n  nethical audit legal-hold lift 17 --by counsel")]
     Lift {
         /// Id of the legal hold.
         #[arg(value_name = "ID")]
         id: u64,
-        /// Name of the person who lifts the hold, for the record; stored unencrypted.
+        /// Name of the person lifting the hold. It is stored unencrypted.
         #[arg(long, default_value = "", value_name = "NAME")]
         by: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// List legal holds, newest first, or show one.
+    /// List legal holds, newest first, or show a single hold.
     #[command(after_help = "Examples:\n  nethical audit legal-hold list\n  nethical audit legal-hold list 17 -o json")]
     List {
         /// Show only this legal hold.
@@ -104,7 +106,7 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     }
     let look = format!("nethical audit legal-hold list {}", view.id);
     let detail =
-        format!("partitions {:?} have not heard of it yet, and will by themselves; look again: {look}", view.awaiting);
+        format!("partitions {:?} have not applied the change yet but will; check progress: {look}", view.awaiting);
     Err(stop(Exit::Unhealthy, detail))
 }
 
@@ -132,10 +134,10 @@ pub(super) fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
 
 fn state(view: &LegalHoldView) -> String {
     let lifted = view.lifted_at_ns.map(|at_ns| when_and_by(at_ns, view.lifted_by.as_deref().unwrap_or_default()));
-    let state = lifted.map_or_else(|| "stands".to_owned(), |lifted| format!("lifted {lifted}"));
+    let state = lifted.map_or_else(|| "active".to_owned(), |lifted| format!("lifted {lifted}"));
     match view.awaiting.as_slice() {
         [] => state,
-        groups => format!("{state}; partitions {groups:?} have not heard of it"),
+        groups => format!("{state}; not yet applied by partitions {groups:?}"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! `nethical audit prove`: fetches a decision's receipt, and verifies its hashes and signatures.
+//! `nethical audit prove`: fetches the receipt of a decision (an inclusion proof with its signed
+//! checkpoint) and verifies its hashes and signatures.
 
 use std::path::{Path, PathBuf};
 
@@ -23,29 +24,30 @@ use super::{EndpointArgs, LogKeys, keys_of, time};
 use crate::files::{read_within, with_suffix};
 use crate::output::{self, Format};
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 const NANOS: u64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct ProveArgs {
-    /// Id of the decision, partition.era.leaf, such as 3.1.42.
+    /// Decision id in the form partition.era.leaf, such as 3.1.42.
     decision_id: DecisionId,
-    /// Write the C2SP tlog-proof with its leaf to this file, for `audit verify --proof` and other
-    /// verifiers. The cluster log's proof goes to FILE.cluster, if there is one.
+    /// Write the proof and its leaf to this file in C2SP tlog-proof format, for
+    /// `audit verify --proof` and other verifiers. If the cluster log covers the decision, its
+    /// proof is written to FILE.cluster.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Runs the command.
+/// Runs `nethical audit prove`.
 pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let id = args.decision_id.to_string();
     let view = admin.call(GetReceipt { decision_id: args.decision_id }).await?;
     let keys = admin.call(GetVerifierKeys {}).await?;
     let proven = check_receipt(&view, args.decision_id, &keys);
-    let proven = proven.with_context(|| format!("the receipt of {id} does not hold"))?;
+    let proven = proven.with_context(|| format!("the receipt of {id} failed verification"))?;
     if let Some(path) = &args.out {
         save(path, &with_leaf(&view.receipt, STANDARD.decode(&view.leaf)?)?)?;
         if let Some(cluster) = &view.cluster {
@@ -63,7 +65,7 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
         checkpoint.trim_end()
     ))?;
     let rows = vouched.iter().map(|voucher| [&voucher.name, &voucher.at]);
-    output::print_rows(&["HELD DURABLY BY", "AT"], rows, "no replica has vouched for the checkpoint")?;
+    output::print_rows(&["STORED DURABLY BY", "AT"], rows, "no replica has cosigned the checkpoint")?;
     match &proven.cluster {
         Some(cluster) => print_cluster(cluster),
         None => output::print_line("\nthe cluster log does not cover this checkpoint yet"),
@@ -81,36 +83,38 @@ fn print_cluster(cluster: &ProvenCluster) -> anyhow::Result<()> {
     let replicas = vouched.iter().map(|voucher| row![voucher.name, "replica", voucher.at]);
     let witnesses = witnessed.iter().map(|voucher| row![voucher.name, "witness", voucher.at]);
     output::print_rows(
-        &["VOUCHED FOR BY", "AS", "AT"],
+        &["COSIGNED BY", "AS", "AT"],
         replicas.chain(witnesses),
-        "nobody has vouched for the cluster log's checkpoint",
+        "no replica or witness has cosigned the cluster log's checkpoint",
     )
 }
 
 /// The output of `audit prove -o json`.
 #[derive(Debug, Serialize)]
 struct Proven {
-    /// The decision.
+    /// The id of the decision.
     decision_id: DecisionId,
-    /// Origin of the log that holds the decision.
+    /// The origin (unique name) of the log that contains the decision.
     origin: String,
-    /// Index of the leaf in its log, from 0.
+    /// Zero-based index of the leaf in its log.
     leaf_index: u64,
-    /// Canonical bytes of the leaf, base64.
+    /// The canonical encoding of the leaf, in base64.
     leaf: String,
-    /// Leaf hash, hex.
+    /// The leaf hash, in hex.
     leaf_hash: String,
     /// Number of leaves that the checkpoint covers.
     tree_size: u64,
-    /// Sibling hashes from the leaf up, hex.
+    /// The sibling hashes on the path from the leaf to the root, in hex.
     hashes: Vec<String>,
     /// The signed checkpoint.
     checkpoint: String,
-    /// Replicas that state by signature that they hold all of these leaves durably.
+    /// Cosignatures by replicas, each confirming that the replica has durably stored all leaves
+    /// that the checkpoint covers.
     vouched: Vec<ValidCosignature>,
-    /// The same proof as text (c2sp.org/tlog-proof).
+    /// The same proof in text form (c2sp.org/tlog-proof).
     receipt: String,
-    /// Proof that the cluster log holds the checkpoint; absent as long as it does not.
+    /// Proof that the cluster log contains the checkpoint. Absent until the checkpoint is added to
+    /// the cluster log.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ProvenCluster>,
 }
@@ -118,19 +122,21 @@ struct Proven {
 /// Proof that a partition's checkpoint is a leaf of the cluster log.
 #[derive(Debug, Serialize)]
 struct ProvenCluster {
-    /// Origin of the cluster log.
+    /// The origin (unique name) of the cluster log.
     origin: String,
-    /// Index of the checkpoint's leaf in the cluster log, from 0.
+    /// Zero-based index of the checkpoint's leaf in the cluster log.
     leaf_index: u64,
     /// Number of leaves that the cluster log's checkpoint covers.
     tree_size: u64,
-    /// Sibling hashes from the leaf up, hex.
+    /// The sibling hashes on the path from the leaf to the root, in hex.
     hashes: Vec<String>,
     /// The cluster log's signed checkpoint.
     checkpoint: String,
-    /// Replicas that state by signature that they hold all of the cluster log durably.
+    /// Cosignatures by replicas, each confirming that the replica has durably stored the cluster
+    /// log up to this checkpoint.
     vouched: Vec<ValidCosignature>,
-    /// Witnesses that state by signature that they saw no other history of the cluster log.
+    /// Cosignatures by witnesses, each confirming that the witness has seen no conflicting history
+    /// of the cluster log.
     witnessed: Vec<ValidCosignature>,
 }
 
@@ -139,32 +145,33 @@ struct ProvenCluster {
 struct ValidCosignature {
     /// Name of the cosigner's key.
     name: String,
-    /// Time of the cosignature, UTC.
+    /// Time of the cosignature, in UTC.
     at: String,
 }
 
-/// Verifies a receipt: leaf, hashes and signature must match each other and the decision `asked`
-/// for.
+/// Verifies that a receipt's leaf, hashes and signature are consistent, and that the receipt is for
+/// the decision `asked`.
 fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> anyhow::Result<Proven> {
     let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
     let known = LogKeys::of(keys)?;
     let proof = Proof::parse(&view.receipt)?;
-    // After a restore, a checkpoint of the new era covers the leaves that were kept.
+    // After a restore, the surviving leaves are covered by a checkpoint of the new era, so the
+    // checkpoint's era may be later than the decision's.
     let claimed = LogId::of_origin(&keys.cluster, &Checkpoint::parse_unverified(&proof.checkpoint)?.origin);
     let later = claimed.filter(|log| log.group == asked.log.group && log.era > asked.log.era);
     let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
-    ensure!(!LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era), "its leaf is of another era");
-    ensure!(proof.index == asked.leaf_index, "it is about leaf {}", proof.index);
+    ensure!(!LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era), "the leaf is from another era");
+    ensure!(proof.index == asked.leaf_index, "the proof is for leaf {} instead", proof.index);
     let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
     let note = Note::parse(&proof.checkpoint)?;
     let vouched = vouched(&note, &keys_of(&keys.all_cosigners())?);
     let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known)).transpose()?;
-    // The signature of a retired key counts if the cluster log shows that the key was in force
-    // then.
+    // A signature by a retired key is accepted only if the cluster log proves that the key was
+    // active when it signed.
     let is_current = Checkpoint::open(&proof.checkpoint, &origin, &known.in_force).is_ok();
     ensure!(
         is_current || cluster.is_some(),
-        "a retired key alone signed its checkpoint, and the cluster log does not have it"
+        "the checkpoint is signed only by a retired key and is not in the cluster log"
     );
     Ok(Proven {
         decision_id: asked,
@@ -181,7 +188,7 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     })
 }
 
-/// Lists the cosignatures of a note by any of these keys.
+/// Returns the valid cosignatures on `note` that were made by any of `keys`.
 fn vouched(note: &Note, keys: &[VerifierKey]) -> Vec<ValidCosignature> {
     let found = note.cosigned_by(keys).into_iter();
     let voucher = |(key, at_s): (&VerifierKey, u64)| ValidCosignature {
@@ -191,24 +198,25 @@ fn vouched(note: &Note, keys: &[VerifierKey]) -> Vec<ValidCosignature> {
     found.map(voucher).collect()
 }
 
-/// Verifies that a partition's checkpoint, verbatim, is a leaf of the cluster log.
+/// Verifies that the cluster log contains exactly the partition checkpoint `of` as a leaf.
 fn check_cluster(
     view: &ClusterProofView,
     of: &Checkpoint,
     keys: &VerifierKeys,
     known: &LogKeys,
 ) -> anyhow::Result<ProvenCluster> {
-    let leaf = ClusterLeaf::open(&keys.cluster, view.leaf.as_bytes(), &known.all).context("the cluster log's leaf")?;
-    ensure!(leaf.checkpoint == *of, "the cluster log's leaf is another checkpoint than the receipt's");
-    let newest = VerifierKey::parse(&keys.cluster_log).context("the cluster log's verifier key")?;
+    let leaf =
+        ClusterLeaf::open(&keys.cluster, view.leaf.as_bytes(), &known.all).context("invalid cluster log leaf")?;
+    ensure!(leaf.checkpoint == *of, "the cluster log's leaf does not match the receipt's checkpoint");
+    let newest = VerifierKey::parse(&keys.cluster_log).context("invalid verifier key of the cluster log")?;
     let origin = newest.name().to_owned();
     let log = LogId::of_origin(&keys.cluster, &origin).filter(|log| log.group == GroupId::CONTROL);
     ensure!(log.is_some(), "{origin} is not the origin of a cluster log");
-    let proof = Proof::parse(&view.proof).context("the cluster log's proof")?;
+    let proof = Proof::parse(&view.proof).context("invalid cluster log proof")?;
     let signed_by = known.generations.may_have_signed(&of.origin, leaf.key_id, proof.index);
     signed_by.map_err(|why| anyhow::anyhow!("leaf {} of the cluster log: {why}", proof.index))?;
     let proven = proof.verify(view.leaf.as_bytes(), &origin, &known.in_force);
-    let checkpoint = proven.context("the cluster log's proof")?;
+    let checkpoint = proven.context("invalid cluster log proof")?;
     let note = Note::parse(&proof.checkpoint)?;
     Ok(ProvenCluster {
         origin,
@@ -221,15 +229,16 @@ fn check_cluster(
     })
 }
 
-/// Puts the leaf into a proof, as its extra data.
+/// Embeds the leaf in the proof's extra data, so that the proof can be verified without the
+/// cluster.
 fn with_leaf(proof: &str, leaf: Vec<u8>) -> anyhow::Result<String> {
     Ok(Proof { extra: Some(leaf), ..Proof::parse(proof)? }.encode())
 }
 
-/// Verifies a proof that has its leaf. Returns the leaf's index, the leaf and the checkpoint.
+/// Verifies a proof with an embedded leaf. Returns the leaf's index, the leaf and the checkpoint.
 fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>, Checkpoint)> {
     let proof = Proof::parse(text)?;
-    let leaf = proof.extra.clone().context("it has no leaf; save it again with `nethical audit prove --out`")?;
+    let leaf = proof.extra.clone().context("the file has no leaf; recreate it with `nethical audit prove --out`")?;
     let origin = Checkpoint::parse_unverified(&proof.checkpoint)?.origin;
     let checkpoint = proof.verify(&leaf, &origin, &renamed(keys, &origin))?;
     Ok((proof.index, leaf, checkpoint))
@@ -252,7 +261,13 @@ pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow
         format!("{}{verdict} of {}", leaf.event.as_str(), time(leaf.now_ns))
     });
     let shown = serde_json::json!({ "origin": origin, "leaf_index": index, "tree_size": size, "leaf_hash": hash });
-    format.line(&shown, &format!("the proof holds: the {what} is leaf {index} of {size} in {origin}\nleaf hash {hash}"))
+    format.line(
+        &shown,
+        &format!(
+            "the proof is valid: the {what} is leaf {index} of {size} in {origin}\n\
+                                  leaf hash {hash}"
+        ),
+    )
 }
 
 fn save(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -301,7 +316,8 @@ mod tests {
         Cosigner::from_seed("w.example/1", &[8; 32]).expect("a good name")
     }
 
-    /// Builds a cluster log of three leaves; the checkpoint is the second.
+    /// Builds a cluster log with three leaves, and returns the inclusion proof of `leaf`, which is
+    /// the second.
     fn covered(above: &Signer, replica: &Cosigner, leaf: String) -> ClusterProofView {
         let mut tree = TileTree::default();
         [b"a", leaf.as_bytes(), b"b"].into_iter().for_each(|leaf| tree.append(leaf_hash(leaf)));
@@ -324,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_true_receipt_convinces_and_every_doctored_one_does_not() {
+    fn a_valid_receipt_is_accepted_and_tampered_receipts_are_rejected() {
         let (view, id, keys) = proven();
         let shown = check_receipt(&view, id, &keys).expect("a true receipt");
         assert_eq!((shown.tree_size, shown.leaf_index, shown.origin.as_str()), (6, 4, "demo/p/3/1"));

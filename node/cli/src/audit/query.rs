@@ -1,4 +1,4 @@
-//! `nethical audit query`: finds entries in the logs of all partitions, page by page.
+//! `nethical audit query`: searches the audit logs of all partitions, page by page.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,14 +20,15 @@ use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, or_dash, stop};
 use crate::when::TimeArg;
 
-/// Maximum number of entries that `--all` holds in memory; `audit export` streams any number.
+/// Maximum number of entries that `--all` holds in memory. `audit export` streams its output and
+/// has no such limit.
 const ALL_MAX: usize = 100_000;
-/// Maximum number of entries of a page.
+/// Maximum number of entries per page.
 const PAGE_MAX: usize = 1_000;
-/// Characters of an action's arguments in a row.
+/// Maximum number of characters of an action's arguments to show in a table row.
 const ARGUMENTS_CHARS_MAX: usize = 80;
 
-/// The filters of entries.
+/// Command-line filters that select audit entries.
 #[derive(Debug, Clone, Args)]
 pub struct FilterArgs {
     /// Select only entries of this partition.
@@ -39,39 +40,39 @@ pub struct FilterArgs {
     /// Select only entries of this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// Select only entries of this agent of the tenant.
+    /// Select only entries of this agent. Requires --tenant.
     #[arg(long, requires = "tenant")]
     agent: Option<String>,
-    /// Select only entries of this session of the tenant.
+    /// Select only entries of this session. Requires --tenant.
     #[arg(long, requires = "tenant")]
     session: Option<String>,
-    /// Select only entries with this action name of the tenant.
+    /// Select only entries with this action name. Requires --tenant.
     #[arg(long, requires = "tenant")]
     tool: Option<String>,
-    /// Select entries from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
+    /// Select entries at or after this time: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<TimeArg>,
-    /// Select entries before this log time, in the same formats.
+    /// Select entries before this time. Accepts the same formats as --since.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
     /// Select only this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
     verdict: Option<String>,
-    /// Select only decisions with at least this risk, 0 to 1000.
+    /// Select only decisions with at least this risk score (0 to 1000).
     #[arg(long, value_name = "RISK")]
     risk_min: Option<u16>,
-    /// Select only decisions with at most this risk, 0 to 1000.
+    /// Select only decisions with at most this risk score (0 to 1000).
     #[arg(long, value_name = "RISK")]
     risk_max: Option<u16>,
-    /// Select only decisions that this rule determined, alone or with others.
+    /// Select only decisions determined by this rule, alone or together with other rules.
     #[arg(long)]
     rule: Option<String>,
     /// Select only this kind: decision, control, hold-placed, hold-lifted, era-opened,
     /// reservation-ended, approval-decided, denials-repeated, subjects-erased or notice.
     #[arg(long)]
     kind: Option<String>,
-    /// Select only entries whose bodies hold all of these words: refund, "in a row", begin*. Text
-    /// search must be on for the tenant.
+    /// Select only entries whose content has all of these search terms. A term is a word (refund),
+    /// a phrase ("in a row") or a prefix (begin*). Text search must be enabled for the tenant.
     #[arg(long, requires = "tenant", value_name = "WORDS")]
     text: Option<String>,
 }
@@ -80,16 +81,17 @@ pub struct FilterArgs {
 pub struct QueryArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// desc lists the newest entries first, asc the oldest.
+    /// Sort order: desc lists the newest entries first, and asc lists the oldest first.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
     order: String,
-    /// Maximum number of entries to print. Each home that must be asked apart may add as many.
+    /// Maximum number of entries to print. Each home that has to be queried separately can add up
+    /// to this many more.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
-    /// Continue after this cursor, which an earlier page of the same query printed.
+    /// Continue from this cursor, printed with an earlier page of the same query.
     #[arg(long)]
     cursor: Option<String>,
-    /// Print all pages, up to 100,000 entries; `nethical audit export` takes any number.
+    /// Print all pages, up to 100,000 entries. For more, use `nethical audit export`.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -97,7 +99,7 @@ pub struct QueryArgs {
 }
 
 impl FilterArgs {
-    /// Returns the filters as query parameters of the HTTP listener.
+    /// Returns the filters as HTTP query parameters.
     pub fn query(&self) -> Vec<(String, String)> {
         let fields = serde_json::json!(self.entry_query());
         let given = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
@@ -143,14 +145,15 @@ impl FilterArgs {
         }
     }
 
-    /// Lists the times that were given, by the name of their flag.
+    /// Returns the values of `--since` and `--until` that are set, each with the name of its flag.
     pub fn times(&mut self) -> impl Iterator<Item = (&'static str, &mut TimeArg)> {
         let times = [("since", &mut self.since), ("until", &mut self.until)];
         times.into_iter().filter_map(|(name, time)| Some((name, time.as_mut()?)))
     }
 
-    /// Returns the flags that continue the query after a cursor. Relative times such as `7d` become
-    /// absolute ones, because the cursor is bound to them.
+    /// Returns the flags that continue the query from `cursor`. Relative times such as `7d` are
+    /// converted to absolute times, because a cursor is only valid for the time range it was
+    /// created with.
     pub fn continuation_flags(mut self, cursor: &str) -> String {
         let moving = self.times().filter(|(_, time)| time.moves);
         let times: String = moving.map(|(name, time)| format!("--{name} {} ", rfc3339(time.at_ns))).collect();
@@ -158,27 +161,30 @@ impl FilterArgs {
     }
 }
 
-/// The pages of one query, in order.
+/// Fetches the pages of one query in order.
 pub struct Pages {
     admin: Admin,
-    /// The query of the next page.
+    /// The query for the next page, including its cursor.
     query: EntryQuery,
 }
 
 impl Pages {
-    /// Starts after a cursor, or at the first page.
+    /// Creates a pager that starts after `cursor`, or at the first page if `cursor` is `None`.
     pub fn new(admin: Admin, filter: &FilterArgs, order: &str, limit: usize, cursor: Option<String>) -> Self {
         let order = Some(order.to_owned());
         Self::of(admin, EntryQuery { order, limit: Some(limit), cursor, ..filter.entry_query() })
     }
 
-    /// Starts with the page that a query asks for.
+    /// Creates a pager that starts with the page that `query` requests.
     pub fn of(admin: Admin, query: EntryQuery) -> Self {
         Self { admin, query }
     }
 
-    /// Fetches the next page. Homes that the node may not read add a page each, and advance the
-    /// same cursor. The partitions of one that does not answer stay incomplete.
+    /// Fetches the next page.
+    ///
+    /// If the node is not allowed to read a home's data, that home is queried separately. Its
+    /// results are merged into the page and advance the same cursor. If the home does not respond,
+    /// its partitions remain in `missing_partitions`.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
         for remote in std::mem::take(&mut page.remote_homes) {
@@ -201,8 +207,8 @@ impl Pages {
     }
 }
 
-/// Collects `wanted` entries, or all if there are fewer. A page may end early and say that there
-/// are more.
+/// Collects `wanted` entries, or all matching entries if there are fewer. This may take several
+/// requests, because a node can return a short page even though more entries exist.
 async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> anyhow::Result<EntryPage> {
     let mut page = pages.next().await?;
     while page.entries.len() < wanted && page.more && page.missing_partitions.is_empty() {
@@ -217,7 +223,7 @@ async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> any
     Ok(page)
 }
 
-/// Runs the command.
+/// Runs `nethical audit query`.
 pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
     let wanted = if args.all { ALL_MAX } else { args.limit as usize };
     let mut pages = Pages::new(args.endpoint.connect()?, &args.filter, &args.order, wanted.min(PAGE_MAX), args.cursor);
@@ -226,21 +232,21 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
     spinner.finish_and_clear();
     let page = page?;
     if args.all && page.more && page.missing_partitions.is_empty() {
-        let hint = "narrow the question, or use `nethical audit export`";
+        let hint = "narrow the query, or use `nethical audit export`";
         return Err(stop(Exit::Refused, format!("more than {ALL_MAX} entries match; {hint}")));
     }
     format.print(&page, || print(&page, args.filter))?;
     complete(&page)
 }
 
-/// Fails if partitions are missing from a page.
+/// Fails if the page is incomplete because some partitions did not respond.
 pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
     if page.missing_partitions.is_empty() {
         return Ok(());
     }
     Err(stop(
         Exit::Unhealthy,
-        format!("no replica of partitions {:?} answered: their entries are missing", page.missing_partitions),
+        format!("no replica of partitions {:?} responded, so their entries are missing", page.missing_partitions),
     ))
 }
 
@@ -252,7 +258,8 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One row an event. Every partition records a change of rules; only the first record is shown.
+/// Returns one table row per event. Every partition records each configuration change, so only the
+/// first record of each revision is shown.
 fn rows(entries: &[EntryView]) -> Vec<[String; 8]> {
     let mut rows = Vec::new();
     let mut revisions = BTreeSet::new();
@@ -269,10 +276,11 @@ fn rows(entries: &[EntryView]) -> Vec<[String; 8]> {
     rows
 }
 
-/// The columns that `audit query` and `audit tail` show of an entry.
+/// The column headers of `audit query` and `audit tail`.
 pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION", "RISK", "VERDICT", "DETAILS"];
 
-/// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind beside its action.
+/// Formats an entry as a row of [`COLUMNS`]. If the entry is not a decision, the `ACTION` column
+/// also shows its kind.
 pub fn cells(entry: &EntryView) -> [String; 8] {
     let decision = entry.decision.as_ref();
     let details = &entry.details;
@@ -296,19 +304,21 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
     ]
 }
 
-/// Returns the reasons of a decision.
+/// Returns the reasons for the entry's decision, or an empty list if the entry is not a decision.
 pub fn reasons(entry: &EntryView) -> Vec<String> {
     entry.decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone()).collect()
 }
 
-/// Returns the arguments of the entry's action, or of the one that it approves: short and masked.
+/// Returns the arguments of the entry's action, redacted and truncated to `chars_max` characters.
+/// For an approval entry, these are the arguments of the action under review.
 pub fn arguments(entry: &EntryView, chars_max: usize) -> Option<String> {
     static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
     let args = entry.details.action.as_deref().or(entry.body.as_deref())?.get("args")?.to_string();
     (args != "null" && args != "{}").then(|| excerpt(&DETECTORS, &args, chars_max))
 }
 
-/// Says what an entry is about, who answered and why, and what it has charged.
+/// Returns human-readable details of an entry, where present: its description, repeat count,
+/// related decision, approver, the approver's reason and the charged amounts.
 pub fn meaning(entry: &EntryView) -> Vec<String> {
     let details = &entry.details;
     let body = |name: &str| entry.body.as_deref().and_then(|body| body[name].as_str()).filter(|text| !text.is_empty());
@@ -327,7 +337,8 @@ pub fn meaning(entry: &EntryView) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Returns the changes of a control entry by their revisions, each with its values and credential.
+/// Returns the revision and a description of each configuration change in a control entry. The
+/// description includes the changed values and the credential that made the change.
 pub fn changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)> {
     let changes = entry.body.as_ref().and_then(|body| body["changes"].as_array());
     changes.into_iter().flatten().map(|change| {
@@ -338,7 +349,8 @@ pub fn changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)> {
     })
 }
 
-/// Returns a field of the body: a dash if it is absent, or the reason why the body is not shown.
+/// Returns a string field of the entry's body for display. Returns a dash if the field is absent,
+/// or the body's state, such as `(erased)`, if the body cannot be shown.
 pub fn word(entry: &EntryView, name: &str) -> String {
     if let Some(state) = &entry.body_state {
         return format!("({state})");
@@ -364,20 +376,20 @@ mod tests {
             let place = format!(r#""decision_id":"{id}","kind":"{kind}","at_ns":1,"leaf_hash":"00""#);
             serde_json::from_str(&format!(r#"{{{place},"body":{body},"details":{details}}}"#)).expect("an entry")
         };
-        let change = r#"{"changes":[{"revision":7,"what":"limit l of t set"}]}"#;
+        let change = r#"{"changes":[{"revision":7,"what":"limit l set for t"}]}"#;
         let details = r#"{"name":"pay","outcome":"approved","action":{"args":{"card":"4539 1488 0343 6467"}}}"#;
         let rows = rows(&[
             entry("2.1.1", "control", change, "{}"),
             entry("3.1.1", "control", change, "{}"),
             entry("3.1.2", "approval-decided", r#"{"approver":"ann"}"#, details),
         ]);
-        assert_eq!((rows.len(), rows[0][7].as_str()), (2, "revision 7: limit l of t set"));
+        assert_eq!((rows.len(), rows[0][7].as_str()), (2, "revision 7: limit l set for t"));
         let shown = rows[1][4..].join(" ");
         assert!(shown.starts_with("pay (approval-decided) - approved by ann; {") && !shown.contains("1488"), "{shown}");
     }
 
     #[test]
-    fn a_cursor_is_gone_on_with_at_the_times_that_were_asked() {
+    fn a_cursor_continues_with_the_original_time_range() {
         let filter = |since| Line::parse_from(["x", "--since", since]).filter;
         assert_eq!(filter("2026-12-11").continuation_flags("c"), "--cursor c");
         let week = filter("7d");

@@ -1,8 +1,8 @@
-//! Checks the cluster's guarantees against the answers that a client received and the entries in
-//! the audit trail. All checks are pure functions.
+//! Checks the cluster's guarantees by comparing the responses that a client received with the
+//! entries in the audit trail. All checks are pure functions.
 //!
-//! Each check returns one line for each violation, and none if the guarantee held. Each has a test
-//! that feeds it a corrupted history, to show that it can fail.
+//! Each check returns one line per violation, so an empty result means that the guarantee held.
+//! Each check also has a test with a corrupted history, which shows that the check can fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,22 +12,22 @@ use nethical_protocol::decision::Verdict;
 
 use crate::load::journal::DecisionRecord;
 
-/// Maximum number of lines that a report prints for one guarantee; further ones are counted.
+/// Maximum number of violations listed for one guarantee. Further violations are only counted.
 const LINES_MAX: usize = 5;
 
-/// An action of a quarantined agent.
+/// An action submitted by a quarantined agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
-    /// Request id that the client chose.
+    /// The request id chosen by the client.
     pub request_id: String,
-    /// Time of submission, on the client's monotonic clock.
+    /// Submission time in nanoseconds, on the client's monotonic clock.
     pub submitted_ns: u64,
     /// The verdict, if one was received or recorded.
     pub verdict: Option<Verdict>,
 }
 
-/// Checks that the audit trail holds every received decision exactly once and unchanged, and that
-/// no request id has two decisions.
+/// Checks that every decision the client received is in the audit trail exactly once and unchanged,
+/// and that no request id has two decisions.
 pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &[DecisionRecord]) -> Vec<String> {
     let mut by_request: BTreeMap<&str, Vec<&DecisionRecord>> = BTreeMap::new();
     for record in recorded {
@@ -61,7 +61,8 @@ pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &
     shortened(broken)
 }
 
-/// Checks that no action submitted after the acknowledged quarantine was allowed.
+/// Checks that no action was allowed if it was submitted after the quarantine was acknowledged at
+/// `acknowledged_ns`.
 pub fn none_is_allowed_after(acknowledged_ns: u64, attempts: &[Attempt]) -> Vec<String> {
     let after = attempts.iter().filter(|attempt| attempt.submitted_ns > acknowledged_ns);
     let allowed = after.filter(|attempt| attempt.verdict.is_some_and(Verdict::is_allowed));
@@ -75,7 +76,7 @@ pub fn none_is_allowed_after(acknowledged_ns: u64, attempts: &[Attempt]) -> Vec<
     shortened(broken.collect())
 }
 
-/// Checks that at most `limit` actions of `spender` (request ids) were allowed.
+/// Checks that at most `limit` of the requests whose ids are in `spender` were allowed.
 pub fn admissions_stay_within(limit: u64, spender: &BTreeSet<String>, recorded: &[DecisionRecord]) -> Vec<String> {
     let own = recorded.iter().filter(|record| spender.contains(&record.request_id));
     let admitted = own.filter(|record| record.verdict.is_allowed()).count() as u64;
@@ -106,12 +107,12 @@ mod tests {
             verdict: Verdict::Allow,
             leaf_hash: format!("h{n}"),
         };
-        // The last decision was recorded but its answer lost, which is legitimate.
+        // The last decision was recorded, but its response was lost. This violates no guarantee.
         ((0..10).map(record).collect(), (0..11).map(record).collect())
     }
 
     #[test]
-    fn a_true_history_breaks_no_promise() {
+    fn a_correct_history_has_no_violations() {
         let (answered, recorded) = history();
         assert_eq!(told_decisions_are_recorded_once(&answered, &recorded), Vec::<String>::new());
     }
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn sabotage_a_second_execution_is_found_even_where_nobody_was_told() {
+    fn sabotage_a_second_execution_is_found_even_if_the_client_got_no_response() {
         let (answered, mut recorded) = history();
         let again = DecisionRecord { decision_id: "5.1.3".into(), ..recorded[10].clone() };
         recorded.push(again);
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn sabotage_a_record_that_says_something_else_is_found() {
+    fn sabotage_a_record_that_differs_from_the_response_is_found() {
         let (answered, recorded) = history();
         let doctored = |change: fn(&mut DecisionRecord)| {
             let mut recorded = recorded.clone();
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_enforced_quarantine_breaks_no_promise() {
+    fn an_enforced_quarantine_has_no_violations() {
         assert!(none_is_allowed_after(5_000_000, &attempts()).is_empty());
     }
 
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exhausted_quota_breaks_no_promise() {
+    fn an_exhausted_quota_has_no_violations() {
         let (_, mut recorded) = history();
         recorded.iter_mut().skip(4).for_each(|record| record.verdict = Verdict::Block);
         let spender: BTreeSet<String> = recorded.iter().map(|record| record.request_id.clone()).collect();

@@ -1,4 +1,4 @@
-//! `nethical audit refusals`: shows the calls that listeners refused.
+//! `nethical audit refusals`: lists the requests that the nodes refused before making a decision.
 
 use clap::Args;
 
@@ -9,31 +9,32 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format};
 use crate::when::time;
 
-/// Help with examples.
-pub const EXAMPLES: &str = "Refused calls are not decisions, so the audit trail does not have them. Each node remembers \
-    the newest ones until it restarts, without their content.\n\n\
-    Exits with 10 if a node did not answer. What it refused is missing.\n\n\
-    Examples:\n  nethical audit refusals --tenant bank\n  nethical audit refusals --limit 500 -o json";
+/// The description and examples at the end of `nethical audit refusals --help`.
+pub const EXAMPLES: &str = "A refused request produces no decision, so it is not in the audit trail. Each node keeps \
+    the most recent refusals in memory until it restarts. The content of the requests is not stored.\n\n\
+    Exits with 10 if a node did not respond. That node's refusals are then missing from the list.\n\n\
+    Examples:\n  nethical audit refusals --tenant bank\n  \
+    nethical audit refusals --limit 500 -o json";
 
 #[derive(Debug, Args)]
 pub struct RefusalsArgs {
-    /// Only calls of this tenant.
+    /// Show only requests of this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// Maximum number of lines.
+    /// Maximum number of rows to print.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=REFUSALS_PAGE_MAX as u64))]
     limit: u64,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Runs the command.
+/// Runs `nethical audit refusals`.
 pub async fn run(args: RefusalsArgs, format: Format) -> anyhow::Result<()> {
     let query = RefusalQuery { tenant: args.tenant, limit: Some(args.limit as usize) };
     let found = args.endpoint.call(ListRefusals { query }).await?;
     let header = ["LAST", "COUNT", "CODE", "ROUTE", "TENANT", "AGENT", "CALLER", "REQUEST", "NODE"];
     format.list(&found, &header, found.refusals.iter().map(row), "no refused calls")?;
-    output::require_answers("nodes", &found.missing_nodes, "what they refused is missing")
+    output::require_answers("nodes", &found.missing_nodes, "their refusals are missing")
 }
 
 fn row(view: &RefusalView) -> [String; 9] {

@@ -10,16 +10,17 @@ use super::legal;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
-/// The text below `nethical audit storage --help`.
-pub const EXAMPLES: &str = "Segments move to the warm tier at the age audit.warm_after_s. There, leaves are compressed \
-    together, and erased and expired bodies are removed. With a backup (backup.url), segments leave the nodes' \
-    disks at the age audit.cold_after_s and are read from the object store. At the age audit.archive_after_s they \
-    enter the archive tier, which has no text index.\n\n\
-    RATIO compares the size of leaves and encrypted bodies with that of their files. PACKED does so for leaves \
-    alone.\n\n\
-    Exits with 10 if a move failed or a node does not answer.\n\n\
-    `nethical tenant put NAME --retention routine=30d,notable=7y` sets a tenant's retention periods.\n\n\
-    Examples:\n  nethical audit storage\n  nethical audit storage --tenant bank";
+/// The description and examples at the end of `nethical audit storage --help`.
+pub const EXAMPLES: &str = "Segments older than audit.warm_after_s move to the warm tier, where their leaves are \
+    compressed together and erased or expired bodies are removed. If a backup is configured (backup.url), segments \
+    older than audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments \
+    older than audit.archive_after_s move to the archive tier, which has no text index.\n\n\
+    RATIO is the uncompressed size of the leaves and encrypted bodies divided by the size of their files. PACKED is \
+    the compression ratio of the leaves alone.\n\n\
+    Exits with 10 if a segment could not be moved between tiers or a node does not respond.\n\n\
+    To set a tenant's retention periods, run `nethical tenant put NAME --retention routine=30d,notable=7y`.\n\n\
+    Examples:\n  nethical audit storage\n  \
+    nethical audit storage --tenant bank";
 
 #[derive(Debug, Args)]
 pub struct StorageArgs {
@@ -30,7 +31,7 @@ pub struct StorageArgs {
     endpoint: EndpointArgs,
 }
 
-/// Runs the command.
+/// Runs `nethical audit storage`.
 pub async fn run(args: StorageArgs, format: Format) -> anyhow::Result<()> {
     match args.tenant {
         Some(tenant) => show_retention(args.endpoint, tenant, format).await,
@@ -44,9 +45,9 @@ async fn show_retention(endpoint: EndpointArgs, tenant: String, format: Format) 
         return output::print_json(&view);
     }
 
-    let classes = RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"]);
+    let classes = RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "actions of people"]);
     let rows = classes.map(|(class, of)| row![class.as_str(), view.ages.of(class), of]);
-    output::print_rows(&["CLASS", "KEPT", "OF"], rows, "")?;
+    output::print_rows(&["CLASS", "RETENTION", "APPLIES TO"], rows, "")?;
     match view.legal_holds.as_slice() {
         [] => output::print_line("no active legal holds"),
         holds => legal::print(holds),
@@ -58,7 +59,7 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
     format.print(&found, || print(&found))?;
     output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
-        let message = format!("{} moves failed; they are tried again by themselves", found.failed.len());
+        let message = format!("{} segment moves failed; the nodes retry them automatically", found.failed.len());
         return Err(stop(Exit::Unhealthy, message));
     }
     Ok(())
@@ -72,7 +73,7 @@ fn print(found: &TierList) -> anyhow::Result<()> {
         output::print_line(&format!("{} segments are being moved", found.under_way))?;
     }
     if !found.kept_on_nodes.is_empty() {
-        let why = "no backup store is within the residency of their home";
+        let why = "no backup store meets the data residency of their home";
         output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
     }
     let header = ["NODE", "PARTITION", "FROM ENTRY", "WHY THE MOVE FAILED"];
@@ -99,7 +100,7 @@ fn ratio(of: u64, to: u64) -> String {
     if of == 0 || to == 0 { "-".to_owned() } else { format!("{:.2}", of as f64 / to as f64) }
 }
 
-/// Formats a number of bytes for people.
+/// Formats a byte count in human-readable decimal units.
 fn bytes(count: u64) -> String {
     match count {
         0..10_000 => format!("{count} B"),
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_tells_sizes_for_people_and_no_ratio_of_nothing() {
+    fn a_row_shows_readable_sizes_and_no_ratio_for_an_empty_tier() {
         let hot = TierView { node: 1, tier: "hot".to_owned(), ..TierView::default() };
         assert_eq!(row_of(&hot), ["1", "hot", "0", "0", "0 B", "-", "-", "0", "0 B"].map(str::to_owned));
         let sums = TierView {

@@ -1,8 +1,8 @@
-//! `nethical audit tail`: prints new entries, one a line, until Ctrl-C.
+//! `nethical audit tail`: prints new entries, one per line, until the user presses Ctrl-C.
 //!
-//! The command reads server-sent events. It reopens a lost connection after the last printed entry,
-//! so that none is missing and none is printed twice. It does not repeat a request that a node
-//! refuses permanently.
+//! The command reads a stream of server-sent events. If the connection is lost, it reconnects and
+//! resumes after the last printed entry, so no entry is skipped or printed twice. It does not retry
+//! if a node refuses the request with a permanent error.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -26,35 +26,37 @@ mod sse;
 use line::Printer;
 use sse::ReadError;
 
-/// The text below `nethical audit tail --help`.
-pub const EXAMPLES: &str = "Starts now. --since starts earlier, --cursor where another tail ended. Ctrl-C ends it \
-    and prints the cursor.\n\n\
-    If the connection is lost, the command connects again. No entry is missing or comes twice.\n\n\
-    Examples:\n  nethical audit tail\n  nethical audit tail --tenant airline --verdict block\n  \
+/// The description and examples at the end of `nethical audit tail --help`.
+pub const EXAMPLES: &str = "Prints entries recorded from now on. Use --since to start earlier, or --cursor to resume \
+    an earlier run. Press Ctrl-C to stop and print the cursor.\n\n\
+    If the connection is lost, the command reconnects without skipping or repeating entries.\n\n\
+    Examples:\n  nethical audit tail\n  \
+    nethical audit tail --tenant airline --verdict block\n  \
     nethical audit tail --since 1h -o json | jq -c .decision.reasons\n  \
     nethical audit tail --cursor AgHgd9NRq8KMyO28mvUYDAIDAwME...";
 
-/// Longest silence of a healthy connection. A node sends a sign of life at least every 15 s.
+/// The connection is considered lost after this long without an event. A node sends a keep-alive at
+/// least every 15 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
-/// Wait before the first attempt to reopen a lost connection. Each further wait is twice as long,
-/// up to [`WAIT_MAX`].
+/// Delay before the first reconnection attempt. The delay doubles with each attempt, up to
+/// [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_millis(250);
-/// Longest wait between two attempts.
+/// Maximum delay between reconnection attempts.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct TailArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// Continue after this cursor, which another tail or a page of `audit query --order asc` with
-    /// the same filters printed.
+    /// Continue from this cursor, printed by an earlier `audit tail` or `audit query --order asc`
+    /// with the same filters.
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// A tail in progress.
+/// The state of a running `audit tail`, which persists across reconnections.
 struct Tail {
     admin: Admin,
     query: Vec<(String, String)>,
@@ -65,13 +67,13 @@ struct Tail {
 
 /// The reason why a connection ended.
 enum Ended {
-    /// The reader of standard output is gone.
+    /// Standard output was closed by its reader.
     Unread,
-    /// The connection was lost, with the reason.
+    /// The connection was lost for the given reason.
     Lost(String),
 }
 
-/// Runs the command.
+/// Runs `nethical audit tail`.
 pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let query = args.filter.query();
@@ -82,7 +84,7 @@ pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
         interrupted = tokio::signal::ctrl_c() => interrupted.context("waiting for Ctrl-C"),
     };
     if let Some(cursor) = &tail.cursor {
-        output::remark(&format!("to go on, with the same filters: {}", args.filter.continuation_flags(cursor)));
+        output::remark(&format!("to resume, use the same filters and: {}", args.filter.continuation_flags(cursor)));
     }
     ended
 }
@@ -133,8 +135,8 @@ impl Tail {
                 Ok(Some(Ok(message))) => message,
                 Ok(Some(Err(error @ ReadError::Lost(_)))) => return Ok(Ended::Lost(error.to_string())),
                 Ok(Some(Err(error))) => return Err(error.into()),
-                Ok(None) => return Ok(Ended::Lost("the node has ended the tail".to_owned())),
-                Err(_) => return Ok(Ended::Lost(format!("nothing was heard for {} s", IDLE_TIMEOUT.as_secs()))),
+                Ok(None) => return Ok(Ended::Lost("the node closed the stream".to_owned())),
+                Err(_) => return Ok(Ended::Lost(format!("received no data for {} s", IDLE_TIMEOUT.as_secs()))),
             };
             if let Some(ended) = self.take(message)? {
                 return Ok(ended);
@@ -142,14 +144,16 @@ impl Tail {
         }
     }
 
-    /// Prints an event and moves the cursor after it.
+    /// Prints an event and advances the cursor past it. Returns `Some` if the event ends the
+    /// connection.
     fn take(&mut self, message: Sse) -> anyhow::Result<Option<Ended>> {
         let data = message.data.unwrap_or_default();
         match message.event.as_deref().unwrap_or_default() {
             "entry" if !self.printer.print(&data)? => return Ok(Some(Ended::Unread)),
             "incomplete" => output::remark(&incomplete(&data)),
             "problem" => return problem(&data).map(Some),
-            // Ignore positions, and events of later releases.
+            // Print nothing for events that only carry a cursor, or for event types added in later
+            // releases.
             _ => {}
         }
         if let Some(id) = message.id {
@@ -170,15 +174,16 @@ struct Incomplete {
 fn incomplete(data: &str) -> String {
     let Incomplete { mut groups, remote_homes } = serde_json::from_str(data).unwrap_or_default();
     groups.retain(|group| !remote_homes.iter().any(|home| home.partitions.contains(group)));
-    let left_out = |RemoteHome { home, .. }| format!("home {home} may not be read here: follow it with --home {home}");
+    let left_out = |RemoteHome { home, .. }| format!("this node may not read home {home}; use --home {home}");
     let mut lines: Vec<String> = remote_homes.into_iter().map(left_out).collect();
     if !groups.is_empty() {
-        lines.push(format!("no replica of partitions {groups:?} answers: their entries come once one does"));
+        lines.push(format!("partitions {groups:?} are unreachable; their entries will follow when they recover"));
     }
-    if lines.is_empty() { "all partitions answer again".to_owned() } else { lines.join("; ") }
+    if lines.is_empty() { "all partitions are reachable again".to_owned() } else { lines.join("; ") }
 }
 
-/// Reads the node's final event: an error if the end is permanent, else [`Ended::Lost`].
+/// Handles the `problem` event with which a node ends the stream. A 4xx status is permanent and is
+/// returned as an error. Any other status returns [`Ended::Lost`], so that the caller reconnects.
 fn problem(data: &str) -> anyhow::Result<Ended> {
     #[derive(serde::Deserialize)]
     struct Status {
@@ -194,17 +199,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_ends_the_tail_and_trouble_does_not() {
+    fn a_client_error_ends_the_tail_and_a_server_error_does_not() {
         assert!(problem(r#"{"status":404,"code":"unknown-tenant","detail":"no tenant x"}"#).is_err());
         assert!(matches!(problem(r#"{"status":500,"code":"internal"}"#), Ok(Ended::Lost(_))));
         assert!(matches!(problem("rubbish"), Ok(Ended::Lost(_))));
     }
 
     #[test]
-    fn silent_groups_are_named_and_so_is_their_return() {
+    fn unreachable_partitions_and_their_recovery_are_reported() {
         assert!(incomplete(r#"{"partitions":[3,7]}"#).contains("[3, 7]"));
-        assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions answer again");
+        assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions are reachable again");
         let remote = r#"{"partitions":[3],"remote_homes":[{"home":"eu","partitions":[3],"endpoints":[]}]}"#;
-        assert_eq!(incomplete(remote), "home eu may not be read here: follow it with --home eu");
+        assert_eq!(incomplete(remote), "this node may not read home eu; use --home eu");
     }
 }

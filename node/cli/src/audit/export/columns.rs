@@ -1,7 +1,7 @@
-//! The columns of exported entries, and the Parquet file that holds them.
+//! The Parquet schema of exported entries, and the encoder for it.
 //!
-//! Other programs read these columns. Append new ones at the end, and never rename one or change
-//! its type. Nothing is encrypted: whoever exports entries must protect the file.
+//! Other programs depend on this schema. Add new columns at the end, and never rename a column or
+//! change its type. The files are not encrypted, so the user who exports them must protect them.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,7 +17,7 @@ use parquet::schema::types::SchemaDescriptor;
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::Decision;
 
-/// The columns as a Parquet schema.
+/// The Parquet schema of an exported entry.
 pub const SCHEMA: &str = "message nethical_entries {
   required binary decision_id (STRING);
   required int32 log_group (INTEGER(32,false));
@@ -46,11 +46,14 @@ pub const SCHEMA: &str = "message nethical_entries {
   optional binary body (JSON);
   required binary details (JSON);
 }";
-/// One level above zstd's default: the file is written once and read often.
+/// The zstd compression level. It is above zstd's default, because a file is written once and read
+/// often.
 const ZSTD_LEVEL: i32 = 5;
-/// Maximum length of the smallest and largest values in the footer; longer ones are cut.
+/// Maximum length in bytes of the minimum and maximum values in the footer's column statistics.
+/// Longer values are truncated.
 const BOUND_BYTES_MAX: usize = 64;
-/// Approximate overhead of a value beside its text: levels and lengths.
+/// Approximate overhead per value in bytes, for its length and its definition and repetition
+/// levels.
 const CELL_BYTES: usize = 8;
 
 static DESCRIPTOR: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
@@ -69,8 +72,8 @@ enum Cell {
     Texts(Vec<String>),
 }
 
-/// One column: its definition and repetition levels, and the values that are present, in the
-/// vector of its type.
+/// The buffered data of one column: its Parquet definition and repetition levels, and its non-null
+/// values. Only the vector that matches the column's type is used.
 #[derive(Clone, Default)]
 struct Column {
     definition: Vec<i16>,
@@ -81,12 +84,12 @@ struct Column {
     texts: Vec<ByteArray>,
 }
 
-/// Rows that are not written yet, by column.
+/// A buffer of rows that have not been written yet, stored by column.
 pub struct Columns {
     columns: Vec<Column>,
-    /// Number of rows.
+    /// Number of buffered rows.
     pub rows: u64,
-    /// Approximate memory of the values, in bytes.
+    /// Approximate memory used by the buffered values, in bytes.
     pub raw_bytes: usize,
 }
 
@@ -100,7 +103,7 @@ impl Columns {
     /// Adds an entry as a row.
     ///
     /// # Errors
-    /// If the entry cannot be written as JSON.
+    /// Fails if the entry cannot be serialized as JSON.
     pub fn push(&mut self, entry: &EntryView) -> anyhow::Result<()> {
         for (at, (column, cell)) in self.columns.iter_mut().zip(row(entry)?).enumerate() {
             self.raw_bytes += CELL_BYTES + cell.text_bytes();
@@ -110,10 +113,10 @@ impl Columns {
         Ok(())
     }
 
-    /// Encodes all rows as a Parquet file of one row group.
+    /// Encodes all rows as a Parquet file with one row group.
     ///
     /// # Errors
-    /// If a value does not have its column's type, which is a bug in this file.
+    /// Fails if a value does not match its column's type, which would be a bug in this file.
     pub fn encode(&self) -> parquet::errors::Result<Vec<u8>> {
         let schema = DESCRIPTOR.root_schema_ptr();
         let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties()?))?;
@@ -156,7 +159,7 @@ impl Cell {
 }
 
 impl Column {
-    /// Adds a row's value. `present` is the definition level of a value that is not absent.
+    /// Appends one row's value. `present` is the column's definition level for non-null values.
     fn push(&mut self, cell: Cell, present: i16) {
         match cell {
             Cell::None => return self.level(0, 0),
@@ -193,7 +196,7 @@ impl Column {
     }
 }
 
-/// Returns an entry's values in the order of the schema.
+/// Returns an entry's values in the column order of the schema.
 fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
     let id = entry.decision_id;
     let decision = entry.decision.as_ref();
@@ -209,7 +212,7 @@ fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
         Cell::Int(id.log.era),
         Cell::Long(id.leaf_index.cast_signed()),
         Cell::Text(entry.kind.clone()),
-        // A log time after 2262 does not fit in a signed 64-bit integer.
+        // A nanosecond timestamp after the year 2262 does not fit in a signed 64-bit integer.
         Cell::Long(i64::try_from(entry.at_ns).unwrap_or(i64::MAX)),
         details.tenant.as_deref().map_or_else(|| body("/tenant"), Cell::text),
         details.agent.as_deref().map_or_else(|| body("/agent"), Cell::text),
@@ -245,7 +248,7 @@ mod tests {
     use super::super::entries;
     use super::*;
 
-    /// Rebuilds the entry of a row.
+    /// Reconstructs an entry from a Parquet row.
     fn entry(row: &Row) -> EntryView {
         let fields: std::collections::BTreeMap<_, _> =
             row.get_column_iter().map(|(name, value)| (name.as_str(), value)).collect();
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_comes_back_row_by_row_with_lists_and_what_is_absent() {
+    fn rows_round_trip_including_lists_and_nulls() {
         let written = entries::all();
         let mut columns = Columns::default();
         written.iter().for_each(|entry| columns.push(entry).expect("a row"));
@@ -291,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_reads_too() {
+    fn a_file_without_rows_is_readable() {
         let file = Bytes::from(Columns::default().encode().expect("a file"));
         assert_eq!(SerializedFileReader::new(file).expect("it reads").metadata().file_metadata().num_rows(), 0);
     }

@@ -1,4 +1,4 @@
-//! Sample entries of several kinds, for the tests of exports.
+//! Sample entries of several kinds for the export tests.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn entry(leaf_index: u64, kind: &str, decision: Option<Value>, body: Option<Valu
     }
 }
 
-/// An entry for control facts that took effect: no decision and no body.
+/// Returns an entry that records an applied control update. It has no decision and no body.
 pub fn control() -> EntryView {
     entry(42, "control", None, None, None)
 }
@@ -50,7 +50,7 @@ fn body() -> Value {
     })
 }
 
-/// One entry of each kind that is exported differently.
+/// Returns one entry for each case that the exporters treat differently.
 pub fn all() -> Vec<EntryView> {
     let verdicts = [("allow", 0), ("restrict", 120), ("escalate", 480), ("block", 600), ("terminate", 900)];
     let decided = (0..).zip(verdicts).map(|(at, (verdict, risk))| {

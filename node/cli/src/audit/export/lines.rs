@@ -1,7 +1,7 @@
-//! Writes entries as lines of JSON, CSV or OCSF, to a file or standard output.
+//! Writes entries as lines of JSON, CSV or OCSF to a file or to standard output.
 //!
-//! A file grows a page at a time. A continued export first cuts what lies behind its place: at most
-//! half a page.
+//! A file is written one page at a time. When an export is resumed, the file is first truncated to
+//! the length in the progress file, which removes at most one partially written page.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Seek, SeekFrom, Write};
@@ -16,7 +16,7 @@ use super::{Form, ocsf, sheet};
 use crate::files::with_suffix;
 use crate::output::{Exit, stop};
 
-/// The destination of lines.
+/// The destination of a line-based export.
 pub enum Lines {
     /// Appends to a file.
     File {
@@ -30,40 +30,41 @@ pub enum Lines {
 }
 
 impl Lines {
-    /// Opens a new file, or continues one after its last whole page.
+    /// Creates an export file, or opens an existing export to resume after its last complete page.
     ///
     /// # Errors
-    /// If the path is a directory, the file belongs to another program or to another query, or the
-    /// file is shorter than its place says.
+    /// Fails if the path is a directory, if the file is not an export of the same query, or if the
+    /// file is shorter than the progress file records.
     pub fn open(path: &Path, question: ExportQuery) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {
-            return refuse("is a directory, and lines go to a file; name a file, or ask for --lines parquet");
+            return refuse("is a directory; specify a file, or use --lines parquet");
         }
         let progress = match ExportProgress::read(&progress_file(path), path, &question)? {
             None if path.exists() => {
-                return refuse("is not an export that can be continued; name another file, or remove it");
+                return refuse("exists and is not a resumable export; choose another file, or remove this one");
             }
             Some(found) => found,
             None => {
-                // Keep the place first, so that a file whose first page fails is still known as an
-                // export.
+                // Save the progress file first, so that the output is recognized as an export even
+                // if writing the first page fails.
                 let progress = ExportProgress { question, ..ExportProgress::default() };
                 progress.save(&progress_file(path))?;
                 progress
             }
         };
         let open = OpenOptions::new().create(true).truncate(false).write(true).read(true).open(path);
-        let mut file = open.with_context(|| format!("opening {}; can this directory be written?", path.display()))?;
+        let mut file = open.with_context(|| format!("opening {}; is its directory writable?", path.display()))?;
         if file.metadata()?.len() < progress.bytes {
-            return refuse("is shorter than its place file says; bring it back, or name another file");
+            return refuse("is shorter than its .place file records; restore it, or choose another file");
         }
         file.set_len(progress.bytes)?;
         file.seek(SeekFrom::End(0))?;
         Ok((Self::File { file, path: path.to_owned() }, progress))
     }
 
-    /// Writes a page of lines and records the place. Returns false if the output is closed.
+    /// Writes a page of lines and, for a file, saves the progress. Returns `false` if the output is
+    /// closed.
     pub fn take(&mut self, lines: &str, progress: &ExportProgress) -> anyhow::Result<bool> {
         match self {
             Self::Standard => {
@@ -87,7 +88,7 @@ fn progress_file(path: &Path) -> PathBuf {
     with_suffix(path, ".place")
 }
 
-/// Formats a page of entries, one on each line. The first page of a CSV file has the header row.
+/// Formats a page of entries, one per line. For CSV, the first page starts with the header row.
 pub fn format(entries: &[EntryView], form: Form, cluster: &str, is_first: bool) -> anyhow::Result<String> {
     if form == Form::Csv {
         return sheet::write(entries, is_first);
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_goes_on_behind_its_last_whole_page_and_never_under_another_question() {
+    fn an_export_resumes_after_its_last_complete_page_and_only_for_the_same_query() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
@@ -127,7 +128,7 @@ mod tests {
         let page = ExportProgress { cursor: Some("c1".into()), bytes: 6, entries: 1, ..progress };
         assert!(sink.take("first\n", &page).expect("written"));
         let Lines::File { file, .. } = &mut sink else { panic!("a file") };
-        file.write_all(b"half a pa").expect("then the power went");
+        file.write_all(b"half a pa").expect("simulate a power loss during a write");
         let (mut sink, again) = Lines::open(&path, question.clone()).expect("the same file");
         assert_eq!(again, page);
         assert!(sink.take("second\n", &ExportProgress { bytes: 13, entries: 2, ..again }).expect("written"));
@@ -136,12 +137,12 @@ mod tests {
         fs::write(&path, "short").expect("written");
         assert!(Lines::open(&path, question.clone()).is_err(), "something is missing");
         fs::remove_file(progress_file(&path)).expect("removed");
-        assert!(Lines::open(&path, question.clone()).is_err(), "nobody's file is written over");
+        assert!(Lines::open(&path, question.clone()).is_err(), "an unrelated file is not overwritten");
         assert!(Lines::open(dir.path(), question).is_err(), "a directory is not a file");
     }
 
     #[test]
-    fn a_file_whose_first_page_did_not_get_through_is_gone_on_with() {
+    fn an_export_can_be_resumed_if_writing_its_first_page_failed() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
         let (sink, progress) = Lines::open(&path, ExportQuery::new()).expect("a new file");

@@ -1,10 +1,11 @@
-//! Exports an entry as an event of the Open Cybersecurity Schema Framework: class API Activity,
-//! schema 1.9.0.
+//! Converts an entry to an API Activity event of the Open Cybersecurity Schema Framework (OCSF),
+//! version 1.9.0.
 //!
-//! A decision uses two profiles: `security_control` for the verdict and `ai_operation` for the
-//! agent. Every other kind of entry is an API Activity too. Attributes that the schema lacks go
-//! below `unmapped`, so that nothing is lost. Missing values are omitted, or called unknown if the
-//! schema requires them; none is made up. The tables are in `docs/how-to/audit-trail.md`.
+//! All kinds of entries use that class. Decisions also use two profiles: `security_control` for the
+//! verdict and `ai_operation` for the agent. Fields that have no OCSF attribute are stored under
+//! `unmapped`, so that no data is lost. Missing values are never invented: they are omitted, or set
+//! to `unknown` if the schema requires them. The mapping tables are in
+//! `docs/how-to/audit-trail.md`.
 
 use itertools::Itertools;
 use serde_json::{Value, json};
@@ -19,22 +20,23 @@ use scale::{Caption, OTHER};
 #[cfg(test)]
 mod schema;
 
-/// The schema's release, of 3 August 2026.
+/// The OCSF schema version, released on 3 August 2026.
 pub const SCHEMA_VERSION: &str = "1.9.0";
-/// Number of the class API Activity.
+/// The OCSF id of the class API Activity.
 const CLASS_UID: u64 = 6_003;
-/// Number of the category Application Activity.
+/// The OCSF id of the category Application Activity.
 const CATEGORY_UID: u64 = 6;
 /// Product name in every event.
 const PRODUCT: &str = "Nethical";
-/// Replaces a required name that the entry lacks because its body is erased or cannot be opened
-/// now.
+/// Placeholder for a required name that is missing because the entry's body is erased or cannot
+/// currently be decrypted.
 const UNKNOWN: &str = "unknown";
 
-/// The members of a decision that have an OCSF attribute.
+/// The fields of a decision that map to OCSF attributes, and are therefore omitted from `unmapped`.
 const DECISION_PLACED: [&str; 8] =
     ["decision_id", "request_id", "verdict", "allowed", "decision", "decided_at_ns", "audit", "replayed"];
-/// The members of a body that have an OCSF attribute.
+/// The fields of a decision's body that map to OCSF attributes, and are therefore omitted from
+/// `unmapped`.
 const BODY_PLACED: [&str; 8] = ["request_id", "tenant", "agent", "session", "kind", "name", "args", "context"];
 
 /// Converts an entry to an event. `cluster` is the cluster's name.
@@ -76,19 +78,20 @@ pub fn event(entry: &EntryView, cluster: &str) -> Value {
     event
 }
 
-/// Returns the text at a JSON pointer into a body, unless it is absent or empty.
+/// Returns the string at a JSON pointer in `body`, or `None` if it is absent or empty.
 fn text_at<'a>(body: Option<&'a Value>, pointer: &str) -> Option<&'a str> {
     body?.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
 }
 
-/// The actor and target that a body names. All are absent if the body is not shown.
+/// The actor and target of an entry. The fields that come from the body are `None` if the body is
+/// unavailable.
 struct Subject<'a> {
-    /// The kind of the action, or else of the entry.
+    /// The action's kind for a decision, and otherwise the entry's kind.
     activity: &'a str,
     tenant: Option<&'a str>,
-    /// The agent that acts in a decision.
+    /// For a decision, the agent that requested the action.
     actor: Option<&'a str>,
-    /// The agent that another entry is about.
+    /// For an entry other than a decision, the agent that the entry is about.
     target: Option<&'a str>,
     session: Option<&'a str>,
     name: Option<&'a str>,
@@ -115,8 +118,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Returns the agent, `unknown` if the body does not show it, or the cluster for its own
-    /// entries.
+    /// Returns the event's source. For a decision, this is the agent, or `unknown` if the body is
+    /// unavailable. For all other entries, it is `nethical`.
     fn source(&self) -> &str {
         self.actor.unwrap_or(if self.is_decision { UNKNOWN } else { "nethical" })
     }
@@ -134,7 +137,8 @@ impl<'a> Subject<'a> {
         format!("{verdict}: {} {name} by {agent}{tenant}", self.activity)
     }
 
-    /// Lists the resource that the action touches, or the agent that a hold stops.
+    /// Lists the event's targets: the resource that an action accesses, or the agent that a hold or
+    /// other entry is about.
     fn resources(&self) -> Vec<Value> {
         let touched = (text_at(self.body, "/resource/id"), text_at(self.body, "/resource/type"));
         let named = [touched, (self.target, Some("agent"))].into_iter().filter(|(uid, _)| uid.is_some());
@@ -159,7 +163,8 @@ fn metadata(entry: &EntryView, cluster: &str, subject: &Subject<'_>) -> Value {
     }))
 }
 
-/// Returns the actor: an agent, the person who decided on an approval, or the cluster.
+/// Returns the event's actor: the agent, the person who approved or denied an action, or the
+/// cluster itself.
 fn actor(cluster: &str, subject: &Subject<'_>) -> Value {
     let mut actor = match (subject.actor, text_at(subject.body, "/approver")) {
         (Some(agent), _) => json!({ "application": { "uid": agent, "name": agent, "type": "AI agent" } }),
@@ -182,7 +187,8 @@ fn api(subject: &Subject<'_>) -> Value {
     api
 }
 
-/// Sets the attributes of the profile `security_control`, and the answer to the caller.
+/// Sets the attributes of the `security_control` profile, and stores the verdict and its reasons in
+/// `status_code` and `status_detail`.
 fn control(event: &mut Value, decision: &Decision) {
     let (action, disposition) = scale::outcome(decision.verdict);
     set(event, action, "action");
@@ -200,13 +206,14 @@ fn control(event: &mut Value, decision: &Decision) {
     event["policy"] = without_nulls(json!({ "name": "policy bundle", "version": version, "uid": bundle }));
 }
 
-/// Sets a number and its caption side by side, as the schema requires.
+/// Sets an OCSF enum attribute. The schema requires a pair: the number in `<name>_id` and its
+/// caption in `<name>`.
 fn set(event: &mut Value, Caption { id, caption }: Caption, name: &str) {
     event[format!("{name}_id")] = json!(id);
     event[name] = json!(caption);
 }
 
-/// Collects everything without an OCSF attribute, under its own name.
+/// Collects the fields that have no OCSF attribute, keeping their original names.
 fn unmapped(entry: &EntryView) -> Value {
     let mut unmapped = json!({ "at_ns": entry.at_ns, "leaf_hash": entry.leaf_hash, "body_state": entry.body_state });
     let decision = serde_json::to_value(&entry.decision).unwrap_or_default();

@@ -1,10 +1,9 @@
-//! Exports entries as Parquet: a directory of numbered parts, because a Parquet file cannot be
-//! appended to.
+//! Exports entries as Parquet. A Parquet file cannot be appended to, so the export is a directory
+//! of numbered files, called parts. Readers use `DIR/*.parquet`.
 //!
-//! A part is written to a temporary file, synced and renamed; then the place file records it. A
-//! power loss between the two leaves a part that the place file does not know. The next run writes
-//! that part again under the same number, so every entry is in exactly one part. `DIR/*.parquet` is
-//! the export.
+//! Each part is written to a temporary file, synced, renamed, and then recorded in the progress
+//! file. A power loss after the rename can leave a part that the progress file does not list. The
+//! next run overwrites that part under the same number, so every entry is in exactly one part.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,42 +16,40 @@ use super::columns::Columns;
 use super::progress::{ExportProgress, ExportQuery, put, write_error};
 use crate::output::{Exit, stop};
 
-/// Rows of a part.
+/// A part is written once it has at least this many rows.
 const PART_ROWS: u64 = 50_000;
-/// Uncompressed bytes of a part. An export needs this much memory, and twice as much while it
-/// compresses a part.
+/// A part is also written once its uncompressed size reaches this many bytes. An export needs this
+/// much memory, and twice as much while it compresses a part.
 const PART_RAW_BYTES: usize = 64 * 1024 * 1024;
-/// Name of the place file in the directory.
+/// Name of the progress file in the export directory.
 const PROGRESS_FILE: &str = "export.place";
 
-/// A directory of parts that is being written.
+/// Writes an export as a directory of Parquet files.
 pub struct Parts {
     dir: PathBuf,
     waiting: Columns,
-    /// The cursor after the last page taken.
+    /// The cursor after the last page that was buffered.
     cursor: Option<String>,
-    /// The place after the last part written.
+    /// The progress as of the last part that was written.
     pub kept: ExportProgress,
 }
 
 impl Parts {
-    /// Opens a directory after its last whole part, or creates it.
+    /// Opens an export directory to resume after its last complete part, or creates the directory.
     ///
     /// # Errors
-    /// If `dir` is a file, or the directory holds files of another program, an export of another
-    /// query, or fewer parts than were written.
+    /// Fails if `dir` is a file, or if the directory contains unrelated files, an export of a
+    /// different query, or fewer parts than the progress file records.
     pub fn open(dir: &Path, question: ExportQuery) -> anyhow::Result<Self> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {
-            return refuse("is not a directory, and Parquet is written as a directory of parts; name another place");
+            return refuse("is not a directory, which Parquet exports require; choose another path");
         }
         fs::create_dir_all(dir).with_context(|| write_error(dir))?;
         let kept = match ExportProgress::read(&dir.join(PROGRESS_FILE), dir, &question)? {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
-                return refuse(
-                    "is neither empty nor an export that can be continued; name another directory, or empty it",
-                );
+                return refuse("is neither empty nor a resumable export; choose another directory, or empty this one");
             }
             None => {
                 let progress = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
@@ -69,20 +66,21 @@ impl Parts {
                 let found = found.map_or_else(|error| error.to_string(), |bytes| format!("{bytes} bytes"));
                 let parts = kept.parts.unwrap_or(0);
                 let bytes = kept.bytes;
-                let hint = "bring them back, or name another directory for a new export";
-                refuse(&format!("does not have the {parts} parts of {bytes} bytes that were written ({found}); {hint}"))
+                let hint = "restore the files, or choose another directory for a new export";
+                refuse(&format!("should contain {parts} parts with {bytes} bytes in total (found: {found}); {hint}"))
             }
         }
     }
 
-    /// Takes a page whose end is `cursor`. Writes a part once it is full.
+    /// Buffers a page of entries that ends at `cursor`, and writes a part if the buffer is full.
     ///
     /// # Errors
-    /// Errors of [`Parts::write`]. If an entry does not become a row, all rows that are not written
-    /// yet are dropped.
+    /// Fails if [`Parts::write`] fails, or if an entry cannot be converted to a row. In the latter
+    /// case, all buffered rows are discarded.
     pub fn take(&mut self, entries: &[EntryView], cursor: &str) -> anyhow::Result<()> {
         if let Err(error) = entries.iter().try_for_each(|entry| self.waiting.push(entry)) {
-            // Half a page must not be written: neither cursor fits it.
+            // Discard the buffer. A partial page must not be written, because no cursor points to
+            // the middle of a page.
             self.waiting = Columns::default();
             self.cursor = self.kept.cursor.clone();
             return Err(error);
@@ -92,15 +90,15 @@ impl Parts {
         if is_full { self.write() } else { Ok(()) }
     }
 
-    /// Counts the entries so far, including those that are not written yet.
+    /// Returns the number of entries exported so far, including buffered entries.
     pub fn entries(&self) -> u64 {
         self.kept.entries + self.waiting.rows
     }
 
-    /// Writes the waiting rows as a part, and records it.
+    /// Writes the buffered rows as a new part, and updates the progress file.
     ///
     /// # Errors
-    /// If the directory cannot be written. The rows then keep waiting.
+    /// Fails if the directory cannot be written to. The rows then remain buffered.
     pub fn write(&mut self) -> anyhow::Result<()> {
         let mut next = ExportProgress { cursor: self.cursor.clone(), ..self.kept.clone() };
         if self.waiting.rows > 0 {
@@ -122,7 +120,7 @@ fn part(dir: &Path, number: u32) -> PathBuf {
     dir.join(format!("part-{number:05}.parquet"))
 }
 
-/// Returns true if a directory has anything in it but a temporary place file of ours.
+/// Returns `true` if the directory contains anything other than a temporary progress file.
 fn is_foreign(dir: &Path) -> anyhow::Result<bool> {
     let mut names = fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
     Ok(names.any(|name| name.is_ok_and(|name| name.file_name() != "export.place.tmp")))
@@ -149,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_goes_on_behind_its_last_noted_part_and_nothing_comes_twice() {
+    fn an_export_resumes_after_its_last_recorded_part_without_duplicates() {
         let directory = tempfile::tempdir().expect("a directory");
         let dir = directory.path().join("trail");
         let mut parts = Parts::open(&dir, question()).expect("a new directory");
@@ -159,7 +157,7 @@ mod tests {
         parts.take(&[entries::control()], "c2").expect("taken");
         let before = fs::read(dir.join(PROGRESS_FILE)).expect("a place");
         parts.write().expect("a part");
-        fs::write(dir.join(PROGRESS_FILE), before).expect("the power went before the place was kept");
+        fs::write(dir.join(PROGRESS_FILE), before).expect("simulate a power loss before progress was saved");
         let mut parts = Parts::open(&dir, question()).expect("the same directory");
         assert_eq!((parts.kept.cursor.as_deref(), parts.kept.parts), (Some("c1"), Some(1)));
         parts.take(&[entries::control(), entries::control()], "c3").expect("taken");
@@ -171,19 +169,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_somebody_elses_or_has_lost_a_part_is_refused_with_a_way_out() {
+    fn unrelated_files_and_missing_parts_are_refused_with_a_hint() {
         let directory = tempfile::tempdir().expect("a directory");
         let dir = directory.path().join("trail");
         let file = directory.path().join("file");
         let refused = |dir: &Path| Parts::open(dir, question()).map(|_| ()).expect_err("refused").to_string();
         fs::write(&file, "x").expect("written");
-        assert!(refused(&file).contains("name another place"));
-        assert!(refused(directory.path()).contains("name another directory"));
+        assert!(refused(&file).contains("choose another path"));
+        assert!(refused(directory.path()).contains("choose another directory"));
         let mut parts = Parts::open(&dir, question()).expect("a new directory");
         parts.take(&entries::all(), "c1").expect("taken");
         parts.write().expect("a part");
         assert!(Parts::open(&dir, Vec::new()).is_err(), "another question");
         fs::remove_file(part(&dir, 0)).expect("removed");
-        assert!(refused(&dir).contains("bring them back"));
+        assert!(refused(&dir).contains("restore the files"));
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps the place of an export in a small file: the query, and the cursor to continue after.
+//! The progress file of an export, which stores the query and the cursor to resume from.
 //!
-//! The file is replaced as a whole. It records only durable entries: callers sync the entries first
-//! and keep the place afterwards.
+//! The file is replaced atomically. It must only record entries that are durable, so callers sync
+//! the entries before they save the progress.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use crate::files::replace_durably;
 use crate::output::{Exit, stop};
 
-/// The query and the format of the entries, as pairs of name and value.
+/// The query and output format of an export, as name-value pairs.
 pub type ExportQuery = Vec<(String, String)>;
 
-/// Suffix of names that hold the resolved times of a first run, such as that of `7d`. They are not
-/// part of the query.
+/// Suffix of the names under which the first run stores the absolute values of relative times. For
+/// example, `since_ns` stores the time that `--since 7d` resolved to. These pairs are ignored when
+/// queries are compared.
 pub const MEANT: &str = "_ns";
 
 fn asked(question: &ExportQuery) -> Vec<&(String, String)> {
@@ -28,25 +29,25 @@ fn asked(question: &ExportQuery) -> Vec<&(String, String)> {
 /// The progress of an export.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportProgress {
-    /// The query, and the format of the entries.
+    /// The query and output format of the export.
     pub question: ExportQuery,
     /// The cursor after the last page written.
     pub cursor: Option<String>,
-    /// Bytes written up to the cursor, over all parts.
+    /// Number of bytes written up to the cursor, summed over all parts.
     pub bytes: u64,
-    /// Entries written up to the cursor.
+    /// Number of entries written up to the cursor.
     pub entries: u64,
-    /// Parts written up to the cursor, if the export is a directory.
+    /// Number of Parquet files written up to the cursor, if the export is a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<u32>,
 }
 
 impl ExportProgress {
-    /// Reads the place in `file`; `None` if there is no such file.
+    /// Reads the progress file `file`, or returns `None` if it does not exist. `of` is the path of
+    /// the export, and is used only in error messages.
     ///
     /// # Errors
-    /// If the file does not parse, or belongs to another query. `of` names the export in the
-    /// message.
+    /// Fails if the file cannot be read or parsed, or if it belongs to a different query.
     pub fn read(file: &Path, of: &Path, question: &ExportQuery) -> anyhow::Result<Option<Self>> {
         let bytes = match fs::read(file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -55,18 +56,21 @@ impl ExportProgress {
         let file = file.display();
         let of = of.display();
         let Ok(progress) = serde_json::from_slice::<Self>(&bytes) else {
-            let hint = "name another place for a new export, or remove both and run it again from the start";
-            return Err(stop(Exit::Refused, format!("{file} does not say how far {of} has come; {hint}")));
+            let hint = "choose another path for a new export, or remove both and start again";
+            return Err(stop(
+                Exit::Refused,
+                format!("cannot resume {of}: its progress file {file} is corrupt; {hint}"),
+            ));
         };
         if asked(&progress.question) != asked(question) {
             let asked = asked(&progress.question).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
-            let hint = format!("ask the same ({asked}), or name another place");
-            return Err(stop(Exit::Refused, format!("{of} is the export of another question; {hint}")));
+            let hint = format!("use the same options ({asked}), or choose another path");
+            return Err(stop(Exit::Refused, format!("{of} was exported with a different query; {hint}")));
         }
         Ok(Some(progress))
     }
 
-    /// Replaces `file` with this place, durably.
+    /// Saves the progress to `file`, atomically and durably.
     pub fn save(&self, file: &Path) -> anyhow::Result<()> {
         put(file, &serde_json::to_vec(self)?)
     }
@@ -77,9 +81,10 @@ pub fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     replace_durably(path, bytes, 0o666).with_context(|| write_error(path))
 }
 
-/// Explains a failed write: nothing recorded is lost, and the same command continues the export.
+/// Returns the error message for a failed write, which tells the user that the same command resumes
+/// the export.
 pub fn write_error(path: &Path) -> String {
-    let hint = "once it can be written (is there space?), run the same command again: it goes on where it ended";
+    let hint = "check the free space and permissions, then run the same command to resume the export";
     format!("writing {}; {hint}", path.display())
 }
 
@@ -88,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_read_back_for_the_same_question_and_refused_for_any_other() {
+    fn progress_is_loaded_for_the_same_query_and_refused_for_any_other() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("trail.place");
         let of = dir.path().join("trail");
@@ -99,9 +104,9 @@ mod tests {
         progress.save(&file).expect("kept");
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(progress));
         let error = ExportProgress::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
-        assert!(error.contains("ask the same (lines=ndjson)"), "{error}");
+        assert!(error.contains("use the same options (lines=ndjson)"), "{error}");
         fs::write(&file, "not a place").expect("written");
         let error = ExportProgress::read(&file, &of, &question).expect_err("it does not read").to_string();
-        assert!(error.contains("name another place"), "{error}");
+        assert!(error.contains("choose another path"), "{error}");
     }
 }

@@ -35,13 +35,13 @@ const COLUMNS: [&str; 18] = [
     "tokens",
     "decisions",
 ];
-/// Longer arguments are truncated.
+/// Maximum number of characters of an action's arguments. Longer arguments are truncated.
 const ARGUMENTS_CHARS_MAX: usize = 4_000;
 
-/// Formats entries as rows, optionally after the header row.
+/// Formats entries as CSV rows, preceded by the header row if `with_header` is set.
 ///
 /// # Errors
-/// If a row does not match the columns, which is a bug in this file.
+/// Fails if a row has the wrong number of columns, which would be a bug in this file.
 pub fn write(entries: &[EntryView], with_header: bool) -> anyhow::Result<String> {
     let mut writer =
         WriterBuilder::new().quote_style(QuoteStyle::NonNumeric).terminator(Terminator::CRLF).from_writer(Vec::new());
@@ -90,8 +90,9 @@ fn row(entry: &EntryView) -> Vec<String> {
     texts.iter().map(|text| escape_formulas(text)).chain(numbers).collect()
 }
 
-/// Puts an apostrophe before text that a spreadsheet would evaluate as a formula, and replaces
-/// control characters. In some locales, a semicolon also starts a new cell.
+/// Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula, and replaces
+/// control characters. Text after a semicolon is escaped too, because some locales treat a
+/// semicolon as a cell separator.
 fn escape_formulas(text: &str) -> String {
     let escape = |part: &str| {
         let start = part.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '"');

@@ -1,7 +1,9 @@
-//! Checks the segments of stopped nodes against the seals in the log's manifest.
+//! Checks the segment files of stopped nodes against their seals, which are the hashes recorded in
+//! the log's manifest.
 //!
-//! Segments without a seal (the open segment, or a log without a manifest) are only checked for
-//! consistency. Nothing is changed: a node starts with damaged segments and repairs them itself.
+//! The segment still being written has no seal, and neither do the hot segments of a log without a
+//! manifest. Such segments are only checked for internal consistency. No file is modified, because
+//! a node can start with corrupt segments and repairs them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,42 +21,42 @@ use crate::output::{self, Format};
 /// The output of `audit fsck --data -o json`.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// True if nothing is damaged.
+    /// Whether all segments are present and intact.
     pub ok: bool,
-    /// Number of replicas' copies of logs.
+    /// Number of log directories checked. Each is one replica's copy of a log.
     pub copies: u64,
     /// Number of segments that should be present.
     pub segments: u64,
     /// Number of segments that were checked against a seal.
     pub sealed: u64,
-    /// Number of segments that only the backup has. Their stubs were checked.
+    /// Number of segments that exist only in the backup. Only their local stubs were checked.
     pub offloaded: u64,
-    /// The damaged segments.
+    /// The corrupt or missing segments.
     pub damage: Vec<DamagedSegment>,
 }
 
-/// A damaged segment.
+/// A corrupt or missing segment.
 #[derive(Debug, Serialize)]
 pub struct DamagedSegment {
     /// The segment's directory.
     pub directory: String,
-    /// The segment's partition; 0 if unknown.
+    /// The segment's partition, or 0 if it is unknown.
     #[serde(rename = "partition")]
     pub group: u32,
     /// The log's era.
     pub era: u32,
     /// The segment's file name.
     pub segment: String,
-    /// First entry affected.
+    /// Index of the first affected entry.
     pub first: u64,
-    /// Last entry affected, if known.
+    /// Index of the last affected entry, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<u64>,
     /// Description of the damage.
     pub why: String,
 }
 
-/// Runs the command.
+/// Runs `nethical audit fsck --data`.
 pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
     let report = check(dir)?;
     format.print(&report, || print(&report))?;
@@ -62,9 +64,9 @@ pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks everything below `dir`.
+/// Checks every log below `dir`.
 pub fn check(dir: &Path) -> anyhow::Result<Report> {
-    // A directory may hold only a manifest.
+    // Search for manifests too, because all segment files of a log may be missing.
     let directories = log_directories(dir, |path| is_segment(path) || path.ends_with("manifest"))?;
     let bar = output::bar(directories.len() as u64, "reading logs");
     let mut report = Report { copies: directories.len() as u64, ..Report::default() };
@@ -85,7 +87,7 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     for path in paths_in(directory).with_context(|| format!("reading {}", directory.display()))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         hot.extend(name.strip_suffix(".seg").and_then(|first| first.parse::<u64>().ok()));
-        // A warm segment has its seal also without a manifest.
+        // A warm segment file contains its own seal, so it can be checked without a manifest.
         if name.ends_with(".warm")
             && let Some(seal) = warm_seal(&std::fs::read(&path).unwrap_or_default())
         {
@@ -109,14 +111,14 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     let mut end = 0;
     for first in firsts {
         let seal = seals.get(&first);
-        // Read the warm file only if the hot one is gone. An interrupted move leaves both, and the
-        // hot file is the older.
+        // Read the warm file only if there is no hot file. An interrupted move between tiers leaves
+        // both files, and the hot file is the original.
         let is_warm = !hot.contains(&first) && seal.is_some_and(|seal| seal.warm.is_some());
         let segment = if is_warm { format!("{first:020}.warm") } else { name(first) };
         let bytes = std::fs::read(directory.join(&segment));
         report.segments += 1;
         if first > end {
-            let why = "no file and no seal is left of these".to_owned();
+            let why = "these entries have neither a segment file nor a seal".to_owned();
             report.damage.push(damaged(name(end), end, Some(first - 1), why));
         }
         let Some(seal) = seal else {
@@ -138,7 +140,7 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         let (from, last, why) = match checked {
             Ok(Ok(())) => continue,
             Ok(Err(damage)) => (damage.first, damage.last, damage.flaw.to_string()),
-            Err(error) => (first, end - 1, format!("the file does not read: {error}")),
+            Err(error) => (first, end - 1, format!("the file cannot be read: {error}")),
         };
         let group = seal.meta.log.group.0;
         let era = seal.meta.log.era;
@@ -147,8 +149,9 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Checks a segment for consistency. Returns the index after its last intact record, and the first
-/// damaged entry with the reason.
+/// Checks the internal consistency of a segment that has no seal. Returns the index after the last
+/// intact record and, if the segment is corrupt, the index of the first corrupt entry with a
+/// description.
 fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
     let mut scan = match SegmentScan::new(bytes) {
         Ok(scan) => scan,
@@ -156,8 +159,8 @@ fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
     };
     let ScanEnd::Damaged { leaf_index, damage, .. } = scan.finish() else { return (scan.next_index(), None) };
     let why = match scan.is_damaged_inside() {
-        true => format!("{damage}, and intact records follow: this is not a torn tail"),
-        false => format!("{damage}; a torn tail of the segment that was written to is cut when the node starts"),
+        true => format!("{damage}; intact records follow, so this is not a torn tail"),
+        false => format!("{damage}; if this is a torn tail of the open segment, the node truncates it at startup"),
     };
     (scan.next_index(), Some((leaf_index, why)))
 }
@@ -171,13 +174,13 @@ fn print(report: &Report) -> anyhow::Result<()> {
         let entries = format!("{}..{}", found.first, found.last.map_or(String::new(), |last| last.to_string()));
         row![found.directory, found.segment, entries, found.why]
     });
-    output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
+    output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "PROBLEM"], rows, "no damage found")?;
     let Report { copies, segments, sealed, offloaded, .. } = report;
     if *offloaded > 0 {
-        output::print_line(&format!("{offloaded} segments are offloaded: `nethical backup verify` reads their files"))?;
+        output::print_line(&format!("{offloaded} segments are offloaded; check them with `nethical backup verify`"))?;
     }
     output::print_line(&format!(
-        "{segments} segments of {copies} copies were read, {sealed} of them held against their seals"
+        "read {segments} segments in {copies} log copies, and checked {sealed} of them against their seals"
     ))
 }
 

@@ -1,4 +1,5 @@
-//! Prints an entry as one line, or its JSON unchanged. Columns widen as entries need it.
+//! Prints each entry as a table row, or as unmodified JSON. A column widens when an entry does not
+//! fit.
 
 use anyhow::Context;
 
@@ -7,27 +8,28 @@ use nethical_protocol::api::EntryView;
 use crate::audit::query::{COLUMNS, cells};
 use crate::output::{self, Format};
 
-/// Prints entries.
+/// Prints a stream of entries and keeps the columns aligned.
 pub struct Printer {
     format: Format,
-    /// Width of the terminal, if there is one.
+    /// Width of the terminal in columns, or `None` if the output is not a terminal.
     width: Option<usize>,
     columns: [usize; COLUMNS.len()],
     has_header: bool,
 }
 
 impl Printer {
-    /// Prints to a terminal with `width` columns, or to a file.
+    /// Creates a printer that wraps lines at `width` columns. Lines are not wrapped if `width` is
+    /// `None`.
     pub fn new(format: Format, width: Option<usize>) -> Self {
         Self { format, width, columns: [0; COLUMNS.len()], has_header: false }
     }
 
-    /// Prints an entry, given as JSON. Returns false if the output is closed.
+    /// Prints an entry, given as JSON. Returns `false` if standard output is closed.
     pub fn print(&mut self, data: &str) -> anyhow::Result<bool> {
         if self.format == Format::Json {
             return output::try_print_line(data);
         }
-        let entry: EntryView = serde_json::from_str(data).context("the node sent an entry of another shape")?;
+        let entry: EntryView = serde_json::from_str(data).context("the node sent a malformed entry")?;
         if !std::mem::replace(&mut self.has_header, true) {
             let header = self.line(COLUMNS.map(str::to_owned));
             output::try_print_line(&header)?;
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_keeps_every_word_whole_and_carries_nothing_that_steers_the_terminal() {
+    fn a_line_wraps_between_words_and_contains_no_control_characters() {
         let mut decided = entry(42);
         decided.decision = Some(decision("r"));
         let agent = "an-agent-with-a-name-that-is-long";
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn other_kinds_are_named_where_actions_stand_and_what_is_erased_says_so() {
+    fn a_line_shows_the_kind_of_a_non_decision_and_marks_erased_fields() {
         let mut held = entry(7);
         held.kind = "hold-placed".into();
         held.body = None;

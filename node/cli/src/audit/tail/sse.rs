@@ -1,7 +1,8 @@
-//! Reads server-sent events (WHATWG HTML, section 9.2) with sse-stream, and bounds their size,
-//! which that library does not.
+//! Reads server-sent events (WHATWG HTML, section 9.2) with the `sse-stream` crate, and adds the
+//! size limit that the crate lacks.
 //!
-//! An event without data counts if it has an id, because it moves the reader's position.
+//! An event without data is still delivered if it has an id, because the id advances the reader's
+//! cursor.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -11,24 +12,24 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use sse_stream::{Sse, SseByteStream};
 
-/// Maximum bytes that are read for one event; the largest entry is far smaller.
+/// Maximum size of one event, in bytes. The largest audit entry is far smaller.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The reasons why a stream of events breaks off.
+/// An error that ends a stream of events.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The transport failed. A new connection may help.
-    #[error("the connection is lost ({0})")]
+    /// The transport failed. Reconnecting may succeed.
+    #[error("connection lost ({0})")]
     Lost(String),
-    /// An event is too large.
+    /// An event exceeds the size limit.
     #[error("the node sent an event of more than 16 MiB")]
     TooLarge,
-    /// An event is not UTF-8.
+    /// An event cannot be parsed, for example because it is not UTF-8.
     #[error("the node sent a malformed event ({0})")]
     Malformed(String),
 }
 
-/// Returns the events in a body. They end with the first error.
+/// Parses a response body into a stream of events. The stream ends with the first error.
 pub fn events<E: Display>(body: impl Stream<Item = Result<Bytes, E>>) -> impl Stream<Item = Result<Sse, ReadError>> {
     let since_event = Arc::new(AtomicUsize::new(0));
     let read = since_event.clone();
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_and_entries_are_read_wherever_they_are_cut() {
+    fn cursors_and_entries_are_parsed_for_any_chunk_size() {
         let body = b": hello\n\n: alive\nid: c1\n\nid: c2\nevent: entry\ndata: {}\n\ndata: cut";
         let expected = [Ok(Sse::default().id("c1")), Ok(Sse::default().id("c2").event("entry").data("{}"))];
         for size in 1..body.len() {
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_applies_to_one_event_and_not_to_the_stream() {
+    fn the_size_limit_applies_to_one_event_and_not_to_the_stream() {
         const MIB: usize = 1024 * 1024;
         let line = format!("data: {}\n", "x".repeat(MIB));
         assert_eq!(read(line.repeat(17).as_bytes(), MIB), [Err(ReadError::TooLarge)]);

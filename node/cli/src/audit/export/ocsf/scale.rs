@@ -1,20 +1,20 @@
-//! Maps verdicts, risks and kinds to the scales of OCSF 1.9.0.
+//! Maps verdicts, risk scores and entry kinds to the enum values of OCSF 1.9.0.
 //!
-//! Numbers and captions are those of the class API Activity at schema.ocsf.io. `docs/how-to/audit-trail.md` has
-//! the same tables: change both together.
+//! The ids and captions come from the API Activity class at schema.ocsf.io.
+//! `docs/how-to/audit-trail.md` contains the same tables, so update both together.
 
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::{Decision, Verdict};
 
-/// `99` means "other" on every scale. The caption then holds our own word.
+/// The id that means "Other" in every OCSF enum. With this id, the caption is Nethical's own term.
 pub const OTHER: u64 = 99;
 
-/// A number of a scale, with its caption.
+/// An OCSF enum value: a numeric id and its caption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Caption {
-    /// The number on the scale.
+    /// The numeric id.
     pub id: u64,
-    /// The schema's caption, or our own word if the number is [`OTHER`].
+    /// The caption from the schema, or Nethical's own term if the id is [`OTHER`].
     pub caption: &'static str,
 }
 
@@ -22,8 +22,8 @@ const fn of(id: u64, caption: &'static str) -> Caption {
     Caption { id, caption }
 }
 
-/// Returns `severity_id`: the higher severity of verdict and risk, or that of the kind if the entry
-/// is not a decision.
+/// Returns the `severity_id` of an entry. For a decision, this is the severity of the verdict or of
+/// the risk score, whichever is higher. For other entries, it depends on the entry's kind.
 pub fn severity(entry: &EntryView) -> Caption {
     match &entry.decision {
         Some(decision) => severity_of(decision),
@@ -50,12 +50,13 @@ fn severity_of(decision: &Decision) -> Caption {
     by_verdict.max(by_risk)
 }
 
-/// Returns `is_alert`: true from severity High on.
+/// Returns the `is_alert` attribute, which is `true` if the severity is High or above.
 pub fn is_alert(decision: &Decision) -> bool {
     severity_of(decision).id >= 4
 }
 
-/// Returns `risk_level_id` of a risk of 0..=1000, by the bounds of our risk tiers.
+/// Returns the `risk_level_id` for a risk score from 0 to 1000. The thresholds match Nethical's
+/// risk tiers.
 pub fn risk_level(score: u16) -> Caption {
     match score {
         0 => of(0, "Info"),
@@ -66,7 +67,7 @@ pub fn risk_level(score: u16) -> Caption {
     }
 }
 
-/// Returns `action_id` and `disposition_id` of a verdict.
+/// Returns the `action_id` and `disposition_id` for a verdict.
 pub fn outcome(verdict: Verdict) -> (Caption, Caption) {
     let allowed = of(1, "Allowed");
     let denied = of(2, "Denied");
@@ -79,8 +80,8 @@ pub fn outcome(verdict: Verdict) -> (Caption, Caption) {
     }
 }
 
-/// Returns `action_id` and `disposition_id` of a person's decision on an approval; `None` for any
-/// other entry.
+/// Returns the `action_id` and `disposition_id` for an entry in which a person approved or denied
+/// an action. Returns `None` for any other entry.
 pub fn approval(entry: &EntryView) -> Option<(Caption, Caption)> {
     let approves = entry.body.as_ref().filter(|_| entry.kind == "approval-decided")?.get("approves")?.as_bool()?;
     Some(match approves {
@@ -89,8 +90,8 @@ pub fn approval(entry: &EntryView) -> Option<(Caption, Caption)> {
     })
 }
 
-/// Returns `status_id`: success for allow and restrict, failure for block and terminate. Entries
-/// without a verdict are successes.
+/// Returns the `status_id`: Success for `allow` and `restrict`, Failure for `block` and
+/// `terminate`, and Other for `escalate`. Entries without a verdict have the status Success.
 pub fn status(entry: &EntryView) -> Caption {
     match entry.decision.as_ref().map(|decision| decision.verdict) {
         None | Some(Verdict::Allow | Verdict::Restrict) => of(1, "Success"),

@@ -1,15 +1,16 @@
-//! Checks exported events of every kind against the OCSF 1.9.0 schema of API Activity.
+//! Validates exported events of every kind against the API Activity class of OCSF 1.9.0.
 //!
-//! The tables are copied from the compiled class `api_activity`, the object `metadata` and the
-//! profiles at <https://schema.ocsf.io/1.9.0/classes/api_activity>, and from `objects/*.json` of
-//! <https://github.com/ocsf/ocsf-schema> at 1.9.0. The tests fetch nothing.
+//! The tables below are copied from two sources, so the tests need no network access. The compiled
+//! class `api_activity`, the object `metadata` and the profiles come from
+//! <https://schema.ocsf.io/1.9.0/classes/api_activity>. The other objects come from
+//! `objects/*.json` in <https://github.com/ocsf/ocsf-schema> at version 1.9.0.
 
 use serde_json::{Value, json};
 
 use super::super::entries;
 use super::event;
 
-/// Required attributes.
+/// The attributes that every event must have.
 const REQUIRED: [&str; 11] = [
     "/activity_id",
     "/category_uid",
@@ -24,7 +25,7 @@ const REQUIRED: [&str; 11] = [
     "/src_endpoint",
 ];
 
-/// Objects that need at least one of these attributes.
+/// Objects that must have at least one of the listed attributes.
 const ONE_OF: [(&str, &[&str]); 6] = [
     ("/actor", &["process", "user", "session", "application"]),
     ("/actor/application", &["uid", "name"]),
@@ -34,12 +35,12 @@ const ONE_OF: [(&str, &[&str]); 6] = [
     ("/policy", &["name", "uid"]),
 ];
 
-/// Attributes that are required if their object is present.
+/// Attributes that are required if their parent object is present.
 const REQUIRED_WITHIN: [(&str, &str); 2] = [("/api/request", "uid"), ("/ai_agent", "uid")];
 
 type Scale = (&'static str, &'static str, &'static [(u64, &'static str)]);
 
-/// Scales: numbers with their captions. 99 allows any caption.
+/// The enum attributes, each with its valid ids and captions. The id 99 allows any caption.
 const SCALES: [Scale; 7] = [
     ("activity_id", "activity_name", &[(0, "Unknown"), (1, "Create"), (2, "Read"), (3, "Update"), (4, "Delete")]),
     (
@@ -58,7 +59,7 @@ const SCALES: [Scale; 7] = [
     ("category_uid", "category_name", &[(6, "Application Activity")]),
 ];
 
-/// Attributes of the class without profiles.
+/// The attributes of the base class, without any profile.
 const CLASS: [&str; 21] = [
     "activity_id",
     "activity_name",
@@ -83,7 +84,7 @@ const CLASS: [&str; 21] = [
     "unmapped",
 ];
 
-/// Attributes that a profile adds.
+/// The attributes that each profile adds.
 const PROFILES: [(&str, &[&str]); 2] = [
     (
         "security_control",
@@ -102,7 +103,7 @@ const PROFILES: [(&str, &[&str]); 2] = [
     ("ai_operation", &["ai_agent"]),
 ];
 
-/// Lists all problems of an event.
+/// Lists all schema violations in an event.
 fn complaints(event: &Value) -> Vec<String> {
     let missing = REQUIRED.iter().filter(|path| event.pointer(path).is_none_or(Value::is_null));
     let missing = missing.map(|path| format!("{path} is required"));
@@ -133,7 +134,7 @@ fn classified(event: &Value) -> Vec<String> {
     let is_classified = (number("class_uid"), number("category_uid")) == (6_003, 6)
         && number("type_uid") == number("class_uid") * 100 + number("activity_id")
         && event["metadata"]["version"] == "1.9.0";
-    // Milliseconds between 2001 and 2200.
+    // The time must be in Unix milliseconds, between the years 2001 and 2200.
     let is_timed = (1_000_000_000_000..7_300_000_000_000).contains(&number("time"));
     [(is_classified, "class, type and version do not fit"), (is_timed, "time is not in milliseconds")]
         .into_iter()
@@ -142,7 +143,8 @@ fn classified(event: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Lists attributes that belong neither to the class nor to a profile that the event names.
+/// Reports unknown profiles, and attributes that belong neither to the class nor to a profile that
+/// the event declares.
 fn profiled(event: &Value) -> Vec<String> {
     let named: Vec<&str> =
         event["metadata"]["profiles"].as_array().expect("a list").iter().filter_map(Value::as_str).collect();
@@ -155,7 +157,7 @@ fn profiled(event: &Value) -> Vec<String> {
 }
 
 #[test]
-fn every_sort_of_entry_is_a_valid_event() {
+fn every_kind_of_entry_is_a_valid_event() {
     for entry in entries::all() {
         let event = event(&entry, "demo");
         assert_eq!(complaints(&event), Vec::<String>::new(), "{event:#}");
@@ -167,7 +169,7 @@ fn every_sort_of_entry_is_a_valid_event() {
 }
 
 #[test]
-fn the_validator_finds_what_is_wrong() {
+fn the_validator_detects_invalid_events() {
     let good = event(&entries::all()[3], "demo");
     for (path, bad) in [
         ("/severity_id", json!(7)),
@@ -187,7 +189,7 @@ fn the_validator_finds_what_is_wrong() {
 }
 
 #[test]
-fn a_block_is_denied_with_its_agent_its_tool_and_its_reasons() {
+fn a_blocked_action_maps_to_denied_with_its_agent_tool_and_reasons() {
     let event = event(&entries::all()[3], "demo");
     let wanted = json!({
         "action": "Denied", "disposition": "Blocked", "status": "Failure", "status_code": "block", "severity": "Medium",
@@ -209,7 +211,7 @@ fn a_block_is_denied_with_its_agent_its_tool_and_its_reasons() {
 }
 
 #[test]
-fn what_is_erased_says_what_the_leaf_says_and_makes_up_nothing() {
+fn an_erased_entry_exports_only_the_data_in_its_leaf() {
     let event = event(&entries::all()[5], "demo");
     assert_eq!(event["unmapped"]["body_state"], "erased");
     assert_eq!((&event["action"], &event["risk_level"]), (&json!("Denied"), &json!("Critical")));
@@ -221,7 +223,7 @@ fn what_is_erased_says_what_the_leaf_says_and_makes_up_nothing() {
 }
 
 #[test]
-fn people_and_holds_have_their_places() {
+fn approvers_and_holds_map_to_the_right_attributes() {
     let all = entries::all();
     let of = |index: u64| event(all.iter().find(|entry| entry.decision_id.leaf_index == index).expect("there"), "demo");
     assert_eq!(of(47)["actor"], json!({ "user": { "name": "Maria" } }));

@@ -1,4 +1,4 @@
-//! Tests on directories laid out like a node's: every kind of damage is reported.
+//! Tests that every kind of corruption is reported, using directories with the layout of a node.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use super::*;
 
 const LOG: LogId = LogId { group: GroupId(3), era: 1 };
 
-/// Creates a node's directory with two closed segments, and their manifest.
+/// Creates a node directory with two sealed segments and their manifest.
 fn directory() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
     let audit = dir.path().join("audit/00003-1");
@@ -38,10 +38,10 @@ fn file(dir: &tempfile::TempDir, first: u64) -> PathBuf {
 }
 
 #[test]
-fn damage_of_every_kind_is_named() {
+fn every_kind_of_corruption_is_reported() {
     type Harm = fn(&Path);
     let harms: [(&str, Harm); 5] = [
-        ("does not read", |path| std::fs::remove_file(path).expect("removed")),
+        ("cannot be read", |path| std::fs::remove_file(path).expect("removed")),
         ("header", |path| flip(path, 20)),
         ("checksum", |path| flip(path, 3_000)),
         ("footer", |path| flip(path, std::fs::metadata(path).expect("there").len() as usize - 30)),
@@ -62,7 +62,7 @@ fn damage_of_every_kind_is_named() {
 }
 
 #[test]
-fn a_log_of_which_only_the_manifest_is_left_and_a_hole_without_a_seal_are_told() {
+fn missing_segments_are_reported_with_or_without_a_manifest() {
     let dir = directory();
     for first in [0, 256] {
         std::fs::remove_file(file(&dir, first)).expect("removed");
@@ -84,7 +84,7 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn an_offloaded_segment_is_no_damage_unless_its_stub_is() {
+fn an_offloaded_segment_is_reported_only_if_its_stub_is_corrupt() {
     let dir = directory();
     let hot = file(&dir, 0);
     let stub = file(&dir, 0).with_extension("stub");
@@ -97,7 +97,7 @@ fn an_offloaded_segment_is_no_damage_unless_its_stub_is() {
     let report = check(dir.path()).expect("it reads");
     assert_eq!((report.ok, report.offloaded, report.sealed), (true, 1, 1));
     let refusal = crate::audit::verify::files::verify(dir.path()).expect_err("it lacks entries");
-    assert!(refusal.to_string().contains("only the backup has"), "{refusal}");
+    assert!(refusal.to_string().contains("exist only in the backup"), "{refusal}");
     flip(&stub, 30);
     assert!(!check(dir.path()).expect("it reads").ok);
 }
