@@ -1,4 +1,4 @@
-//! `nethical backup status`: shows how much of each partition the backup has.
+//! `nethical backup status`: shows how current the backup of each partition is.
 
 use clap::Args;
 
@@ -10,10 +10,10 @@ use crate::output::{self, Exit, Format, or_dash, stop};
 
 /// See `nethical backup status --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 10 if a partition has no backup, or if its backup fails.\n\n\
+#[command(after_help = "Exits with 10 if a partition has no backup or its backup is failing.\n\n\
     Examples:\n  nethical backup status\n  nethical key revoke 3f9a2c && nethical backup status --wait")]
 pub struct StatusArgs {
-    /// Confirm that all decisions and orders so far are in the backup.
+    /// Wait until the backup contains all decisions and administrative changes made so far.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -
         format.print(&status, || Ok(()))?;
         return Err(stop(
             Exit::Unhealthy,
-            "the cluster has no backup: set backup.url on every node (docs/operations/backups.md)",
+            "no backup is configured: set backup.url on every node (see docs/operations/backups.md)",
         ));
     };
     format.print(&status, || print(&status, url, wait))?;
@@ -42,7 +42,8 @@ fn fault(backup: &PartitionBackup, has_waited: bool) -> Option<&str> {
     backup.problem.as_deref().or(is_behind.then_some("its backup is still being written"))
 }
 
-/// Writes a time to the second.
+/// Formats a time, given in nanoseconds since the Unix epoch, as RFC 3339 truncated to whole
+/// seconds.
 pub fn second(at_ns: u64) -> String {
     rfc3339(at_ns - at_ns % 1_000_000_000)
 }
@@ -50,13 +51,13 @@ pub fn second(at_ns: u64) -> String {
 fn print(status: &BackupStatus, url: &str, has_waited: bool) -> anyhow::Result<()> {
     let oldest = status.partitions.iter().map(|of| of.until_ns).min().flatten().filter(|_| status.ok);
     output::print_line(&match oldest {
-        Some(_) if has_waited => format!("The backup in {url} has all decisions and orders so far."),
-        Some(until_ns) => format!("The backup in {url} has everything up to {}.", second(until_ns)),
+        Some(_) if has_waited => format!("The backup in {url} contains all decisions and changes so far."),
+        Some(until_ns) => format!("The backup in {url} is complete up to {}.", second(until_ns)),
         None => format!("The backup in {url} is not up to date."),
     })?;
     output::print_line(&match status.verified_ns {
         Some(at_ns) => format!("It was last verified at {}.\n", second(at_ns)),
-        None => "It was never verified: run `nethical backup verify --config CONFIG` daily.\n".to_owned(),
+        None => "It has never been verified: run `nethical backup verify --config CONFIG` daily.\n".to_owned(),
     })?;
     let rows = status.partitions.iter().map(|of| {
         let until = or_dash(of.until_ns.map(second));

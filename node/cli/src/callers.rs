@@ -1,4 +1,5 @@
-//! Commands about callers: their keys, the issuers of their tokens, and logins of people.
+//! Authentication commands: API keys, SSO identity providers, and logging in to the CLI and the
+//! console.
 
 pub mod console;
 pub mod issuer;

@@ -1,4 +1,4 @@
-//! `nethical channel`: sets, lists, tests and removes the channels of notifications.
+//! `nethical channel`: creates, lists, tests and removes notification channels.
 
 use clap::{ArgGroup, Args, Subcommand};
 use itertools::Itertools;
@@ -12,25 +12,25 @@ use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::one_of;
 use crate::output::{self, Exit, Format, print_line, remark, report, stop};
 
-/// Say who is told of approvals, holds, budgets and alarms.
+/// Manage webhook, Slack and email notifications.
 #[derive(Debug, Subcommand)]
 pub enum ChannelCommand {
-    /// Create a channel, or replace one. Events that wait for it stay.
-    #[command(after_help = "In place of a URL or a secret, `env:NAME` reads it from that variable.\n\n\
+    /// Create or replace a notification channel.
+    #[command(after_help = "Replacing a channel keeps its queued events.\n\n\
+        To read a URL or secret from an environment variable, pass `env:NAME` as the value.\n\n\
         Examples:\n  nethical channel put ops --tenant shop --webhook https://ops.example/nethical\n  \
         nethical channel put money --tenant shop --slack env:SLACK_URL --group finance\n  \
         nethical channel put on-call --mail env:SMTP_URL --from nethical@example.com --to ops@example.com \
         --events cluster.degraded,alarm.raised")]
     Put(Box<PutArgs>),
-    /// List channels with their waiting and failed deliveries.
+    /// List channels with their queued and failed deliveries.
     #[command(after_help = "Example:\n  nethical channel list --tenant shop")]
     List(TenantArgs),
-    /// Send a test event, and wait for the receiver's answer.
-    #[command(
-        after_help = "Exits with 10 if it was not delivered.\n\nExample:\n  nethical channel test ops --tenant shop"
-    )]
+    /// Send a test event and wait for the receiver's response.
+    #[command(after_help = "Exits with 10 if the event was not delivered.\n\n\
+            Example:\n  nethical channel test ops --tenant shop")]
     Test(NameArgs),
-    /// Remove a channel. Events that wait for it are dropped.
+    /// Remove a channel and drop its queued events.
     #[command(after_help = "Example:\n  nethical channel remove ops --tenant shop")]
     Remove(NameArgs),
 }
@@ -39,7 +39,8 @@ pub enum ChannelCommand {
 pub struct NameArgs {
     /// Name of the channel.
     name: String,
-    /// Its tenant. If omitted, it is your own, or else the cluster, whose channels get all tenants' events.
+    /// Tenant that owns the channel. Defaults to your credential's tenant. If your credential has
+    /// no tenant, the channel belongs to the cluster and receives the events of all tenants.
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]
@@ -51,39 +52,43 @@ pub struct NameArgs {
 pub struct PutArgs {
     #[command(flatten)]
     channel: NameArgs,
-    /// Post each event to this URL, signed as Standard Webhooks says.
+    /// Post each event to this URL, signed according to the Standard Webhooks specification.
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
-    /// Post messages to this incoming webhook of Slack.
+    /// Post messages to this Slack incoming webhook.
     #[arg(long, value_name = "URL")]
     slack: Option<String>,
-    /// Send mails through this server: smtp://user:password@host:587, or smtps://.
+    /// Send email through this SMTP server: smtp://user:password@host:587, or smtps://.
     #[arg(long, value_name = "URL", requires_all = ["from", "to"])]
     mail: Option<String>,
-    /// The webhook's secret, whsec_…; a new channel gets one if omitted. A replaced one signs too for a day.
+    /// Signing secret of the webhook (whsec_…). If omitted, a secret is generated for a new
+    /// channel. After a change, events are also signed with the previous secret for one day.
     #[arg(long, requires = "webhook")]
     secret: Option<String>,
-    /// Sender of the mails.
+    /// Email address of the sender.
     #[arg(long, value_name = "ADDRESS", requires = "mail")]
     from: Option<String>,
-    /// Recipients of the mails.
+    /// Email addresses of the recipients, separated by commas.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', requires = "mail")]
     to: Vec<String>,
-    /// Send only these events.
+    /// Send only these event types.
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = one_of(EventType::ALL, EventType::as_str))]
     events: Vec<EventType>,
-    /// Send only the approvals that rules leave to these groups by @approvers.
+    /// Send approval requests only if their rule assigns them to one of these groups with
+    /// `@approvers`.
     #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
     approvers: Vec<String>,
-    /// Include the arguments of actions, masked. No erasure reaches a message that was sent.
+    /// Include the masked arguments of actions. Erasure does not affect messages that were already
+    /// sent.
     #[arg(long)]
     arguments: bool,
 }
 
-/// The text itself, or the value of the variable that it names.
+/// Returns the value of the environment variable `NAME` if `text` is `env:NAME`. Otherwise returns
+/// `text` unchanged.
 fn resolved(text: String) -> anyhow::Result<String> {
     let Some(name) = text.strip_prefix("env:") else { return Ok(text) };
-    std::env::var(name).map_err(|_| stop(Exit::Usage, format!("${name} is not set")))
+    std::env::var(name).map_err(|_| stop(Exit::Usage, format!("environment variable ${name} is not set")))
 }
 
 /// Runs the command.
@@ -99,7 +104,7 @@ pub async fn run(command: ChannelCommand, format: Format) -> anyhow::Result<()> 
             let test = endpoint.call(TestChannel { name: name.clone(), query: TenantQuery { tenant } }).await?;
             match &test.error {
                 Some(error) => Err(stop(Exit::Unhealthy, format!("channel {name}: {error}"))),
-                None => format.line(&test, &format!("channel {name}: the receiver has accepted a test event")),
+                None => format.line(&test, &format!("channel {name}: the receiver accepted the test event")),
             }
         }
         ChannelCommand::Remove(NameArgs { name, tenant, endpoint }) => {
@@ -139,9 +144,9 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     }
     if let Some(secret) = &answer.secret {
         print_line(secret)?;
-        remark("the receiver checks signatures with this secret; it is not shown again");
+        remark("store this secret now; the receiver needs it to verify signatures, and it will not be shown again");
     } else if keeps_secret {
-        remark("the channel keeps its secret; --secret sets another one");
+        remark("the channel keeps its existing secret; use --secret to change it");
     }
     report(&answer.ack, &what, format)
 }
@@ -157,7 +162,7 @@ fn print(list: &ChannelList) -> anyhow::Result<()> {
         let events =
             if spec.approvers.is_empty() { events } else { format!("{events} for {}", spec.approvers.join(", ")) };
         let state = if channel.disabled {
-            "disabled by its receiver; put it again"
+            "disabled by the receiver; run `nethical channel put` to re-enable it"
         } else {
             channel.error.as_deref().unwrap_or(if list.missing_partitions.is_empty() { "ok" } else { "unknown" })
         };
@@ -178,5 +183,5 @@ fn print(list: &ChannelList) -> anyhow::Result<()> {
     let failures =
         list.channels.iter().flat_map(|channel| channel.failures.iter().map(|failure| (&channel.spec.name, failure)));
     let rows: Vec<_> = failures.map(|(name, failure)| row![name, failure.entry, failure.at, failure.error]).collect();
-    if rows.is_empty() { Ok(()) } else { output::print_rows(&["CHANNEL", "ENTRY GIVEN UP", "OF", "ERROR"], rows, "") }
+    if rows.is_empty() { Ok(()) } else { output::print_rows(&["CHANNEL", "DROPPED EVENT", "TIME", "ERROR"], rows, "") }
 }

@@ -1,4 +1,4 @@
-//! `nethical cluster`: commands about the cluster as a whole.
+//! `nethical cluster`: commands that apply to the whole cluster.
 
 use clap::Subcommand;
 
@@ -11,48 +11,53 @@ use crate::member::{home, partition};
 use crate::output::{Format, numbers, report};
 use crate::{revert, when};
 
-/// The commands of `nethical cluster`.
+/// The subcommands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// List, create and change homes, which keep agents in their regions.
+    /// Manage homes, which pin agents to regions (data residency).
     #[command(subcommand)]
     Home(home::HomeCommand),
-    /// Show partitions with their replicas, and move replicas between nodes.
+    /// List partitions and move their replicas between nodes.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Block networks at all listeners, list them, and unblock them.
+    /// Manage the IP block list that all listeners enforce.
     #[command(subcommand)]
     Block(BlockCommand),
-    /// Vouch for what a restarted cluster cannot check, so that it decides again.
+    /// Confirm disks or clocks so that a restarted cluster can resume.
     #[command(subcommand)]
     Confirm(ConfirmCommand),
-    /// Bring back the policies, limits and tenants' settings of an earlier time.
+    /// Roll back policies, limits and tenant settings to an earlier time.
     Revert(revert::RevertArgs),
 }
 
-/// The commands of `nethical cluster confirm`. Both need the admin token.
+/// The subcommands of `nethical cluster confirm`, with which an operator confirms facts that a
+/// restarted cluster cannot verify. Both require the admin token.
 #[derive(Debug, Subcommand)]
 pub enum ConfirmCommand {
-    /// Confirm that no disk was put back from a copy, while the backup cannot be reached.
-    #[command(after_help = "If that is not true, the audit trail forks.\n\nExample:\n  nethical cluster confirm disks")]
+    /// Confirm that no data directory was rolled back to an older copy.
+    #[command(after_help = "Use this when a restarted cluster cannot reach its backup to check the data directories \
+        itself. If a data directory was in fact restored from an older copy, the audit trail forks.\n\n\
+        Example:\n  nethical cluster confirm disks")]
     Disks(EndpointArgs),
-    /// Confirm that the nodes' clocks are right, although the last log time is long ago.
+    /// Confirm that the nodes' clocks are correct after a large time jump.
     #[command(
-        after_help = "Log time never goes back. If the clocks are ahead, the cluster will wait for as long once \
-        they are corrected.\n\nExample:\n  nethical cluster confirm clock"
+        after_help = "Use this when the clocks are far ahead of the last timestamp in the log. Log timestamps never \
+        decrease. If you confirm clocks that are running ahead and correct them later, the cluster has to wait \
+        until the clocks catch up.\n\n\
+        Example:\n  nethical cluster confirm clock"
     )]
     Clock(EndpointArgs),
 }
 
-/// Block networks at all listeners, list them, and unblock them.
+/// Manage the IP block list that all listeners enforce.
 #[derive(Debug, Subcommand)]
 pub enum BlockCommand {
-    /// Block an address or a network until it is removed.
+    /// Block an IP address or network until you remove it from the list.
     #[command(after_help = "Example:\n  nethical cluster block add 203.0.113.0/24 --reason scans")]
     Add {
-        /// An address, or a network in CIDR notation.
+        /// IP address, or network in CIDR notation.
         network: String,
-        /// Reason, for other administrators.
+        /// Reason for the block, shown to other administrators.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
         #[command(flatten)]
@@ -61,7 +66,7 @@ pub enum BlockCommand {
     /// Remove a network from the block list.
     #[command(after_help = "Example:\n  nethical cluster block remove 203.0.113.0/24")]
     Remove {
-        /// The network as it is listed.
+        /// Network to unblock, as shown by `nethical cluster block list`.
         network: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
@@ -88,8 +93,8 @@ async fn confirm(command: ConfirmCommand, format: Format) -> anyhow::Result<()> 
         ConfirmCommand::Clock(endpoint) => endpoint.call(ConfirmClock {}).await?,
     };
     let text = match confirmed.partitions.as_slice() {
-        [] => "no partition was waiting for that; nothing has changed".to_owned(),
-        partitions => format!("these partitions go on: {}", numbers(partitions)),
+        [] => "no partition was waiting for this confirmation; nothing has changed".to_owned(),
+        partitions => format!("these partitions are resuming: {}", numbers(partitions)),
     };
     format.line(&confirmed, &text)
 }

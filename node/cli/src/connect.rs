@@ -1,4 +1,5 @@
-//! Connects commands to a cluster: endpoints, certificates and senders of actions.
+//! Connects commands to a cluster: endpoint flags, TLS certificates, stored credentials and
+//! clients.
 
 pub mod certificates;
 pub mod endpoint;

@@ -1,7 +1,7 @@
-//! `nethical policy detect`: runs the detectors on one text. Needs no cluster.
+//! `nethical policy detect`: runs the detectors on a string without a cluster.
 //!
-//! The detectors are those of `nethical-analysis`, which also run in the cluster. The text stays
-//! on this machine.
+//! The command uses the same detectors as the cluster, from `nethical-analysis`. The input never
+//! leaves this machine.
 
 use clap::Args;
 
@@ -11,11 +11,12 @@ mod explain;
 
 /// See `nethical policy detect --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Offsets count characters of the text as given. The command prints the text itself.\n\n\
+#[command(after_help = "Runs locally and does not need a cluster. Offsets are character positions in the original \
+    input. The output includes the matched text, unredacted.\n\n\
     Examples:\n  nethical policy detect 'call me at 041 123 45 67'\n  \
     nethical policy detect - -o json < letter.txt")]
 pub struct DetectArgs {
-    /// Text to examine; `-` reads standard input.
+    /// Text to scan, or `-` to read standard input.
     #[arg(value_name = "TEXT")]
     text: String,
 }

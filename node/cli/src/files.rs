@@ -1,4 +1,4 @@
-//! Reads and replaces the small files that commands keep.
+//! Helpers for reading and atomically replacing small files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use anyhow::Context;
 
 use crate::output::{Exit, stop, unreadable};
 
-/// Reads a text file. The error names it.
+/// Reads a text file, adding its path to any error.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
@@ -22,10 +22,11 @@ pub fn read_text_if_exists(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Replaces a file atomically and durably. It gets the permissions `mode`, less the umask.
+/// Replaces a file atomically and fsyncs it and its directory. The new file has the permissions
+/// `mode`, masked by the umask.
 pub fn replace_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_suffix(path, ".tmp");
-    // A leftover would keep its own permissions, and may be a symbolic link.
+    // Remove any leftover temporary file, which could have other permissions or be a symbolic link.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         removed => removed?,
@@ -45,13 +46,14 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Reads a text file of at most `bytes_max` bytes.
+/// Reads a text file. Fails with exit code 2 if the file is unreadable or larger than `bytes_max`
+/// bytes.
 pub fn read_within(path: &Path, bytes_max: usize) -> anyhow::Result<String> {
     let bytes = fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
     if bytes > bytes_max as u64 {
         return Err(stop(
             Exit::Usage,
-            format!("{}: has {bytes} bytes; at most {bytes_max} are accepted", path.display()),
+            format!("{}: the file is {bytes} bytes, which exceeds the limit of {bytes_max} bytes", path.display()),
         ));
     }
     fs::read_to_string(path).map_err(|error| unreadable(path, &error))

@@ -1,5 +1,8 @@
-//! Verifies the audit trail of a running cluster through any node. Recomputes every log from its
-//! leaves, and compares the result with the signed checkpoint. Trusts only the keys, not the node.
+//! Verifies the audit trail of a running cluster through any node.
+//!
+//! The Merkle root of every log is recomputed from its leaves and compared with the signed
+//! checkpoint. Verification relies on the verifier keys, and does not trust the data that the node
+//! returns.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,17 +25,18 @@ use crate::output::{Exit, exit_code};
 
 pub mod files;
 
-/// Number of leaves requested at once; a leaf has at most 1 KiB, without its body.
+/// Number of leaves per request. A leaf is at most 1 KiB, excluding its body.
 const PAGE_LEAVES: u64 = 1_000;
 
-/// Verifies the logs of all partitions, or of the partitions in `only`.
+/// Verifies the logs of the partitions in `only`, or of all partitions if `only` is empty.
 pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport> {
     let keys = admin.call(GetVerifierKeys {}).await?;
     let log_keys = LogKeys::of(&keys)?;
     let groups = if only.is_empty() { logs(&super::keys_of(&keys.vkeys)?, admin).await? } else { only.to_vec() };
     let bar = crate::output::bar(groups.len() as u64, "verifying logs");
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
-    // Read the cluster log first: the other logs are then at least as long as it says.
+    // Read the cluster log first. Logs only grow, so each partition log read afterwards is at least
+    // as long as its checkpoints in the cluster log.
     let claims = cluster_log::verify(admin, &keys.cluster, &log_keys, &mut report).await?;
     for group in groups {
         let mut log = Log::new(group);
@@ -50,8 +54,8 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
     Ok(report)
 }
 
-/// Lists the partitions that keep a log: those that a key names as `<cluster>/p/<partition>/<era>`,
-/// else those in the status.
+/// Lists the partitions that have an audit log. They are taken from the key names, which have the
+/// form `<cluster>/p/<partition>/<era>`, or from the cluster status if no key has such a name.
 async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     let named: BTreeSet<u32> = keys.iter().filter_map(|key| Some(log_of(key.name())?.0)).collect();
     if !named.is_empty() {
@@ -61,7 +65,7 @@ async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     Ok(status.groups.iter().map(|group| group.id).filter(|id| *id >= 2).collect())
 }
 
-/// Parses partition and era of an origin `<cluster>/p/<partition>/<era>`.
+/// Extracts the partition and era from an origin of the form `<cluster>/p/<partition>/<era>`.
 fn log_of(origin: &str) -> Option<(u32, u32)> {
     let mut parts = origin.rsplit('/');
     let era = parts.next()?;
@@ -70,16 +74,17 @@ fn log_of(origin: &str) -> Option<(u32, u32)> {
     if p == "p" { Some((group.parse().ok()?, era.parse().ok()?)) } else { None }
 }
 
-/// Recomputes one log. Stops at the first entry that does not verify, and returns the reason.
+/// Fetches and verifies one log. Stops at the first entry that fails verification and returns the
+/// reason.
 async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Result<Option<String>> {
     let name = log.group.to_string();
     let note = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &name], &[]).text().await?;
     let checkpoint = match keys.open(&note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(Some(format!("the checkpoint is not to be believed: {error}"))),
+        Err(error) => return Ok(Some(format!("the checkpoint is invalid: {error}"))),
     };
     let Some((_, era)) = log_of(&checkpoint.origin).filter(|(group, _)| *group == log.group) else {
-        return Ok(Some(format!("the checkpoint is of {}", checkpoint.origin)));
+        return Ok(Some(format!("the checkpoint has the wrong origin: {}", checkpoint.origin)));
     };
     let mut most = PAGE_LEAVES;
     while log.entries < checkpoint.size {
@@ -87,9 +92,10 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         let query = RawLeavesQuery { from: log.entries, count: Some(count) };
         let page = match admin.call(GetRawLeaves { partition: GroupId(log.group), query }).await {
             Ok(page) => page,
-            // Ask for smaller pages, to get closer to an entry that no replica can read any more.
+            // The page may contain an entry that no replica can read. Halve the page size to locate
+            // that entry.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {
-                1 => return Ok(Some(format!("no replica gives this entry: {error}"))),
+                1 => return Ok(Some(format!("no replica can read this entry: {error}"))),
                 _ => {
                     most = count / 2;
                     continue;
@@ -100,7 +106,7 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         if page.from != log.entries || page.leaves.is_empty() || page.leaves.len() as u64 > count {
             let leaves = page.leaves.len();
             let from = page.from;
-            return Ok(Some(format!("asked for {count} leaves, got {leaves} from {from}")));
+            return Ok(Some(format!("requested {count} leaves, received {leaves} starting at leaf {from}")));
         }
         for (position, leaf) in page.leaves.iter().enumerate() {
             if let Err(reason) = log.append(leaf, page.bodies.get(position)) {
@@ -109,44 +115,46 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         }
     }
     if log.eras.current() != era {
-        return Ok(Some(format!("the checkpoint is of {}", checkpoint.origin)));
+        return Ok(Some(format!("the checkpoint has the wrong origin: {}", checkpoint.origin)));
     }
     if let Some((_, claim)) = log.claims.front() {
-        let reason = format!("leaf {} of the cluster log covers {} leaves; the log ends here", claim.index, claim.size);
+        let reason =
+            format!("leaf {} of the cluster log covers {} leaves, but this log is shorter", claim.index, claim.size);
         return Ok(Some(reason));
     }
     let differs = log.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the leaves before this one do not have the root that was signed".to_owned()))
+    Ok(differs.then(|| "the root hash of the preceding leaves differs from the signed root".to_owned()))
 }
 
-/// A log that is being recomputed.
+/// The state of a log during verification.
 #[derive(Default)]
 struct Log {
     group: u32,
     eras: Eras,
     entries: u64,
     tree: Frontier,
-    /// The cluster log's statements about this log that are not checked yet, in order, with their eras.
+    /// The checkpoints of this log that the cluster log contains and that have not been checked
+    /// yet, in order, each with its era.
     claims: VecDeque<(u32, Claim)>,
-    /// Number of statements that are true.
+    /// Number of checkpoints from the cluster log that match this log.
     covered: u64,
-    /// Number of statements about leaves that a restore has lost.
+    /// Number of checkpoints from the cluster log that cover leaves lost in a restore.
     lost: u64,
     erased: Erased,
     bodies: BodyCounts,
 }
 
 impl Log {
-    /// A log of the first era, without statements of the cluster log.
+    /// Creates an empty log in the first era, with no checkpoints from the cluster log to check.
     fn new(group: u32) -> Self {
         Self { group, ..Self::default() }
     }
 
     fn append(&mut self, leaf: &str, stored: Option<&String>) -> Result<(), String> {
-        let bytes = STANDARD.decode(leaf).map_err(|_| "not base64".to_owned())?;
-        let decoded = LeafV1::decode(&bytes).map_err(|error| format!("not a leaf: {error}"))?;
+        let bytes = STANDARD.decode(leaf).map_err(|_| "the leaf is not valid base64".to_owned())?;
+        let decoded = LeafV1::decode(&bytes).map_err(|error| format!("malformed leaf: {error}"))?;
         if (decoded.group, decoded.leaf_index) != (self.group, self.entries) {
-            return Err(format!("says that it is leaf {} of partition {}", decoded.leaf_index, decoded.group));
+            return Err(format!("found leaf {} of partition {} at this position", decoded.leaf_index, decoded.group));
         }
         self.eras.admit(&decoded, &self.tree)?;
         while self.claims.front().is_some_and(|(era, _)| *era < decoded.era) {
@@ -184,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_out_of_place_or_of_another_group_is_named() {
+    fn a_leaf_with_the_wrong_index_or_partition_is_reported() {
         let mut log = Log::new(3);
         log.append(&leaf(3, 0), None).expect("the first leaf");
         assert!(log.append(&leaf(3, 2), None).expect_err("a hole").contains("leaf 2"));
@@ -194,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_read_from_origins() {
+    fn the_partition_and_era_are_parsed_from_an_origin() {
         assert_eq!(log_of("demo/p/17/1"), Some((17, 1)));
         assert_eq!(log_of("demo/17/1"), None);
         assert_eq!(log_of("x"), None);

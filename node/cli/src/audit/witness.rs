@@ -1,9 +1,9 @@
-//! `nethical audit witness`: an independent witness of transparency logs (c2sp.org/tlog-witness),
-//! in its own process.
+//! `nethical audit witness`: runs an independent witness for transparency logs
+//! (c2sp.org/tlog-witness) as a separate process.
 //!
-//! The witness shares only the formats of `nethical_audit` with nodes: it has no keyring, no
-//! configuration and no cluster. It stores each checkpoint durably before it signs it, so that even
-//! a crash cannot make it sign two histories.
+//! The witness shares nothing with the nodes except the data formats of `nethical_audit`. It needs
+//! no keyring, configuration file or cluster. It stores each checkpoint durably before signing it,
+//! so that it never signs two conflicting histories, even after a crash.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -31,9 +31,9 @@ pub mod state;
 use directory::WitnessDirectory;
 use state::{CosignError, WitnessState};
 
-/// Maximum number of connections at once.
+/// Maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 64;
-/// Time limit for a client's body.
+/// Timeout for reading a request body.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See `nethical audit witness --help`.
@@ -42,14 +42,14 @@ pub struct WitnessArgs {
     /// Address to listen on.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8700")]
     listen: SocketAddr,
-    /// Directory for the witness's key and the checkpoints that it signed last. Keep it safe: a
-    /// witness without its directory must be replaced.
+    /// Directory for the witness's key and its last signed checkpoints. If this directory is lost,
+    /// you must replace the witness with a new one.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Verifier key of a log to watch (`nethical audit key vkey --cluster`); may be repeated.
+    /// Verifier key of a log to witness, from `nethical audit key vkey --cluster`. May be repeated.
     #[arg(long, value_name = "VKEY", required_unless_present = "print_key")]
     log: Vec<String>,
-    /// Name of the witness in signature lines, chosen at the first start.
+    /// Name of the witness in signature lines. Can only be set on the first start.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Print the witness's verifier key and exit.
@@ -57,7 +57,7 @@ pub struct WitnessArgs {
     print_key: bool,
 }
 
-/// Runs the witness until it is stopped or its disk fails.
+/// Runs the witness until the process is stopped or a disk write fails.
 pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
     let directory = WitnessDirectory::open(&args.data)?;
     let cosigner = directory.cosigner(args.name.as_deref())?;
@@ -82,20 +82,20 @@ fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
     let key = VerifierKey::parse(vkey).map_err(|error| stop(Exit::Usage, format!("--log {vkey}: {error}")))?;
     match key.kind() {
         KeyKind::Log => Ok(key),
-        KeyKind::Cosigner => Err(stop(Exit::Usage, format!("--log {vkey}: the key of a cosigner, not of a log"))),
+        KeyKind::Cosigner => Err(stop(Exit::Usage, format!("--log {vkey}: expected a log key, got a cosigner key"))),
     }
 }
 
 async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mpsc::Sender<String>) -> Response {
     if request.uri().path().strip_prefix('/') != Some(ADD_CHECKPOINT) {
-        return respond(StatusCode::NOT_FOUND, "text/plain", "there is nothing at this path\n");
+        return respond(StatusCode::NOT_FOUND, "text/plain", "not found\n");
     }
     if request.method() != Method::POST {
-        return respond(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "checkpoints are posted\n");
+        return respond(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "use POST to submit a checkpoint\n");
     }
     let body = Limited::new(request.into_body(), SUBMISSION_BYTES_MAX).collect();
     let Ok(Ok(body)) = tokio::time::timeout(READ_TIMEOUT, body).await else {
-        return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n");
+        return respond(StatusCode::BAD_REQUEST, "text/plain", "the request body is too large or timed out\n");
     };
     let body = body.to_bytes();
     let at_s = now_ns() / 1_000_000_000;
@@ -107,7 +107,8 @@ async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mp
             let (kind, text) = refusal.answer();
             respond(StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST), kind, text)
         }
-        // End the process: a checkpoint that may not be durable must never be signed.
+        // Exit the process, because the witness must never sign a checkpoint that may not be
+        // durable.
         Ok(Err(CosignError::Disk(error))) => broken(&failed, error.to_string()),
         Err(error) => broken(&failed, error.to_string()),
     }

@@ -1,4 +1,4 @@
-//! `nethical console`: opens the console with a link that logs a browser in, once.
+//! `nethical console`: opens the web console with a single-use login link.
 
 use clap::Args;
 use reqwest::Method;
@@ -11,34 +11,36 @@ use crate::output::{Format, remark};
 
 /// See `nethical console --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "The browser gets the rights of your credential, but not the credential itself. The link \
-    works once, within ten minutes. A coding agent that runs this command gets none.\n\n\
+#[command(after_help = "The browser session gets the permissions of your credential, but the browser never receives \
+    the credential itself. The login link works once and expires after ten minutes. A coding agent that runs this \
+    command cannot use your stored credential to get a link.\n\n\
     Examples:\n  nethical console\n  nethical console --print --endpoint https://n1.example.org:8000")]
 pub struct ConsoleArgs {
-    /// Only print the link, and open no browser.
+    /// Print the login link without opening a browser.
     #[arg(long)]
     print: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// A link that logs a browser in.
+/// A single-use link that logs a browser in to the console.
 #[derive(Debug, Serialize)]
 pub struct LoginLink {
-    /// The address. Its fragment is the ticket, which browsers send to no server and no proxy logs.
+    /// The URL of the link. The login ticket is in the URL fragment, which browsers do not send to
+    /// servers, so it does not appear in proxy logs.
     pub url: String,
-    /// Seconds for which it works.
+    /// Number of seconds until the link expires.
     pub expires_in_s: u64,
 }
 
-/// Asks a node for a link in the caller's name.
+/// Requests a login link for the current caller from a node.
 pub async fn link(admin: &Admin) -> anyhow::Result<LoginLink> {
     #[derive(Deserialize)]
     struct Ticket {
         ticket: String,
         expires_in_s: u64,
     }
-    let request = admin.request(Method::POST, &["v1", "session", "ticket"], &[]).changing("A login to the console");
+    let request = admin.request(Method::POST, &["v1", "session", "ticket"], &[]).changing("Logging in to the console");
     let Ticket { ticket, expires_in_s } = request.json().await?;
     Ok(LoginLink { url: format!("{}/login#{ticket}", admin.origin()), expires_in_s })
 }

@@ -1,5 +1,6 @@
-//! `nethical auth issuer` declares whose tokens count and what they grant; `nethical auth whoami`
-//! shows what the caller's own credential grants.
+//! `nethical auth issuer` configures which OIDC identity providers (issuers) are trusted and which
+//! roles their tokens grant. `nethical auth whoami` shows the permissions of the current
+//! credential.
 
 use std::path::PathBuf;
 
@@ -18,14 +19,16 @@ use crate::when;
 
 mod grant;
 
-/// Declare, list and remove identity providers whose tokens count as credentials.
+/// Add, list and remove SSO identity providers (OIDC issuers).
 #[derive(Debug, Subcommand)]
 pub enum IssuerCommand {
-    /// Declare an issuer of OpenID Connect tokens, or replace its declaration.
-    #[command(after_help = "Grants are read in order, and the first that fits a token counts:\n  \
+    /// Add an SSO identity provider (OIDC issuer), or replace its settings.
+    #[command(after_help = "Grants map token claims to roles. They are checked in order; the first match \
+        applies:\n  \
         ROLE [of TENANT] [for AGENT,...] if CLAIM=VALUE [and CLAIM=VALUE]...\n\n\
-        ROLE is one of `nethical key create`, or nobody. * stands for any text. {claim} takes a tenant \
-        or agent from the token. /a/b names claim b inside of a.\n\n\
+        ROLE is a role listed in `nethical key create --help`, or `nobody` to refuse the token. `*` matches any \
+        text. `{claim}` takes the tenant or agent name from a claim of the token. `/a/b` refers to claim b nested \
+        inside claim a.\n\n\
         Examples:\n  nethical auth issuer put corp --url https://login.example.org --audience nethical \\\n    \
         --grant 'cluster-admin if groups=platform' --grant 'operator of airline if groups=airline-ops'\n  \
         nethical auth issuer put ci --url https://token.actions.githubusercontent.com --audience nethical \\\n    \
@@ -33,17 +36,19 @@ pub enum IssuerCommand {
         nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
         --grant 'agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*'")]
     Put(Box<PutArgs>),
-    /// List the issuers with their grants, and the state of their keys.
+    /// List identity providers with their grants and signing key status.
     #[command(after_help = "Example:\n  nethical auth issuer list")]
     List(EndpointArgs),
-    /// Remove an issuer. Once this is acknowledged, no node admits its tokens.
-    #[command(after_help = "Keys that bearers of its tokens created are revoked with it, and theirs in turn. The \
-        command lists them. Exits with 4 while some node may still admit one.\n\n\
+    /// Remove an identity provider and stop accepting its tokens.
+    #[command(after_help = "Once the removal is acknowledged, no node accepts the provider's tokens. API keys that \
+        were created with those tokens are revoked too, as are all keys derived from them. The command lists the \
+        revoked keys.\n\n\
+        Exits with 4 if some node may still accept one of these credentials.\n\n\
         Example:\n  nethical auth issuer remove corp")]
     Remove {
-        /// Short name of the issuer.
+        /// Short name of the identity provider.
         name: String,
-        /// Keep the credentials that bearers of its tokens created.
+        /// Do not revoke the credentials that were created with the provider's tokens.
         #[arg(long)]
         keep_children: bool,
         #[command(flatten)]
@@ -53,33 +58,36 @@ pub enum IssuerCommand {
 
 #[derive(Debug, Args)]
 pub struct PutArgs {
-    /// Short name, with which the ids of its callers begin.
+    /// Short name of the identity provider. It is used as the prefix of its callers' ids.
     name: String,
-    /// Address of the issuer, exactly as its tokens have it in `iss`.
+    /// Issuer URL. It must exactly match the `iss` claim of the provider's tokens.
     #[arg(long)]
     url: String,
-    /// Audience of which a token must have one. May be repeated.
+    /// Accepted audience (`aud` claim). May be repeated; a token must contain at least one of the
+    /// values.
     #[arg(long, required = true, value_name = "NAME")]
     audience: Vec<String>,
-    /// Rights of some of its tokens. May be repeated; the first that fits counts.
+    /// Role to grant to tokens with matching claims. May be repeated; the first matching grant
+    /// applies.
     #[arg(long = "grant", value_parser = grant::parse, value_name = "GRANT")]
     grants: Vec<Grant>,
-    /// Claim that names callers in records. People must not be able to change it.
+    /// Claim that identifies the caller in audit records. Choose a claim that users cannot change.
     #[arg(long, value_name = "CLAIM", default_value = "sub")]
     name_claim: String,
-    /// Client under which people log in with `nethical auth login`.
+    /// OAuth client id that `nethical auth login` uses.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Other client whose tokens count, as `azp` names it; `*` for any text. May be repeated.
+    /// Additional client (`azp` claim) whose tokens are accepted; `*` matches any text. May be
+    /// repeated.
     #[arg(long = "authorized-party", value_name = "ID")]
     authorized_parties: Vec<String>,
-    /// Longest lifetime of a token that counts, such as 1h. Default: 1d.
+    /// Refuse tokens whose lifetime is longer than this, such as 1h. Default: 1d.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
     max_lifetime: Option<u64>,
-    /// Address of its keys, if the issuer does not tell it.
+    /// URL of the provider's signing keys (JWKS), if the provider does not advertise it.
     #[arg(long, value_name = "URL")]
     jwks_url: Option<String>,
-    /// File with its keys, for nodes that cannot reach it.
+    /// File with the provider's signing keys (JWKS), for nodes that cannot reach the provider.
     #[arg(long, value_name = "FILE")]
     jwks: Option<PathBuf>,
     #[command(flatten)]
@@ -116,7 +124,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     };
     let ack = endpoint.call(PutIssuer { name: name.clone(), body }).await?;
     if !has_grants {
-        output::remark("it has no --grant, so its tokens admit nobody yet");
+        output::remark("no --grant was given, so this issuer's tokens do not grant any access yet");
     }
     report(&ack, &format!("issuer {name}"), format)
 }
@@ -128,24 +136,24 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
         row![spec.name, spec.url, spec.audience.join(", "), keys, spec.grants.iter().map(grant::shown).join("\n")]
     });
     let header = ["NAME", "ISSUER", "AUDIENCE", "KEYS", "GRANTS"];
-    format.list(&found, &header, rows, "no issuers yet; declare one with `nethical auth issuer put NAME --url URL`")
+    format.list(&found, &header, rows, "no issuers yet; add one with `nethical auth issuer put NAME --url URL`")
 }
 
-/// Shows who the caller is for the cluster.
+/// Prints the identity and permissions of the current caller, as the cluster reports them.
 pub async fn whoami(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let me = endpoint.call(GetCaller {}).await?;
     format.line(&me, &shown(&me))
 }
 
-/// Returns a caller in words.
+/// Formats a caller's identity, role and permissions for display.
 pub fn shown(me: &WhoAmI) -> String {
     if me.role == Role::Public {
-        return "nobody: no credential was shown; `nethical auth login` or --token shows one".to_owned();
+        return "not authenticated: run `nethical auth login`, or pass an API key with --token".to_owned();
     }
     let of = me.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
     let agents = if me.agents.is_empty() { String::new() } else { format!(", for {}", me.agents.join(", ")) };
     let may = me.permissions.iter().map(|permission| permission.as_str()).join(", ");
-    let until = me.until_ns.map(|until_ns| format!("\nuntil {}", when::time(until_ns))).unwrap_or_default();
+    let until = me.until_ns.map(|until_ns| format!("\nexpires {}", when::time(until_ns))).unwrap_or_default();
     let role = role_word(me.role);
-    format!("{}: {role} of {of}{agents}\nmay {may}\nrecorded as {}{until}", me.name, me.credential)
+    format!("{}: {role} of {of}{agents}\npermissions: {may}\nrecorded as {}{until}", me.name, me.credential)
 }

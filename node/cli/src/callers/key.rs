@@ -1,4 +1,4 @@
-//! `nethical key`: creates, lists, renews and revokes credentials of callers.
+//! `nethical key`: creates, lists, rotates and revokes API keys and client certificate credentials.
 
 use clap::{Args, Subcommand};
 
@@ -12,47 +12,49 @@ use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Format, print_line, report, require_acknowledged};
 use crate::{one_of, when};
 
-/// Create, list, renew and revoke credentials of callers.
+/// Create, list, rotate and revoke API keys.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Create a credential and print its key. Nobody can see the key again.
-    #[command(
-        after_help = "Roles:\n  agent         an agent that asks for itself; what it says about itself binds nothing\n  \
-        gateway       an enforcement point that asks for agents: a proxy, a hook, an agent framework\n  \
-        auditor       reads the audit trail\n  operator      stops and releases agents, answers approvals\n  \
+    /// Create an API key and print it. The key is shown only once.
+    #[command(after_help = "Roles:\n  \
+        agent         an agent that submits its own actions; its claims about itself are not trusted\n  \
+        gateway       a proxy, hook or agent framework that submits actions on behalf of agents\n  \
+        auditor       reads the audit trail\n  \
+        operator      quarantines and releases agents, approves and denies actions\n  \
         tenant-admin  an operator who also sets limits and creates credentials\n  \
         cluster-admin manages tenants, policies and nodes\n\n\
         Examples:\n  nethical key create booking-gateway --role gateway --tenant airline\n  \
         nethical key create booking-bot --role agent --tenant airline --agent booking-bot --ttl 30d\n  \
         nethical key create japan --role gateway --tenant airline --agent 'jp-*' --home tokyo\n  \
         nethical key create ann --role operator --tenant airline\n  \
-        nethical key create gateway --role gateway --tenant airline --certificate spiffe://example.org/gateway"
-    )]
+        nethical key create gateway --role gateway --tenant airline --certificate spiffe://example.org/gateway")]
     Create(CreateArgs),
-    /// List credentials in force, without their keys.
+    /// List active credentials. The API keys themselves are not shown.
     #[command(after_help = "Example:\n  nethical key list --tenant airline")]
     List(TenantArgs),
-    /// Create a key in place of another one, with the same rights.
-    #[command(after_help = "Both keys are valid for the overlap. Without one, the old key ends at once.\n\n\
+    /// Replace an API key with a new key that has the same permissions.
+    #[command(after_help = "Both keys are valid during the --overlap period. Without --overlap, the old key expires \
+        immediately.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate {
-        /// Id of the old credential.
+        /// Id of the credential to replace.
         id: String,
-        /// Time for which the old key stays valid, such as 1h.
+        /// How long the old key remains valid, such as 1h.
         #[arg(long, value_parser = when::seconds, value_name = "TIME")]
         overlap: Option<u64>,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Revoke a credential and all that descend from it. Once this is acknowledged, no node admits
-    /// them.
-    #[command(after_help = "Keys that it created or rotated are revoked with it, and theirs in turn. The command \
-        lists them. Exits with 4 while some node may still admit one.\n\n\
+    /// Revoke an API key and all credentials derived from it.
+    #[command(after_help = "Keys that were created or rotated with this credential are revoked too, as are all keys \
+        derived from them. The command lists the revoked keys. Once the revocation is acknowledged, no node accepts \
+        any of them.\n\n\
+        Exits with 4 if some node may still accept one of these credentials.\n\n\
         Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children")]
     Revoke {
-        /// Id of the credential.
+        /// Id of the credential to revoke.
         id: String,
-        /// Keep the credentials that it created.
+        /// Do not revoke the credentials that were created with this credential.
         #[arg(long)]
         keep_children: bool,
         #[command(flatten)]
@@ -62,38 +64,42 @@ pub enum KeyCommand {
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Name of the person or program that will use it.
+    /// Name of the person or program that will use the credential.
     name: String,
-    /// Role, which says what it may do.
+    /// Role (RBAC), which determines the permissions of the credential.
     #[arg(long, value_parser = one_of(ROLES, role_word))]
     role: Role,
-    /// Its tenant. Without one, it is of all tenants.
+    /// Tenant that the credential is limited to. If omitted, it is valid for all tenants.
     #[arg(long)]
     tenant: Option<String>,
-    /// Agent for which it may ask, `*` for any text. May be repeated. Default: all of its tenant.
+    /// Agent that the credential may submit actions for; `*` matches any text. May be repeated.
+    /// Default: all agents of the tenant.
     #[arg(long = "agent", value_name = "NAME")]
     agents: Vec<String>,
-    /// Group of approvers, as `@approvers` names it, to which the holder belongs. May be repeated.
+    /// Approver group that the credential's owner belongs to, as named by `@approvers` in a policy.
+    /// May be repeated.
     #[arg(long = "group", value_name = "NAME")]
     groups: Vec<String>,
-    /// Home of the agents that --agent names, whichever key asks for them. It never changes.
+    /// Assign the agents given by --agent to this home. The assignment is permanent, and applies
+    /// regardless of which credential submits their actions.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
-    /// Time until it ends, such as 30d. Default: never.
+    /// Time until the credential expires, such as 30d. Default: never.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
     ttl: Option<u64>,
-    /// URI or DNS name of a client certificate that takes the place of a key.
+    /// Authenticate with the client certificate (mTLS) that has this URI or DNS name, instead of an
+    /// API key.
     #[arg(long, value_name = "NAME")]
     certificate: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// The roles that a credential or a grant can have.
+/// The roles that can be assigned to a credential or granted to an SSO token.
 pub(super) const ROLES: [Role; 6] =
     [Role::Agent, Role::Gateway, Role::Auditor, Role::Operator, Role::TenantAdmin, Role::ClusterAdmin];
 
-/// Returns a role as people type it.
+/// Returns the command-line spelling of a role.
 pub(super) fn role_word(role: Role) -> &'static str {
     match role {
         Role::TenantAdmin => "tenant-admin",
@@ -119,7 +125,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Reports a revocation, and lists the credentials that were revoked with it.
+/// Prints the result of a revocation, including the derived credentials that were also revoked.
 pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         output::print_json(&answer)?;
@@ -140,7 +146,8 @@ async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
 
-/// Prints a new credential. Only the key goes to the standard output, so that it can be stored.
+/// Prints a new credential. Only the API key is written to standard output, so that a script can
+/// capture it.
 fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
     let NewKey { key, credential, ack } = made;
     if format == Format::Json {
@@ -152,7 +159,7 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
     let role = credential.role.as_str();
     output::remark(&format!("credential {id} of {}: {role} of {of}", credential.name));
     if let Some(key) = key {
-        output::remark("store the key now; nobody can see it again");
+        output::remark("store this API key now; it will not be shown again");
         print_line(key)?;
     }
     require_acknowledged(ack)
@@ -165,7 +172,7 @@ async fn list(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     if found.credentials.is_empty() {
         admin.require_tenant(tenant.as_deref()).await?;
     }
-    let header = ["ID", "NAME", "ROLE", "TENANT", "AGENTS", "CREATED BY", "ENDS"];
+    let header = ["ID", "NAME", "ROLE", "TENANT", "AGENTS", "CREATED BY", "EXPIRES"];
     let rows = found.credentials.iter().map(row);
     format.list(&found, &header, rows, "no credentials yet; create one with `nethical key create NAME --role ROLE`")
 }

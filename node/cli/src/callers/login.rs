@@ -1,4 +1,5 @@
-//! `nethical auth login` and `nethical auth logout`: a person's own token for all commands.
+//! `nethical auth login` and `nethical auth logout`: obtain and delete the SSO token that the other
+//! commands use.
 
 use clap::Args;
 use itertools::Itertools;
@@ -16,23 +17,25 @@ pub(super) mod browser;
 mod flow;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Opens your browser. On a machine without one, it shows a code that you type on another \
-    one.\n\nExamples:\n  nethical auth login --endpoint https://n1.example.org:8000\n  nethical auth login --device")]
+#[command(after_help = "Opens your browser to log in at the identity provider. If this machine has no browser, the \
+    command prints a code for you to enter on another device.\n\n\
+    Examples:\n  nethical auth login --endpoint https://n1.example.org:8000\n  nethical auth login --device")]
 pub struct LoginArgs {
-    /// Short name of the issuer, if the cluster offers several.
+    /// Short name of the identity provider. Required if the cluster has more than one.
     #[arg(long, value_name = "NAME")]
     issuer: Option<String>,
-    /// Show a code for another machine's browser, and open none here.
+    /// Print a code to enter on another device instead of opening a browser.
     #[arg(long)]
     device: bool,
-    /// Scope to ask for. May be repeated. Default: those of OpenID Connect that the issuer knows.
+    /// OAuth scope to request. May be repeated. Default: the usual OpenID Connect scopes that the
+    /// provider supports.
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Logs in at an issuer that the cluster trusts, and keeps the token.
+/// Logs in at an identity provider that the cluster trusts, and stores the token.
 pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let offers = admin.clone().anonymous().call(ListLogins {}).await?;
@@ -44,28 +47,29 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     };
     let login = Login::of(vec![admin.origin()], &url, &client_id, &tokens)?;
     let known = admin.with_token(&login.token);
-    // A token that the cluster refuses is not kept.
+    // Check that the cluster accepts the token before storing it.
     let me = known.call(GetCaller {}).await?;
     let kept = session::save(Login { servers: servers(&known).await, ..login })?;
-    remark(&format!("logged in; the token is in {}", kept.display()));
+    remark(&format!("logged in; the token is stored in {}", kept.display()));
     format.line(&me, &shown(&me))
 }
 
-/// Chooses among the issuers at which people can log in.
+/// Selects the identity provider called `name`, or the only provider if `name` is `None`.
 fn chosen(offers: Vec<LoginProvider>, name: Option<&str>) -> anyhow::Result<LoginProvider> {
     let names = offers.iter().map(|offer| &offer.name).join(", ");
     let fitting = offers.into_iter().filter(|offer| name.is_none_or(|name| offer.name == name));
     match Itertools::exactly_one(fitting).ok() {
         Some(offer) => Ok(offer),
         _ if names.is_empty() => {
-            let hint = "declare one with `nethical auth issuer put NAME … --client-id ID`, or use a key with --token";
-            Err(stop(Exit::Refused, format!("nobody can log in at this cluster: {hint}")))
+            let hint = "run `nethical auth issuer put NAME … --client-id ID`, or pass an API key with --token";
+            Err(stop(Exit::Refused, format!("SSO login is not configured for this cluster: {hint}")))
         }
         _ => Err(stop(Exit::Usage, format!("choose an issuer with --issuer: {names}"))),
     }
 }
 
-/// Returns the addresses of all nodes of the cluster, as far as the caller may know them.
+/// Returns the HTTP origins of all nodes. If the caller may not read the cluster status, only the
+/// origin of `admin` is returned.
 async fn servers(admin: &Admin) -> Vec<String> {
     let status = admin.call(GetStatus {}).await.ok();
     let nodes = status.map(|status| status.nodes).unwrap_or_default();
@@ -74,18 +78,18 @@ async fn servers(admin: &Admin) -> Vec<String> {
     others.chain([admin.origin()]).sorted().dedup().collect()
 }
 
-/// Forgets the token, and gives it back to its issuer.
+/// Deletes the stored login and revokes its refresh token at the identity provider.
 pub async fn logout(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let server = endpoint.connect()?.origin();
     let Some(login) = session::forget(&server)? else {
-        return Err(stop(Exit::Nobody, format!("nobody is logged in at {server}")));
+        return Err(stop(Exit::Nobody, format!("you are not logged in at {server}")));
     };
     if let Some(refresh) = &login.refresh {
         let given_back = async { Provider::discover(&login.issuer, &login.client_id).await?.revoke(refresh).await };
         match given_back.await {
             Ok(true) => {}
-            Ok(false) => remark("the issuer takes no tokens back; the login ends there by itself"),
-            Err(error) => remark(&format!("the issuer still has the login: {error:#}")),
+            Ok(false) => remark("the identity provider cannot revoke tokens; your login there will expire later"),
+            Err(error) => remark(&format!("could not revoke the token at the identity provider: {error:#}")),
         }
     }
     format.line(

@@ -1,4 +1,5 @@
-//! Reads certificates from PEM files, and says whom commands trust.
+//! Loads certificates from PEM files and determines which certificate authorities (CAs) commands
+//! trust.
 
 use anyhow::{anyhow, ensure};
 use rustls_pki_types::CertificateDer;
@@ -6,27 +7,31 @@ use rustls_pki_types::pem::PemObject as _;
 
 use crate::files::read_text;
 
-/// Returns the certificates of a PEM text, in order. Fails if there are none.
+/// Parses all certificates in a PEM string, in order. Fails if the string is malformed or contains
+/// no certificate.
 pub fn load_certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let certificates = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| anyhow!("reading certificates: {error}"))?;
-    ensure!(!certificates.is_empty(), "there is no certificate in the PEM text");
+    ensure!(!certificates.is_empty(), "the PEM data contains no certificate");
     Ok(certificates)
 }
 
-/// Environment variable for the file with the cluster's certificate authority.
+/// The environment variable that contains the path of the cluster's CA certificate.
 const CA_VARIABLE: &str = "NETHICAL_CA";
-/// The authority of a `nethical dev` cluster, from the directory in which it was started.
+/// The path of a `nethical dev` cluster's CA certificate, relative to the directory in which the
+/// cluster was started.
 const CA_DEFAULT: &str = "nethical-data/ca/ca.pem";
 
-/// Returns the authorities that this machine trusts.
+/// Returns the root certificates in the operating system's trust store.
 pub fn of_machine() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Returns the authorities that may sign the certificate of an `https://` listener: those of the
-/// file in `$NETHICAL_CA`, else this machine's and those of a development cluster.
+/// Returns the CA certificates that are trusted for `https://` endpoints.
+///
+/// If `$NETHICAL_CA` is set, only the certificates in that file are trusted. Otherwise the system
+/// trust store is used, plus the CA of a development cluster in the current directory.
 pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
     if let Some(path) = std::env::var_os(CA_VARIABLE) {
         return in_file(path.as_ref());
@@ -38,7 +43,7 @@ pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(trusted)
 }
 
-/// Reads the authorities in a PEM file.
+/// Reads the CA certificates in a PEM file.
 pub(super) fn in_file(path: &std::path::Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     load_certificates(&read_text(path)?)
 }

@@ -1,4 +1,4 @@
-//! The flags that select the cluster for a command.
+//! The command-line flags that select the cluster to connect to.
 
 use clap::Args;
 
@@ -6,40 +6,43 @@ use nethical_protocol::api::Operation;
 
 use crate::connect::{http, local};
 
-/// Environment variable for the endpoints, if no flag names them; several are separated by commas.
+/// The environment variable with a comma-separated list of endpoints. It is used if `--endpoint` is
+/// not given.
 const ENDPOINT_VARIABLE: &str = "NETHICAL_ENDPOINT";
-/// Stands for the cluster on this machine: [`local::default_endpoint`].
+/// The `--endpoint` value that selects the cluster on this machine. See
+/// [`local::default_endpoint`].
 const ENDPOINT_DEFAULT: &str = "local";
 
-/// The cluster's endpoint for administrative commands.
+/// The endpoint and credential flags of administrative commands.
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
-    /// HTTP listener of any node. For https://, $NETHICAL_CA names the authority's file. `local` is
-    /// `nethical dev` if it runs, else the node of `nethical hook install`.
+    /// HTTP endpoint of any node. For https://, set $NETHICAL_CA to the CA certificate file.
+    /// `local` selects the `nethical dev` cluster if it is running, or else the node of
+    /// `nethical hook install`.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
-    /// Key of the caller: `nth_…`, or the admin token.
+    /// API key (`nth_…`) or admin token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<String>,
 }
 
-/// The flags of a command that lists something for one tenant or for all.
+/// The flags of a list command that can be filtered by tenant.
 #[derive(Debug, Args)]
 pub struct TenantArgs {
-    /// Only this tenant.
+    /// Show only results for this tenant.
     #[arg(long)]
     pub tenant: Option<String>,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
 }
 
-/// The flags of a command that lists one page.
+/// The flags of a paginated list command.
 #[derive(Debug, Args)]
 pub struct PageArgs {
-    /// Only this tenant.
+    /// Show only results for this tenant.
     #[arg(long)]
     pub tenant: Option<String>,
-    /// Continue after this cursor, which the previous page printed.
+    /// Fetch the next page, using the cursor printed after the previous page.
     #[arg(long)]
     pub cursor: Option<String>,
     /// Maximum number of rows to list.
@@ -50,29 +53,29 @@ pub struct PageArgs {
 }
 
 impl EndpointArgs {
-    /// Connects and calls one operation.
+    /// Connects to the endpoint and calls one API operation.
     pub async fn call<O: Operation>(&self, operation: O) -> anyhow::Result<O::Response> {
         self.connect()?.call(operation).await
     }
 
-    /// Connects to the HTTP listener. If several listeners are listed, as `submit` allows, the
-    /// first one that speaks HTTP is used.
+    /// Returns a client for the endpoint. If the flag lists several endpoints, as `submit` allows,
+    /// the first HTTP endpoint is used.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {
         http::Admin::new(self.http_listeners()[0], self.token.clone())
     }
 
-    /// Returns clients for all listed listeners that speak HTTP.
+    /// Returns one client for each HTTP endpoint in the flag.
     pub fn servers(&self) -> anyhow::Result<Vec<http::Admin>> {
         self.http_listeners().into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
     }
 
-    /// True if neither the flag nor the environment names an endpoint.
+    /// Returns `true` if the endpoint is the default, `local`.
     pub fn is_default(&self) -> bool {
         self.endpoint == ENDPOINT_DEFAULT
     }
 
-    /// Lists the listeners that speak HTTP. Without one, it lists the whole flag, which a client
-    /// then refuses with advice.
+    /// Returns the HTTP endpoints in the flag. If there are none, returns the flag's whole value,
+    /// so that creating the client fails with a helpful message.
     fn http_listeners(&self) -> Vec<&str> {
         if self.is_default() {
             return vec![local::default_endpoint()];
@@ -82,8 +85,10 @@ impl EndpointArgs {
         if servers.is_empty() { vec![self.endpoint.as_str()] } else { servers }
     }
 
-    /// Returns the endpoint for a command whose `--endpoint` conflicts with another flag. Clap
-    /// counts an environment variable as a given flag, so such a command reads the variable here
+    /// Builds the flags for a command whose `--endpoint` conflicts with another flag.
+    ///
+    /// Clap treats a value from an environment variable as if the flag had been passed, and would
+    /// report a conflict. Such commands therefore read `$NETHICAL_ENDPOINT` through this function
     /// instead.
     pub fn given(endpoint: Option<String>, token: Option<String>) -> Self {
         let endpoint = endpoint.or_else(|| std::env::var(ENDPOINT_VARIABLE).ok());

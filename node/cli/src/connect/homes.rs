@@ -1,7 +1,9 @@
-//! Lists things of all homes, although no single node may read them all.
+//! Paginates a list across all homes, when data residency prevents any single node from reading all
+//! of them.
 //!
-//! A node names the homes that it leaves out. Each of them is asked for a page of its own, which
-//! the node redirects. The pages are joined, and so are their cursors.
+//! A node's response lists the remote homes that it omitted. The client requests a separate page
+//! for each of those homes, and the node redirects each request. The client then merges the pages
+//! and combines their cursors into one.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +14,18 @@ use nethical_protocol::api::{AgentList, ApprovalList, HoldList, RemoteHome};
 
 use crate::output::{Exit, remark, stop};
 
-/// Beginning of a cursor that joins those of several homes.
+/// The prefix of a cursor that combines the cursors of several homes.
 const JOINED: &str = "homes:";
 
-/// Cursors by the name of a home. The empty name stands for all that the node itself reads. `None`
-/// asks for a first page.
+/// The cursor of each home, by home name. The empty name represents all homes that the contacted
+/// node reads itself. A `None` cursor requests the first page.
 type Cursors = BTreeMap<String, Option<String>>;
 
-/// A page of a list that may leave homes out.
+/// A page of results that may omit remote homes.
 pub trait Page: Default {
-    /// The partitions that are missing, the homes that are left out, and the next cursor.
+    /// Returns the page's missing partitions, omitted homes and next cursor.
     fn parts(&mut self) -> (&mut Vec<u32>, &mut Vec<RemoteHome>, &mut Option<String>);
-    /// Adds the rows of another page.
+    /// Appends the rows of another page.
     fn append(&mut self, other: Self);
 }
 
@@ -43,8 +45,10 @@ macro_rules! pages {
 
 pages!(AgentList: agents, ApprovalList: approvals, HoldList: holds);
 
-/// Fetches the page after a cursor, of all homes. `ask` gets a home and its cursor. The partitions
-/// of a home that does not answer the first page are missing in it.
+/// Fetches the page after `cursor` from all homes and merges the results.
+///
+/// `ask` fetches one page, given a home and that home's cursor. If the first page of a remote home
+/// cannot be fetched, its partitions are reported as missing in the result.
 pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
     cursor: Option<String>,
     ask: impl Fn(Option<String>, Option<String>) -> F,
@@ -57,7 +61,8 @@ pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
         let page = ask(Some(home.clone()).filter(|home| !home.is_empty()), cursor).await?;
         remote.extend(join(&mut all, &mut next, home, page));
     }
-    // Later pages have these homes in their cursor for as long as they have more.
+    // Remote homes are discovered only on the first page. After that, the combined cursor includes
+    // each home for as long as the home has more rows.
     for RemoteHome { home, partitions, .. } in remote.into_iter().filter(|_| is_first) {
         match answer_of(&home, ask(Some(home.clone()), None).await) {
             Some(page) => drop(join(&mut all, &mut next, home, page)),
@@ -71,13 +76,14 @@ pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
     Ok(all)
 }
 
-/// Returns the answer of a home, or says why there is none. The other homes are still worth
-/// showing.
+/// Returns a home's response, or prints the error and returns `None`, so that the caller can still
+/// show the other homes.
 pub fn answer_of<T>(home: &str, answer: anyhow::Result<T>) -> Option<T> {
-    answer.inspect_err(|error| remark(&format!("home {home} is missing: {error:#}"))).ok()
+    answer.inspect_err(|error| remark(&format!("results from home {home} are missing: {error:#}"))).ok()
 }
 
-/// Adds a page to `all`, and its cursor to `next`. Returns the homes that it leaves out.
+/// Appends `page` to `all` and stores its cursor in `next`. Returns the remote homes that the page
+/// omitted.
 fn join<P: Page>(all: &mut P, next: &mut Cursors, home: String, mut page: P) -> Vec<RemoteHome> {
     let (missing, remote_homes, cursor) = page.parts();
     let remote_homes = std::mem::take(remote_homes);
@@ -95,14 +101,14 @@ fn split(cursor: Option<String>) -> anyhow::Result<Cursors> {
         return Ok(Cursors::from([(String::new(), cursor)]));
     };
     let cursors = URL_SAFE_NO_PAD.decode(joined).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    cursors.ok_or_else(|| stop(Exit::Usage, "invalid cursor: give the cursor of the previous page unchanged"))
+    cursors.ok_or_else(|| stop(Exit::Usage, "invalid cursor: pass the cursor from the previous page unchanged"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A node outside of `eu`, which has two pages, and of `jp`, which does not answer.
+    /// Simulates a node with two remote homes: `eu` has two pages, and `jp` does not respond.
     async fn ask(home: Option<String>, cursor: Option<String>) -> anyhow::Result<AgentList> {
         let remote = |home: &str, group| RemoteHome { home: home.into(), partitions: vec![group], endpoints: vec![] };
         let empty = AgentList::default();
@@ -116,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_home_is_paged_by_its_own_cursor_and_one_that_fails_is_missing() {
+    async fn each_home_has_its_own_cursor_and_a_failing_home_is_reported_as_missing() {
         let first = page_of_all(None, ask).await.expect("a page");
         assert_eq!((first.missing_partitions, first.cursor.is_some()), (vec![2, 4], true));
         assert_eq!(page_of_all(first.cursor, ask).await.expect("a page"), AgentList::default());

@@ -1,8 +1,9 @@
-//! An HTTP client for administrators: one request, one JSON answer, and an exit code for each
-//! problem.
+//! The HTTP client of administrative commands. It sends one request, parses the JSON response and
+//! maps errors to exit codes.
 //!
-//! The client never retries, so that an administrator sees every failure. Actions are submitted
-//! through the SDK instead. It follows `residency-redirect`, after which nothing has happened.
+//! The client never retries, so that the administrator sees every failure. It does follow
+//! `residency-redirect` errors, which is safe because a redirected request has had no effect.
+//! Actions are submitted through the SDK instead of this client.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,39 +23,40 @@ use crate::connect::certificates::{in_file, trusted};
 use crate::connect::local;
 use crate::output::{Exit, ExitError, remark, stop};
 
-/// Time limit of a request. A control change waits for every partition; this is a little more than
-/// the server's longest deadline.
+/// The request timeout. It is slightly longer than the server's longest deadline, because a control
+/// change waits for every partition.
 const REQUEST_WAIT: Duration = Duration::from_secs(40);
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// Time limit of a stream: practically none.
+/// The timeout for streaming responses, which is effectively unlimited.
 const STREAM_WAIT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
 
-/// A client of a node's HTTP listener.
+/// A client for the administrative HTTP API of one node.
 #[derive(Debug, Clone)]
 pub struct Admin {
     client: reqwest::Client,
     base: Url,
     token: Option<String>,
-    /// True to use the stored credential of this machine's user if there is no token.
+    /// Whether to fall back to the user's stored credential when `token` is `None`.
     may_be_logged_in: bool,
 }
 
 impl Admin {
-    /// Creates a client for the listener at `endpoint`. Sends nothing yet.
+    /// Creates a client for `endpoint`. No connection is made until the first request.
     pub fn new(endpoint: &str, token: Option<String>) -> anyhow::Result<Self> {
         Self::with_ca(endpoint, token, None)
     }
 
-    /// Creates a client like [`Admin::new`]. With `ca`, it trusts only that file's authorities.
+    /// Creates a client like [`Admin::new`]. If `ca` is given, the client trusts only the CA
+    /// certificates in that file.
     pub fn with_ca(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {
-            stop(Exit::Usage, format!("{endpoint:?} is not an endpoint ({error}); write http://127.0.0.1:8001"))
+            stop(Exit::Usage, format!("invalid endpoint {endpoint:?} ({error}); example: http://127.0.0.1:8001"))
         })?;
         if !["http", "https"].contains(&base.scheme()) || base.host_str().is_none() {
-            return Err(stop(Exit::Usage, format!("{endpoint:?}: write http://host:port or https://host:port")));
+            return Err(stop(Exit::Usage, format!("{endpoint:?}: expected http://host:port or https://host:port")));
         }
         let authorities = if base.scheme() == "https" { ca.map_or_else(trusted, in_file)? } else { Vec::new() };
         let tls = config_with_roots(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
@@ -64,49 +66,52 @@ impl Admin {
             .timeout(REQUEST_WAIT)
             .no_proxy()
             .build()
-            .context("making the HTTP client")?;
+            .context("creating the HTTP client")?;
         Ok(Self { client, base, token, may_be_logged_in: true })
     }
 
-    /// Returns the same client without any credential.
+    /// Returns a client for the same endpoint that sends no credential, not even a stored one.
     pub fn anonymous(self) -> Self {
         Self { token: None, may_be_logged_in: false, ..self }
     }
 
-    /// Returns the same client with this credential.
+    /// Returns a client for the same endpoint that authenticates with `token`.
     pub fn with_token(&self, token: &str) -> Self {
         Self { token: Some(token.to_owned()), ..self.clone() }
     }
 
-    /// Returns the listener's address as `http://host:port`, by which logins are kept.
+    /// Returns the endpoint as `scheme://host:port`. Stored logins are looked up by this string.
     pub fn origin(&self) -> String {
         format!("{}://{}", self.base.scheme(), self.address())
     }
 
-    /// Returns a client of another node's listener at `host:port`, with the same scheme and token.
+    /// Returns a client for another node at `address` (`host:port`), with the same scheme and
+    /// token.
     pub fn of_other(&self, address: &str) -> Self {
         let base = format!("{}://{address}", self.base.scheme()).parse();
         Self { base: base.unwrap_or_else(|_| self.base.clone()), ..self.clone() }
     }
 
-    /// Returns the listener's address as `host:port`.
+    /// Returns the endpoint as `host:port`.
     pub fn address(&self) -> String {
         let port = self.base.port_or_known_default().unwrap_or(80);
         format!("{}:{port}", self.base.host_str().unwrap_or("127.0.0.1"))
     }
 
-    /// Calls an operation. A problem becomes an error with its exit code.
+    /// Calls an API operation. An error response is converted to an error with the matching exit
+    /// code.
     pub async fn call<O: Operation>(&self, operation: O) -> anyhow::Result<O::Response> {
         let request = self.prepare(&operation);
         request.json().await
     }
 
-    /// Builds the request of an operation, for a caller that needs another timeout or the status.
+    /// Builds the request for an operation without sending it, for callers that need a different
+    /// timeout or the HTTP status.
     pub fn prepare<O: Operation>(&self, operation: &O) -> Request {
         self.route_request(&O::ROUTE, operation.encode())
     }
 
-    /// The part of [`Admin::prepare`] that is compiled only once.
+    /// The non-generic part of [`Admin::prepare`], split out so that it is compiled only once.
     fn route_request(&self, route: &Route, parts: RequestParts) -> Request {
         let mut parameters = parts.path.iter().map(String::as_str);
         let segments: Vec<&str> = route
@@ -129,7 +134,8 @@ impl Admin {
         Request { builder: request.builder.header("content-type", content_type).body(parts.body), ..request }
     }
 
-    /// Starts a request to a route that is no [`Operation`]. `segments` make up the path.
+    /// Builds a request for a route that has no [`Operation`] type. `segments` are the segments of
+    /// the URL path.
     pub fn request(&self, method: Method, segments: &[&str], query: &[(&str, String)]) -> Request {
         let mut url = self.url(segments);
         if !query.is_empty() {
@@ -138,7 +144,7 @@ impl Admin {
         self.start(method, url)
     }
 
-    /// Returns the URL of a path, with each segment escaped.
+    /// Builds a URL from path segments, percent-encoding each segment.
     fn url(&self, segments: &[&str]) -> Url {
         let mut url = self.base.clone();
         if let Ok(mut path) = url.path_segments_mut() {
@@ -156,33 +162,34 @@ impl Admin {
         Request { builder, address: self.address(), server: is_open.then(|| self.origin()), change: None }
     }
 
-    /// Fails if the tenant does not exist. Commands call this after an empty result, so that a
-    /// misspelt name is noticed.
+    /// Fails if the tenant does not exist. Commands call this after an empty result to catch a
+    /// misspelt tenant name.
     pub async fn require_tenant(&self, tenant: Option<&str>) -> anyhow::Result<()> {
         let Some(tenant) = tenant else { return Ok(()) };
         let exists = self.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant);
-        ensure!(exists, "there is no tenant {tenant:?}; `nethical tenant list` names them");
+        ensure!(exists, "there is no tenant {tenant:?}; run `nethical tenant list` to see all tenants");
         Ok(())
     }
 }
 
-/// The reason why a stream did not open.
+/// The error returned when a streaming response cannot be opened.
 #[derive(Debug)]
 pub struct OpenError {
-    /// The failure, or the node's refusal.
+    /// The transport error, or the error that the node returned.
     pub error: anyhow::Error,
-    /// True if the node refused with a status of 4xx: asking again would not help.
+    /// Whether the node responded with a 4xx status, in which case retrying will not help.
     pub is_permanent: bool,
 }
 
-/// A request that is being built.
+/// A request that has not been sent yet.
 #[derive(Debug)]
 pub struct Request {
     builder: RequestBuilder,
     address: String,
-    /// Listener whose login is used. `None` if the request has its credential, or needs none.
+    /// The endpoint whose stored credential is added when the request is sent. `None` if the
+    /// request already has a credential or is anonymous.
     server: Option<String>,
-    /// Method and path of an operation that may change something.
+    /// A description of the request, usually its method and path, if it may modify state.
     change: Option<String>,
 }
 
@@ -192,12 +199,13 @@ impl Request {
         Self { builder: self.builder.json(body), ..self }
     }
 
-    /// Sets a text as the body.
+    /// Sets a plain-text body.
     pub fn text_body(self, text: &'static str) -> Self {
         Self { builder: self.builder.header("content-type", "text/plain; charset=utf-8").body(text), ..self }
     }
 
-    /// Marks a request as one that only a person may make with the stored credential.
+    /// Marks the request as a change, so that a coding agent cannot send it with the user's stored
+    /// credential. `what` describes the change in the confirmation prompt.
     pub fn changing(self, what: &str) -> Self {
         Self { change: Some(what.to_owned()), ..self }
     }
@@ -207,16 +215,16 @@ impl Request {
         Self { builder: self.builder.header(name, value), ..self }
     }
 
-    /// Replaces the usual time limit by `wait`.
+    /// Overrides the default timeout.
     pub fn within(self, wait: Duration) -> Self {
         Self { builder: self.builder.timeout(wait), ..self }
     }
 
-    /// Sends the request, with the user's stored credential if it has none yet. Follows redirects
-    /// to the first endpoint that accepts a connection.
+    /// Sends the request, adding the user's stored credential if no token was given. On a redirect,
+    /// sends the request again to the first listed endpoint that accepts a connection.
     async fn send(self) -> reqwest::Result<Answer> {
         let token = match &self.server {
-            // Renewing is rare, and large.
+            // The future is boxed because the rarely used token refresh makes it large.
             Some(server) => Box::pin(local::stored_credential(server, self.change.as_deref())).await,
             None => None,
         };
@@ -236,14 +244,14 @@ impl Request {
         Ok(answer)
     }
 
-    /// Sends the request. Returns status and body, whatever the status is.
+    /// Sends the request and returns the HTTP status and body, including for error statuses.
     pub async fn answer(self) -> reqwest::Result<(u16, String)> {
         let answer = self.send().await?;
         Ok((answer.status().as_u16(), String::from_utf8_lossy(&answer.bytes().await?).into_owned()))
     }
 
-    /// Sends the request. Returns the response with its body unread, whatever the status is; `None`
-    /// after a redirect to nodes that do not answer.
+    /// Sends the request and returns the response without reading its body, including for error
+    /// statuses. Returns `None` if the request was redirected to nodes that are unreachable.
     pub async fn response(self) -> reqwest::Result<Option<Response>> {
         Ok(match self.send().await? {
             Answer::Unread(response) => Some(response),
@@ -251,14 +259,15 @@ impl Request {
         })
     }
 
-    /// Like [`Request::answer`], but a failure has advice and an exit code.
+    /// Like [`Request::answer`], but converts a transport failure to an error with advice and an
+    /// exit code.
     pub async fn raw(self) -> anyhow::Result<(u16, String)> {
         let address = self.address.clone();
         self.answer().await.map_err(|error| unreachable(&address, &error))
     }
 
-    /// Sends the request. Returns a success, whose body is read as it arrives. The caller limits
-    /// the silence within it.
+    /// Sends the request and returns a successful response for streaming. Reading the body has no
+    /// effective timeout, so the caller must enforce its own idle timeout.
     pub async fn open(self) -> Result<Response, OpenError> {
         let address = self.address.clone();
         let error = match tokio::time::timeout(REQUEST_WAIT, self.within(STREAM_WAIT).send()).await {
@@ -270,13 +279,13 @@ impl Request {
                 return Err(OpenError { error, is_permanent: status.is_client_error() });
             }
             Ok(Err(error)) => unreachable(&address, &error),
-            Err(_) => anyhow::anyhow!("{address} did not answer in time"),
+            Err(_) => anyhow::anyhow!("{address} did not respond in time"),
         };
         Err(OpenError { error, is_permanent: false })
     }
 
-    /// Sends the request. Returns the bytes of a success; a problem becomes an error with its exit
-    /// code.
+    /// Sends the request and returns the body of a successful response. An error response is
+    /// converted to an error with the matching exit code.
     pub async fn bytes(self) -> anyhow::Result<Bytes> {
         let address = self.address.clone();
         let lost = |error: reqwest::Error| unreachable(&address, &error);
@@ -286,12 +295,12 @@ impl Request {
         if status.is_success() { Ok(bytes) } else { Err(refusal(status.as_u16(), &String::from_utf8_lossy(&bytes))) }
     }
 
-    /// Like [`Request::bytes`], for a text.
+    /// Like [`Request::bytes`], but returns the body as a string.
     pub async fn text(self) -> anyhow::Result<String> {
         Ok(String::from_utf8_lossy(&self.bytes().await?).into_owned())
     }
 
-    /// Sends the request. Returns the JSON of a success.
+    /// Sends the request and parses the body of a successful response as JSON.
     pub async fn json<T: DeserializeOwned>(self) -> anyhow::Result<T> {
         parsed(&self.text().await?)
     }
@@ -300,7 +309,7 @@ impl Request {
 /// A response to a request.
 enum Answer {
     Unread(Response),
-    /// The body of a response with the status 421.
+    /// The body of a 421 Misdirected Request response, which is how a node redirects a request.
     Misdirected(Bytes),
 }
 
@@ -327,8 +336,8 @@ impl Answer {
     }
 }
 
-/// Returns the URLs at which a problem says to ask again. The request has a credential, so it never
-/// goes from `https` to `http`.
+/// Returns the URLs that the error body `problem` redirects the request to. A redirect from `https`
+/// to `http` is ignored because the request carries a credential.
 fn redirected(asked: &Url, problem: &[u8]) -> Vec<Url> {
     let redirect = serde_json::from_slice::<Problem>(problem).ok().and_then(|problem| problem.redirect);
     let endpoints = redirect.into_iter().flat_map(|redirect| redirect.endpoints);
@@ -341,7 +350,8 @@ fn redirected(asked: &Url, problem: &[u8]) -> Vec<Url> {
     bases.filter(|base| ["https", asked.scheme()].contains(&base.scheme())).map(with_target).collect()
 }
 
-/// Sends a request to the first URL that accepts a connection. `None` if none does.
+/// Sends a request to the first URL that accepts a connection. Returns `None` if all URLs are
+/// unreachable.
 async fn follow(
     client: &reqwest::Client,
     request: &reqwest::Request,
@@ -352,48 +362,48 @@ async fn follow(
         let origin = url.origin().ascii_serialization();
         *again.url_mut() = url;
         match client.execute(again).await {
-            Err(error) if error.is_connect() => remark(&format!("no node answers at {origin} ({})", cause(&error))),
+            Err(error) if error.is_connect() => remark(&format!("cannot connect to {origin} ({})", cause(&error))),
             sent => return sent.map(Some),
         }
     }
     Ok(None)
 }
 
-/// Parses the JSON of a success.
+/// Parses the JSON body of a successful response.
 pub fn parsed<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
-    serde_json::from_str(text).with_context(|| format!("the node answered with JSON of another shape: {}", short(text)))
+    serde_json::from_str(text).with_context(|| format!("the node returned unexpected JSON: {}", short(text)))
 }
 
-/// Returns the first cause of a failure.
+/// Describes the root cause of a transport error.
 pub fn cause(error: &reqwest::Error) -> String {
     if error.is_timeout() {
-        return "did not answer in time".to_owned();
+        return "did not respond in time".to_owned();
     }
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let why = causes.last().map_or_else(|| error.to_string(), ToString::to_string);
     match why.contains("UnknownIssuer") {
-        true => "its certificate is not trusted: name the authority's file in NETHICAL_CA".to_owned(),
+        true => "its certificate is not trusted: set NETHICAL_CA to the CA certificate file".to_owned(),
         false => why,
     }
 }
 
 fn unreachable(address: &str, error: &reqwest::Error) -> anyhow::Error {
-    // The request may have been redirected.
+    // Prefer the address in the error, because the request may have been redirected.
     let why = cause(error);
     let address = error.url().map_or(address, Url::authority);
     if error.is_connect() {
-        let hint = "is a node running there? Start one with `nethical dev`, or name another with --endpoint";
-        return anyhow::anyhow!("no node answers at {address} ({why}): {hint}");
+        let hint = "is a node running there? Start one with `nethical dev`, or choose another with --endpoint";
+        return anyhow::anyhow!("cannot connect to {address} ({why}): {hint}");
     }
     let what = match error.is_timeout() {
-        true => "did not answer in time".to_owned(),
-        false => format!("broke off before it answered ({why}); is it the HTTP listener of a node?"),
+        true => "did not respond in time.".to_owned(),
+        false => format!("closed the connection without responding ({why}); is it a node's HTTP endpoint?"),
     };
-    let hint = "What was asked may have happened: look with `nethical status` before trying again";
+    let hint = "The request may have taken effect: check with `nethical status` before you retry";
     stop(Exit::Unknown, format!("{address} {what} {hint}"))
 }
 
-/// The members of an RFC 9457 problem that commands use.
+/// The fields of an RFC 9457 problem details object that commands use.
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(default)]
 struct ProblemBody {
@@ -403,8 +413,11 @@ struct ProblemBody {
     retry_after_ms: Option<u64>,
 }
 
-/// Turns a problem into an error with an exit code: 4 for unknown outcomes, 3 for refusals by
-/// authority or residency, 5 for orders that match nobody.
+/// Converts an error response to an error with advice and an exit code.
+///
+/// The exit code is 3 for authentication, authorization and residency errors, 4 if the outcome is
+/// unknown, 5 if a hold or release has no target, 10 for retryable and internal errors, and 1
+/// otherwise.
 pub fn refusal(status: u16, text: &str) -> anyhow::Error {
     let problem: ProblemBody = serde_json::from_str(text).unwrap_or_default();
     let code = Code::ALL.iter().find(|code| code.as_str() == problem.code);
@@ -415,19 +428,20 @@ pub fn refusal(status: u16, text: &str) -> anyhow::Error {
         _ => Exit::Failed,
     };
     let what = match (problem.detail.as_str(), problem.title.as_str()) {
-        ("", "") => short(text.lines().next().unwrap_or("no text")),
+        ("", "") => short(text.lines().next().unwrap_or("empty response")),
         ("", title) => title.to_owned(),
         (detail, _) => detail.to_owned(),
     };
     let named = if problem.code.is_empty() { format!("HTTP {status}") } else { problem.code.clone() };
     let advice = match code {
         Some(Code::UnknownTenant) => {
-            " `nethical tenant list` names the tenants; `nethical tenant put` creates one.".to_owned()
+            " Run `nethical tenant list` to see all tenants, or `nethical tenant put` to create one.".to_owned()
         }
         Some(code) => format!(" {}", code.advice()),
-        // A node's port with TLS says so itself.
+        // When a TLS port receives plain HTTP, the node's response already tells the user to use
+        // `https://`, so no advice is added in that case.
         None if problem.code.is_empty() && !what.contains("https://") => {
-            " No Nethical node answers like this: name the HTTP listener of one with --endpoint.".to_owned()
+            " This is not a Nethical response: set --endpoint to the HTTP listener of a node.".to_owned()
         }
         None => String::new(),
     };
@@ -448,7 +462,7 @@ mod tests {
     use crate::output::exit_code;
 
     #[test]
-    fn problems_become_exit_codes_and_advice() {
+    fn error_responses_map_to_exit_codes_and_advice() {
         for (status, body, exit) in [
             (504, r#"{"code":"outcome-unknown","detail":"gone"}"#, 4),
             (421, r#"{"code":"residency-redirect","detail":"elsewhere"}"#, 3),
@@ -477,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_gives_the_method_path_query_and_body() {
+    fn an_operation_determines_the_method_path_query_and_body() {
         use nethical_protocol::api::{RemoveLimit, ReplayPolicy, ReplayQuery};
 
         let admin = Admin::new("127.0.0.1:1", None).expect("an address");
@@ -505,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_keeps_the_target_and_never_weakens_the_scheme() {
+    fn a_redirect_keeps_the_path_and_query_and_never_downgrades_to_http() {
         let problem = br#"{"code":"residency-redirect","detail":"d","home":"eu",
             "endpoints":["http://a:1","https://b:2","quic://c:3"]}"#;
         let urls = |asked: &str| -> Vec<String> {

@@ -1,8 +1,9 @@
-//! The clusters of this machine's user: those of `nethical dev`, and the laptop node of `nethical
-//! hook install`. Commands find their endpoints and their administrator's token here.
+//! Finds the endpoints and admin tokens of the current user's local clusters. These are the
+//! development clusters of `nethical dev` and the laptop node, which `nethical hook install`
+//! creates.
 //!
-//! A token stays in its cluster's directory. `clusters.json`, beside the logins, only names the
-//! directories and their listeners.
+//! Each admin token is stored only in its cluster's data directory. The index file `clusters.json`,
+//! which is next to the stored logins, lists only the directories and their endpoints.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -16,72 +17,75 @@ use crate::connect::{person, session};
 use crate::files::replace_durably;
 use crate::output::{Exit, remark, stop};
 
-/// The HTTP listener of the first node of `nethical dev`.
+/// The HTTP endpoint of the first node of `nethical dev`.
 pub const DEV_ENDPOINT: &str = "http://127.0.0.1:8001";
-/// The HTTP listener of the laptop node.
+/// The HTTP endpoint of the laptop node.
 pub const LAPTOP_ENDPOINT: &str = "http://127.0.0.1:8601";
-/// File in a cluster's directory with the administrator's token.
+/// The name of the file in a cluster's directory that contains the admin token.
 pub const TOKEN_FILE: &str = "admin-token";
-/// File with the development clusters.
+/// The name of the index file that lists the development clusters.
 const FILE: &str = "clusters.json";
-/// Time limit for a connection over loopback.
+/// The timeout for connecting to a loopback address.
 const CONNECT_WAIT: Duration = Duration::from_millis(200);
 
-/// A cluster that `nethical dev` has started.
+/// A development cluster started by `nethical dev`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DevelopmentCluster {
-    /// Absolute path of its directory.
+    /// The absolute path of the cluster's data directory.
     pub data: PathBuf,
-    /// Addresses of its nodes, as `http://127.0.0.1:port`.
+    /// The HTTP endpoints of the cluster's nodes, as `http://127.0.0.1:port`.
     pub servers: Vec<String>,
-    /// True if only coding agents have ever started it, as their tests do. They may change it then.
+    /// Whether the cluster has only ever been started by coding agents, for example in their tests.
+    /// Coding agents are allowed to modify such a cluster.
     is_agents_own: bool,
 }
 
-/// Returns the directory of the laptop node, in the platform's usual place for a program's data.
+/// Returns the laptop node's directory, which is inside the platform's standard directory for
+/// application data.
 ///
 /// # Errors
-/// Fails with exit code 2 if the user has no home directory.
+/// Fails with exit code 2 if neither `$XDG_DATA_HOME` nor `$HOME` is set.
 pub fn laptop_directory() -> anyhow::Result<PathBuf> {
     let usual = if cfg!(target_os = "macos") { "Library/Application Support" } else { ".local/share" };
     let given = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let directory = given("XDG_DATA_HOME").or_else(|| given("HOME").map(|home| home.join(usual)));
-    let hint = "set HOME or XDG_DATA_HOME to the directory for data";
+    let hint = "cannot find the data directory: set HOME or XDG_DATA_HOME";
     Ok(directory.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical").join("laptop"))
 }
 
-/// True if the laptop node has been created. It need not run.
+/// Returns `true` if the laptop node has been created, whether or not it is running.
 pub fn has_laptop_node() -> bool {
     laptop_directory().is_ok_and(|directory| directory.join(TOKEN_FILE).exists())
 }
 
-/// True if some program listens at an endpoint of the form `http://IP:PORT`.
+/// Returns `true` if any process accepts TCP connections at `endpoint`, which has the form
+/// `http://IP:PORT`.
 pub fn is_listening(endpoint: &str) -> bool {
     let address = endpoint.trim_start_matches("http://").parse::<SocketAddr>();
     address.is_ok_and(|address| TcpStream::connect_timeout(&address, CONNECT_WAIT).is_ok())
 }
 
-/// Returns the endpoint of commands that name none: that of `nethical dev`, unless it does not run
-/// and there is a laptop node.
+/// Returns the endpoint to use when the user specifies none. This is the laptop node if it exists
+/// and `nethical dev` is not running. Otherwise it is the `nethical dev` endpoint.
 pub fn default_endpoint() -> &'static str {
     static TOLD: Once = Once::new();
     match (has_laptop_node(), running_development_cluster()) {
         (true, None) => return LAPTOP_ENDPOINT,
         (true, Some(_)) => TOLD.call_once(|| {
-            remark(&format!("asking `nethical dev`; for your hooks' node, add --endpoint {LAPTOP_ENDPOINT}"))
+            remark(&format!("using `nethical dev`; to use the hooks' node, add --endpoint {LAPTOP_ENDPOINT}"))
         }),
         (false, _) => {}
     }
     DEV_ENDPOINT
 }
 
-/// Returns the user's development cluster on the default ports, if it runs.
+/// Returns the user's development cluster on the default ports, if it is running.
 pub fn running_development_cluster() -> Option<DevelopmentCluster> {
     development_cluster(DEV_ENDPOINT).filter(|_| is_listening(DEV_ENDPOINT))
 }
 
-/// Returns the development clusters whose directories still exist. The file is only an index, which
-/// the next start of a cluster writes again, so a damaged one counts as empty.
+/// Returns the development clusters whose directories still exist. A corrupt index file is treated
+/// as empty, because it is rewritten the next time a cluster starts.
 fn load() -> Vec<DevelopmentCluster> {
     let text = session::directory().ok().and_then(|directory| std::fs::read_to_string(directory.join(FILE)).ok());
     let mut clusters: Vec<DevelopmentCluster> = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
@@ -89,7 +93,7 @@ fn load() -> Vec<DevelopmentCluster> {
     clusters
 }
 
-/// Returns the development cluster that last had a node at this address.
+/// Returns the development cluster that most recently used the endpoint `server`.
 pub fn development_cluster(server: &str) -> Option<DevelopmentCluster> {
     let server = numeric(server);
     load().into_iter().find(|cluster| cluster.servers.contains(&server))
@@ -99,10 +103,11 @@ fn numeric(server: &str) -> String {
     server.replace("://localhost:", "://127.0.0.1:")
 }
 
-/// Records the listeners of the development cluster in the absolute directory `data`.
+/// Records the endpoints of a development cluster in the index file. `data` is the absolute path of
+/// the cluster's directory.
 ///
 /// # Errors
-/// Fails if the user's settings cannot be written.
+/// Fails if the user's configuration directory cannot be written.
 pub fn remember(data: &Path, servers: Vec<String>) -> anyhow::Result<()> {
     let _lock = session::lock()?;
     let new = DevelopmentCluster { data: data.to_owned(), servers, is_agents_own: person::coding_agent().is_some() };
@@ -111,7 +116,7 @@ pub fn remember(data: &Path, servers: Vec<String>) -> anyhow::Result<()> {
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Adds a cluster, which takes its addresses from all others.
+/// Adds `new` to the list and removes its endpoints from all other clusters.
 fn with(mut clusters: Vec<DevelopmentCluster>, mut new: DevelopmentCluster) -> Vec<DevelopmentCluster> {
     new.is_agents_own &= clusters.iter().all(|old| old.data != new.data || old.is_agents_own);
     clusters.retain(|old| old.data != new.data);
@@ -122,16 +127,18 @@ fn with(mut clusters: Vec<DevelopmentCluster>, mut new: DevelopmentCluster) -> V
     clusters
 }
 
-/// Returns the administrator's token in a cluster's directory.
+/// Reads the admin token from a cluster's directory.
 pub fn token_in(data: &Path) -> Option<String> {
     Some(std::fs::read_to_string(data.join(TOKEN_FILE)).ok()?.trim().to_owned())
 }
 
-/// Returns the user's stored credential for a node: a login, else the token of a local cluster.
+/// Returns the user's stored credential for a node: the SSO token if the user is logged in, or else
+/// the admin token of a local cluster.
 ///
-/// `change` describes a request that changes something. Such a request gets no credential under a
-/// coding agent, and that of the laptop node only after a confirmation on the terminal. The reason
-/// is printed, and the node refuses the request.
+/// `change` describes the request if it modifies state. Such a request gets no credential when a
+/// coding agent runs the command, unless coding agents own the cluster. The laptop node's token
+/// also requires confirmation on the terminal. When the credential is withheld, this function
+/// prints the reason and the node refuses the request.
 pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<String> {
     let (token, is_agents_own, needs_confirmation) = match session::token_for(server).await {
         Some(token) => (token, false, false),
@@ -145,11 +152,11 @@ pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<Str
     };
     let Some(change) = change else { return Some(token) };
     if !is_agents_own && let Some(sign) = person::coding_agent() {
-        remark(&format!("a coding agent runs this command ({sign}); only a person may make this change"));
+        remark(&format!("this command was started by a coding agent ({sign}); only a person may make this change"));
         return None;
     }
-    if needs_confirmation && !person::confirms(&format!("{change} changes what governs your coding agents. Go on?")) {
-        remark("this change needs a person's confirmation on a terminal");
+    if needs_confirmation && !person::confirms(&format!("{change} affects your coding agents' rules. Continue?")) {
+        remark("this change must be confirmed interactively in a terminal");
         return None;
     }
     Some(token)

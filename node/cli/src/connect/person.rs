@@ -1,14 +1,15 @@
-//! Keeps a person's stored credentials from the coding agents that run under the same user.
+//! Prevents coding agents from using the stored credentials of the user whose account they run
+//! under.
 //!
-//! This is defence in depth. A process of that user can hide its ancestors, or read the credential's
-//! file (SECURITY.md).
+//! This is only defence in depth. A process running as that user can hide its ancestors or read the
+//! credential file directly (see SECURITY.md).
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::sync::OnceLock;
 
-/// Variables that coding agents set for the commands that they run. Their users' own settings, such
-/// as `CODEX_HOME`, are not among them.
+/// Environment variables that coding agents set for the commands they run. Variables that users set
+/// themselves, such as `CODEX_HOME`, are deliberately excluded.
 const VARIABLES: [&str; 10] = [
     "CLAUDECODE",
     "CLAUDE_CODE_ENTRYPOINT",
@@ -21,13 +22,13 @@ const VARIABLES: [&str; 10] = [
     "CURSOR_AGENT",
     "GEMINI_CLI",
 ];
-/// Names of the processes of coding agents.
+/// The process names of coding agents.
 const PROGRAMS: [&str; 4] = ["claude", "codex", "copilot", "gemini"];
-/// Maximum number of ancestors that are examined.
+/// Maximum number of ancestor processes to inspect.
 const ANCESTORS_MAX: usize = 64;
 
-/// Returns the variable or the program that shows that a coding agent has started this process.
-/// Ancestors are examined where the system has `/proc`.
+/// Detects whether a coding agent started this process, and returns the environment variable or
+/// program name that revealed it. Ancestor processes are inspected only on systems with `/proc`.
 pub fn coding_agent() -> Option<&'static str> {
     let own = VARIABLES.into_iter().find(|name| std::env::var_os(name).is_some());
     let ancestors = std::iter::successors(Some(std::os::unix::process::parent_id()), |pid| parent_of(*pid));
@@ -45,14 +46,16 @@ fn agent_in(pid: u32) -> Option<&'static str> {
     sign_of_agent(&String::from_utf8_lossy(&read("comm")), &String::from_utf8_lossy(&read("environ")))
 }
 
-/// Examines a process's name, and its environment with zero bytes between the variables.
+/// Returns the program name or environment variable that identifies a process as a coding agent, if
+/// any. `environment` is NUL-separated, as in `/proc/<pid>/environ`.
 fn sign_of_agent(program: &str, environment: &str) -> Option<&'static str> {
     let is_set = |name: &str| environment.split('\0').any(|pair| pair.split('=').next() == Some(name));
     let program = PROGRAMS.into_iter().find(|name| *name == program.trim());
     program.or_else(|| VARIABLES.into_iter().find(|name| is_set(name)))
 }
 
-/// Asks on the controlling terminal, once for each process. False without a terminal.
+/// Asks a yes/no question on the controlling terminal. The first answer is reused for the rest of
+/// the process. Returns `false` if there is no terminal.
 pub fn confirms(question: &str) -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
     *ANSWER.get_or_init(|| ask(question).unwrap_or(false))
@@ -71,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_is_known_by_its_program_or_its_variables_and_not_by_its_users_settings() {
+    fn a_coding_agent_is_detected_by_its_program_or_variables_but_not_by_user_settings() {
         assert_eq!(sign_of_agent("claude\n", ""), Some("claude"));
         assert_eq!(sign_of_agent("bash\n", "A=1\0CODEX_THREAD_ID=7\0"), Some("CODEX_THREAD_ID"));
         assert_eq!(sign_of_agent("bash\n", "CODEX_HOME=/x\0NOTE=CLAUDECODE=1\0"), None);

@@ -1,5 +1,5 @@
-//! Talks to identity providers as OpenID Connect and OAuth 2.0 say: finds out their addresses, and
-//! gets and renews tokens there.
+//! An OpenID Connect (OIDC) and OAuth 2.0 client. It discovers an identity provider's endpoints,
+//! and obtains, refreshes and revokes tokens.
 
 use std::time::Duration;
 
@@ -20,18 +20,18 @@ use nethical_client::tls::config_with_roots;
 use crate::connect::certificates::of_machine;
 use crate::output::{Exit, stop};
 
-/// Time limit of a request to an identity provider.
+/// The timeout for requests to an identity provider.
 const WAIT: Duration = Duration::from_secs(15);
 
-/// Scopes that help nodes to tell who somebody is.
+/// The default scopes, which request the claims that nodes use to identify a user.
 const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
-/// The scope that renews tokens.
+/// The scope that requests a refresh token.
 const OFFLINE: &str = "offline_access";
 
-/// Tokens in an answer. The node judges the ID token.
+/// An OIDC token response. The ID token is validated by the node, not by this client.
 pub type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
 
-/// A client of OAuth 2.0 that knows the address for tokens.
+/// An OAuth 2.0 client whose token endpoint is configured.
 pub type Oauth = Client<
     BasicErrorResponse,
     Tokens,
@@ -45,34 +45,35 @@ pub type Oauth = Client<
     EndpointSet,
 >;
 
-/// The part of an answer that OpenID Connect adds.
+/// The field that OIDC adds to an OAuth 2.0 token response.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct IdToken {
-    /// The token that says who its bearer is.
+    /// The ID token, which identifies the user.
     pub id_token: Option<String>,
 }
 
 impl ExtraTokenFields for IdToken {}
 
-/// Description that a provider gives of itself.
+/// The provider metadata from an OIDC discovery document.
 #[derive(Debug, Clone, Deserialize)]
 pub struct About {
-    /// Its address, as its tokens have it.
+    /// The issuer URL, as it appears in the `iss` claim of tokens.
     pub issuer: String,
-    /// Address for tokens.
+    /// The URL at which tokens are obtained and refreshed.
     pub token_endpoint: String,
-    /// Page on which people log in.
+    /// The URL of the login page.
     pub authorization_endpoint: Option<String>,
-    /// Address at which devices without a browser begin.
+    /// The URL at which a device without a browser starts to log in (RFC 8628).
     pub device_authorization_endpoint: Option<String>,
-    /// Address at which tokens are given back.
+    /// The URL at which tokens are revoked.
     pub revocation_endpoint: Option<String>,
-    /// Scopes that it knows. Absent if it does not say.
+    /// The scopes that the provider supports, if it advertises them.
     pub scopes_supported: Option<Vec<String>>,
 }
 
 impl About {
-    /// Returns the wanted scopes, or else the usual ones that the issuer knows.
+    /// Returns the scopes to request: `wanted` if it is not empty, or else the default scopes that
+    /// the provider supports.
     pub fn scopes(&self, wanted: &[String]) -> Vec<Scope> {
         if !wanted.is_empty() {
             return wanted.iter().cloned().map(Scope::new).collect();
@@ -85,55 +86,55 @@ impl About {
         usual.map(|scope| Scope::new(scope.into())).collect()
     }
 
-    /// Returns all addresses to which something is sent.
+    /// Returns the URLs of all endpoints that this client may send data to.
     fn endpoints(&self) -> impl Iterator<Item = &String> {
         let named = [&self.authorization_endpoint, &self.device_authorization_endpoint, &self.revocation_endpoint];
         named.into_iter().flatten().chain([&self.token_endpoint])
     }
 }
 
-/// The secrets of a login by the authorization code flow, between its two steps.
+/// The secrets of an authorization code flow that has been started but not finished.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PendingLogin {
-    /// The value that the issuer's answer must repeat.
+    /// The CSRF token that the provider's redirect must return in its `state` parameter.
     pub state: String,
     verifier: String,
     redirect: String,
 }
 
-/// An identity provider, with the client under which people log in there.
+/// An identity provider and the OAuth client id that is used to log in to it.
 #[derive(Debug, Clone)]
 pub struct Provider {
-    /// Its description of itself.
+    /// The provider's discovery metadata.
     pub about: About,
     client_id: String,
     http: reqwest::Client,
 }
 
 impl Provider {
-    /// Asks the provider at an issuer's address about itself.
+    /// Fetches and validates the discovery document of the issuer at `url`.
     pub async fn discover(url: &str, client_id: &str) -> anyhow::Result<Self> {
         let tls = config_with_roots(&of_machine(), None).map_err(|why| stop(Exit::Usage, why))?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(WAIT);
-        // A provider that sends its clients elsewhere could be sent to a stranger.
-        let http = http.redirect(reqwest::redirect::Policy::none()).build().context("making the HTTP client")?;
+        // Do not follow redirects, because they could send requests to an untrusted host.
+        let http = http.redirect(reqwest::redirect::Policy::none()).build().context("creating the HTTP client")?;
         let place = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));
-        let answer = http.get(&place).send().await.with_context(|| format!("asking the issuer at {place}"))?;
-        ensure!(answer.status().is_success(), "{place} answers with status {}", answer.status().as_u16());
-        let about: About = answer.json().await.with_context(|| format!("{place} does not describe an issuer"))?;
-        ensure!(about.issuer == url, "{place} is about the issuer {:?}, not {url:?}", about.issuer);
+        let answer = http.get(&place).send().await.with_context(|| format!("cannot fetch {place}"))?;
+        ensure!(answer.status().is_success(), "{place} returned HTTP status {}", answer.status().as_u16());
+        let about: About = answer.json().await.with_context(|| format!("{place} is not an OIDC discovery document"))?;
+        ensure!(about.issuer == url, "{place} reports the issuer {:?}, expected {url:?}", about.issuer);
         let is_safe = about.endpoints().all(|place| place.starts_with("https://") || url.starts_with("http://"));
-        ensure!(is_safe, "{place} names addresses that are not https://");
+        ensure!(is_safe, "{place} lists endpoints that do not use https://");
         Ok(Self { about, client_id: client_id.to_owned(), http })
     }
 
-    /// Returns the client for requests of OAuth 2.0.
+    /// Returns an OAuth 2.0 client for this provider.
     pub fn oauth(&self) -> anyhow::Result<Oauth> {
-        let tokens = TokenUrl::new(self.about.token_endpoint.clone()).context("the issuer's address for tokens")?;
+        let tokens = TokenUrl::new(self.about.token_endpoint.clone()).context("invalid token endpoint URL")?;
         Ok(Client::new(ClientId::new(self.client_id.clone())).set_token_uri(tokens))
     }
 
-    /// Sends a request of OAuth 2.0.
+    /// Sends an HTTP request on behalf of the `oauth2` crate.
     pub async fn send(self, request: HttpRequest) -> reqwest::Result<HttpResponse> {
         let answer = self.http.execute(request.try_into()?).await?;
         let status = answer.status();
@@ -143,21 +144,25 @@ impl Provider {
         Ok(response)
     }
 
-    /// Begins the authorization code flow with PKCE (RFC 7636). Returns the page on which the person
-    /// logs in, and which sends the browser on to `redirect`.
+    /// Starts the authorization code flow with PKCE (RFC 7636).
+    ///
+    /// Returns the URL of the login page and the secrets needed to finish the flow. After the
+    /// login, the page redirects the browser to `redirect`. If `renews` is set, a refresh token is
+    /// also requested.
     pub fn begin(&self, redirect: String, wanted: &[String], renews: bool) -> anyhow::Result<(String, PendingLogin)> {
-        let place = self.about.authorization_endpoint.clone().context("the issuer has no page for logins")?;
+        let place = self.about.authorization_endpoint.clone().context("the issuer has no authorization endpoint")?;
         let client = self.oauth()?.set_auth_uri(AuthUrl::new(place)?);
         let client = client.set_redirect_uri(RedirectUrl::new(redirect.clone())?);
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let scopes = self.about.scopes(wanted).into_iter().filter(|scope| renews || scope.as_str() != OFFLINE);
         let asked = client.authorize_url(CsrfToken::new_random).add_scopes(scopes).set_pkce_challenge(challenge);
-        // Some issuers renew logins only if the person has agreed to it.
+        // Some providers issue a refresh token only after the user has explicitly consented.
         let (page, state) = if renews { asked.add_extra_param("prompt", "consent").url() } else { asked.url() };
         Ok((page.into(), PendingLogin { state: state.into_secret(), verifier: verifier.into_secret(), redirect }))
     }
 
-    /// Exchanges the issuer's code for tokens. The caller has compared the state.
+    /// Exchanges an authorization code for tokens. The caller must already have checked the `state`
+    /// parameter.
     pub async fn finish(&self, pending: PendingLogin, code: String) -> anyhow::Result<Tokens> {
         let client = self.oauth()?.set_redirect_uri(RedirectUrl::new(pending.redirect)?);
         let verifier = PkceCodeVerifier::new(pending.verifier);
@@ -166,16 +171,16 @@ impl Provider {
         asked.request_async(&send).await.map_err(failure)
     }
 
-    /// Like [`Provider::finish`], for a caller that needs only the ID token. The future is boxed, so
-    /// that the compiler sees here that it may move between threads.
+    /// Like [`Provider::finish`], but returns only the ID token. The future is boxed so that the
+    /// compiler proves that it is `Send` here instead of in the caller.
     pub fn id_token(self, pending: PendingLogin, code: String) -> BoxFuture<'static, anyhow::Result<String>> {
         Box::pin(async move {
             let tokens = self.finish(pending, code).await?;
-            tokens.extra_fields().id_token.clone().context("the issuer's answer has no ID token")
+            tokens.extra_fields().id_token.clone().context("the identity provider returned no ID token")
         })
     }
 
-    /// Gets new tokens for the one that renews them.
+    /// Exchanges a refresh token for new tokens.
     pub async fn renew(&self, refresh: &str) -> anyhow::Result<Tokens> {
         let refresh = RefreshToken::new(refresh.to_owned());
         let send = |request| self.clone().send(request);
@@ -183,26 +188,26 @@ impl Provider {
         renewed.map_err(failure)
     }
 
-    /// Gives a token back, so that nobody can renew it any more. Returns false if the provider
-    /// takes none.
+    /// Revokes a refresh token so that it can no longer be used. Returns `false` if the provider
+    /// has no revocation endpoint.
     pub async fn revoke(&self, refresh: &str) -> anyhow::Result<bool> {
         let Some(place) = &self.about.revocation_endpoint else { return Ok(false) };
-        let mut form: reqwest::Url = place.parse().context("the issuer's address for revocations")?;
+        let mut form: reqwest::Url = place.parse().context("invalid revocation endpoint URL")?;
         let fields = [("token", refresh), ("token_type_hint", "refresh_token"), ("client_id", self.client_id.as_str())];
         let body = form.query_pairs_mut().clear().extend_pairs(fields).finish().query().unwrap_or_default().to_owned();
         form.set_query(None);
         let request = self.http.post(form).header("content-type", "application/x-www-form-urlencoded").body(body);
         let status = request.send().await?.status();
-        ensure!(status.is_success(), "{place} answers with status {}", status.as_u16());
+        ensure!(status.is_success(), "{place} returned HTTP status {}", status.as_u16());
         Ok(true)
     }
 }
 
-/// Explains a refused or failed request.
+/// Converts a failed token request to a user-facing error.
 pub fn failure<T: ErrorResponse + 'static>(error: RequestTokenError<reqwest::Error, T>) -> anyhow::Error {
     match error {
-        RequestTokenError::ServerResponse(refusal) => anyhow!("the issuer refuses: {refusal}"),
-        RequestTokenError::Request(error) => anyhow!("the issuer does not answer: {error}"),
-        error => anyhow!("the issuer's answer is not understood: {error}"),
+        RequestTokenError::ServerResponse(refusal) => anyhow!("the identity provider refused the request: {refusal}"),
+        RequestTokenError::Request(error) => anyhow!("cannot reach the identity provider: {error}"),
+        error => anyhow!("invalid response from the identity provider: {error}"),
     }
 }

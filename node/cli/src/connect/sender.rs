@@ -1,8 +1,8 @@
-//! Sends actions for `submit`, `load` and the demo: the SDK over HTTP or QUIC, behind one small
-//! trait.
+//! Submits actions for `submit`, `load` and the demo. The [`Decider`] trait wraps the SDK client,
+//! which uses HTTP or QUIC.
 //!
-//! The SDK handles retries, failover between endpoints and request ids. This module never sends an
-//! action twice.
+//! The SDK handles retries, failover between endpoints and request ids. This module itself never
+//! sends an action twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -29,17 +29,18 @@ use crate::connect::http::Admin;
 use crate::connect::session;
 use crate::output::{self, Exit, ExitError, remark, stop};
 
-/// The server name in every node's certificate (certs.rs).
+/// The TLS server name that every node certificate contains.
 const SERVER_NAME: &str = "localhost";
 
-/// Number of requests in flight for each QUIC connection. A node accepts 64 frames at a time on
-/// each of its four streams, and agents are not spread evenly over the streams.
+/// Number of in-flight requests per QUIC connection. A node accepts 64 concurrent frames on each of
+/// a connection's four streams. This value is below that total because agents are not spread evenly
+/// across the streams.
 const QUIC_IN_FLIGHT: usize = 128;
 
-/// Decides actions.
+/// A client that submits actions and returns their decisions.
 pub trait Decider: Send + Sync + 'static {
-    /// Decides actions that carry their request ids. Returns one answer for each, in order. If the
-    /// whole call fails, each answer holds its problem.
+    /// Submits actions that already have request ids, and returns one result per action, in order.
+    /// If the whole call fails, every result contains that error.
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>>;
 }
 
@@ -49,22 +50,22 @@ impl Decider for Client {
     }
 }
 
-/// Number of actions by tenant.
+/// The number of actions for each tenant.
 pub type Actions<'a> = BTreeMap<&'a str, u64>;
 
-/// The protocol of a listener.
+/// The protocol used to submit actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
-    /// The HTTP listener.
+    /// Use the node's HTTP listener.
     Http,
-    /// The QUIC listener.
+    /// Use the node's QUIC listener.
     Quic,
 }
 
-/// The listeners that actions are sent to.
+/// The flags that select where and how actions are submitted.
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
-    /// Listeners to use, in order of preference: http://…, https://… or quic://host:port. May be
+    /// Endpoints to use, in order of preference: http://…, https://… or quic://host:port. May be
     /// repeated.
     #[arg(
         long,
@@ -74,17 +75,17 @@ pub struct TargetArgs {
         value_name = "URL"
     )]
     pub endpoint: Vec<String>,
-    /// Protocol for the actions. For http:// endpoints, quic asks the node for its QUIC listener.
-    /// quic:// endpoints imply quic.
+    /// Protocol for submitting actions. With quic and an http:// endpoint, the node is queried for
+    /// its QUIC address. A quic:// endpoint implies quic.
     #[arg(long, value_enum)]
     pub protocol: Option<Protocol>,
-    /// PEM file with the cluster's certificate authority, for QUIC and https.
+    /// PEM file with the cluster's CA certificate, used for QUIC and HTTPS.
     #[arg(long, env = "NETHICAL_CA", default_value = "nethical-data/ca/ca.pem", value_name = "FILE")]
     pub ca: PathBuf,
-    /// Key of the caller: `nth_…`, or the admin token.
+    /// API key (`nth_…`) or admin token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// Number of actions in one request.
+    /// Number of actions per request.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=limits::BATCH_ACTIONS_MAX as u64))]
     pub batch: u64,
 }
@@ -96,22 +97,25 @@ impl TargetArgs {
         self.protocol.unwrap_or(if quic { Protocol::Quic } else { Protocol::Http })
     }
 
-    /// Returns a client of the first HTTP endpoint for administration; `None` if all endpoints are
+    /// Returns an administrative client for the first HTTP endpoint, or `None` if all endpoints use
     /// QUIC.
     pub fn admin(&self) -> anyhow::Result<Option<Admin>> {
         let first = self.endpoint.iter().find(|endpoint| !endpoint.starts_with("quic://"));
         first.map(|endpoint| Admin::new(endpoint, self.token.clone())).transpose()
     }
 
-    /// Creates missing tenants, so that a first run works. `tenants` holds the number of actions of
-    /// each. Refuses a name that looks like a typing error, unless `all` is set. Needs an HTTP
-    /// endpoint; without one the tenants must exist.
+    /// Creates the tenants in `tenants` that do not exist yet, so that a first run works without
+    /// setup.
+    ///
+    /// Unless `all` is set, fails if a missing tenant's name looks like a typo or if a token was
+    /// given. Does nothing without an HTTP endpoint, in which case the tenants must already exist.
     pub async fn create_tenants(&self, tenants: &Actions<'_>, all: bool) -> anyhow::Result<()> {
         let Some(admin) = self.admin()? else { return Ok(()) };
         let there = match admin.call(ListTenants {}).await {
-            // Callers without a token may still submit: the nodes check the tenants themselves.
+            // A caller without a token cannot list tenants but may still be able to submit actions.
+            // The nodes check that the tenants exist.
             Err(error) if !all && self.token.is_none() && has_code(&error, Code::Unauthenticated) => return Ok(()),
-            // Neither gateways nor agents may list tenants.
+            // The gateway and agent roles are not allowed to list tenants.
             Err(error) if !all && has_code(&error, Code::Forbidden) => return Ok(()),
             there => there?,
         };
@@ -120,26 +124,27 @@ impl TargetArgs {
         let doubts =
             missing.iter().filter_map(|tenant| suspected_typo(tenant, tenants, &there, self.token.is_some())).join(" ");
         if !all && !doubts.is_empty() {
-            return Err(stop(Exit::Usage, format!("{doubts} (--create-tenants creates it)")));
+            return Err(stop(Exit::Usage, format!("{doubts} (use --create-tenants to create it)")));
         }
         for tenant in missing {
             let ack = admin.call(PutTenant { tenant: tenant.to_string(), body: TenantSpec::named(tenant) }).await?;
             output::require_acknowledged(&ack).with_context(|| format!("creating tenant {tenant}"))?;
-            remark(&format!("there was no tenant {tenant}: created"));
+            remark(&format!("created missing tenant {tenant}"));
         }
         Ok(())
     }
 
-    /// Connects to all endpoints. Sends no action yet, but may ask http endpoints for their QUIC
-    /// listeners.
+    /// Returns a client that spreads requests across all endpoints. No action is sent yet, but HTTP
+    /// endpoints may be queried for their QUIC addresses.
     pub async fn connect(&self) -> anyhow::Result<Arc<dyn Decider>> {
         self.connect_for(1).await
     }
 
-    /// Like [`Self::connect`], with enough connections for `in_flight` requests.
+    /// Like [`Self::connect`], but uses enough connections for `in_flight` concurrent requests.
     pub async fn connect_for(&self, in_flight: usize) -> anyhow::Result<Arc<dyn Decider>> {
         let mut clients = self.clients().await?;
-        // Over HTTP every request in flight has its own connection.
+        // Only QUIC needs additional clients. With HTTP, every in-flight request has its own
+        // connection.
         if self.protocol() == Protocol::Quic {
             for _ in 1..in_flight.div_ceil(clients.len() * QUIC_IN_FLIGHT) {
                 clients.extend(self.clients().await?);
@@ -148,15 +153,15 @@ impl TargetArgs {
         Ok(Arc::new(RoundRobin { clients, next: AtomicUsize::new(0) }))
     }
 
-    /// Like [`Self::connect`], but sends all requests to the first endpoint that answers, whichever
-    /// node leads.
+    /// Like [`Self::connect`], but sends all requests to the first endpoint that responds,
+    /// regardless of which node is the leader.
     pub async fn connect_in_order(&self) -> anyhow::Result<Arc<dyn Decider>> {
         let (builder, endpoints) = self.builder().await?;
         Ok(Arc::new(build(builder.endpoints(endpoints).follow_leaders(false))?))
     }
 
-    /// Returns one client for each endpoint, at least one. Each prefers its endpoint and falls back
-    /// to the others.
+    /// Returns one client per endpoint, so at least one client. Each client prefers its own
+    /// endpoint and fails over to the others.
     pub async fn clients(&self) -> anyhow::Result<Vec<Client>> {
         let (builder, endpoints) = self.builder().await?;
         let turns = (0..endpoints.len()).map(|first| {
@@ -167,7 +172,7 @@ impl TargetArgs {
         turns.collect()
     }
 
-    /// Returns the settings of a client, and the endpoints for its protocol.
+    /// Returns a configured client builder and the endpoints for the selected protocol.
     async fn builder(&self) -> anyhow::Result<(Builder, Vec<String>)> {
         let token = match (&self.token, self.admin()?) {
             (None, Some(admin)) => Box::pin(session::token_for(&admin.origin())).await,
@@ -186,8 +191,8 @@ impl TargetArgs {
         Ok((builder, endpoints))
     }
 
-    /// Returns the QUIC listeners of the endpoints: `quic://` ones as given, for `http://` ones the
-    /// listener in the node's status.
+    /// Resolves each endpoint to a QUIC address. A `quic://` endpoint is used directly. For an HTTP
+    /// endpoint, the address is read from the node's status.
     async fn quic_servers(&self) -> anyhow::Result<Vec<String>> {
         let mut servers = Vec::new();
         for endpoint in &self.endpoint {
@@ -198,7 +203,7 @@ impl TargetArgs {
             let admin = Admin::new(endpoint, self.token.clone())?;
             let status = admin.call(GetStatus {}).await?;
             let server = quic_server_of(&admin.address(), &status);
-            let hint = || format!("{endpoint} does not say where its QUIC listener is; name it as quic://host:port");
+            let hint = || format!("{endpoint} did not report its QUIC address; specify it as quic://host:port");
             servers.push(resolve(&server.with_context(hint)?).await?);
         }
         Ok(servers)
@@ -206,15 +211,18 @@ impl TargetArgs {
 }
 
 fn build(builder: Builder) -> anyhow::Result<Client> {
-    builder.build().map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port or quic://host:port")))
+    builder.build().map_err(|error| stop(Exit::Usage, format!("{error}; use http://host:port or quic://host:port")))
 }
 
 fn has_code(error: &anyhow::Error, code: Code) -> bool {
     error.downcast_ref::<ExitError>().is_some_and(|stop| stop.code.as_deref() == Some(code.as_str()))
 }
 
-/// Returns the reason not to create a missing tenant: its name is close to that of an existing
-/// tenant or of one with as many actions, or only administrators create tenants in this cluster.
+/// Returns the reason why a missing tenant should not be created automatically, if there is one.
+///
+/// The name may be a typo: it resembles an existing tenant, or another tenant in `tenants` with at
+/// least as many actions. Or a token is in use, which indicates a cluster whose administrators
+/// create tenants explicitly.
 fn suspected_typo(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token: bool) -> Option<String> {
     let named = tenants.iter().filter(|(other, count)| **other != tenant && **count >= tenants[tenant]);
     let twin = there.iter().chain(named.map(|(other, _)| other)).find(|known| is_typo(tenant, known));
@@ -228,11 +236,11 @@ fn suspected_typo(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, h
 async fn resolve(server: &str) -> anyhow::Result<String> {
     let mut addresses = tokio::net::lookup_host(server)
         .await
-        .map_err(|error| stop(Exit::Usage, format!("quic://{server}: {error}; write quic://host:port")))?;
-    Ok(addresses.next().with_context(|| format!("{server} has no address"))?.to_string())
+        .map_err(|error| stop(Exit::Usage, format!("quic://{server}: {error}; expected quic://host:port")))?;
+    Ok(addresses.next().with_context(|| format!("cannot resolve {server}"))?.to_string())
 }
 
-/// Distributes calls over one client for each endpoint, in turns.
+/// Distributes calls round-robin across several clients.
 struct RoundRobin {
     clients: Vec<Client>,
     next: AtomicUsize,
@@ -245,8 +253,8 @@ impl Decider for RoundRobin {
     }
 }
 
-/// Finds the QUIC listener of the node whose HTTP listener is `address`. If none matches and the
-/// cluster has a single node, returns that node's listener.
+/// Finds the QUIC address of the node whose HTTP address is `address`. If no node matches and the
+/// cluster has only one node, returns that node's QUIC address.
 fn quic_server_of(address: &str, status: &ClusterStatus) -> Option<String> {
     let bare = |text: &str| text.trim_start_matches("http://").replace("localhost", "127.0.0.1");
     let own = status.nodes.iter().find(|node| bare(&node.http) == bare(address));
@@ -256,11 +264,8 @@ fn quic_server_of(address: &str, status: &ClusterStatus) -> Option<String> {
 
 fn read_ca(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).map_err(|error| {
-        let hint = "name the cluster's CA with --ca; `nethical dev` writes it to DIR/ca/ca.pem";
-        stop(
-            Exit::Usage,
-            format!("this protocol needs the cluster's certificate authority: {}: {error}; {hint}", path.display()),
-        )
+        let hint = "pass its path with --ca (`nethical dev` writes it to DIR/ca/ca.pem)";
+        stop(Exit::Usage, format!("cannot read the cluster's CA certificate {}: {error}; {hint}", path.display()))
     })
 }
 
@@ -299,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_that_may_be_a_slip_is_not_created_unasked() {
+    fn a_tenant_whose_name_may_be_a_typo_is_not_created_automatically() {
         let file = BTreeMap::from([("airline", 9), ("arline", 1), ("shop", 3), ("team-1", 1), ("team-2", 1)]);
         let doubts = |there: &[&str], has_token| {
             let there = there.iter().copied().collect();
@@ -308,7 +313,7 @@ mod tests {
                 .copied()
                 .collect::<Vec<_>>()
         };
-        assert_eq!(doubts(&[], false), ["arline"], "the file itself tells");
+        assert_eq!(doubts(&[], false), ["arline"], "the file also contains the correct name");
         assert_eq!(doubts(&["shops"], false), ["arline", "shop"]);
         assert_eq!(doubts(&[], true).len(), 5, "administrators create tenants by name");
         let message = suspected_typo("arline", &file, &BTreeSet::from(["airline"]), false).expect("a slip");
@@ -316,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quic_listener_is_that_of_the_same_node() {
+    fn an_http_address_maps_to_the_quic_address_of_the_same_node() {
         let nodes =
             vec![node(1, "127.0.0.1:8001", "127.0.0.1:9001"), node(2, "http://127.0.0.1:8002", "127.0.0.1:9002")];
         let status = ClusterStatus { nodes, ..ClusterStatus::default() };

@@ -1,8 +1,9 @@
-//! Logins of this machine's user: tokens in a file that only the user may read, renewed when they
-//! end.
+//! Stores the user's SSO tokens in a file that only the user can read, and refreshes them when they
+//! expire.
 //!
-//! A token is sent only to the nodes at which it was got. Two commands never renew it at once,
-//! since some issuers take a second use for a theft.
+//! A token is sent only to the nodes of the cluster that the user logged in to. A file lock
+//! prevents two commands from refreshing a token concurrently, because some identity providers
+//! treat the reuse of a refresh token as theft.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -19,36 +20,38 @@ use crate::files::{read_text_if_exists, replace_durably};
 use crate::output::{Exit, remark, stop};
 use crate::when::now_ns;
 
-/// Name of the file with the logins.
+/// The name of the file that stores the logins.
 const FILE: &str = "logins.json";
-/// Time before a token's end from which it is renewed, in seconds.
+/// A token is refreshed when it expires within this many seconds.
 const EARLY_S: u64 = 30;
 
-/// A login at some nodes.
+/// A stored SSO login for one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Login {
-    /// Addresses of the nodes, as `http://host:port`.
+    /// The endpoints that the token may be sent to, as `http://host:port`.
     pub servers: Vec<String>,
-    /// Address of the issuer.
+    /// The issuer URL of the identity provider.
     pub issuer: String,
-    /// Client under which the user has logged in.
+    /// The OAuth client id that was used to log in.
     pub client_id: String,
-    /// The token that nodes get.
+    /// The ID token, which is sent to nodes as the credential.
     pub token: String,
-    /// The token that renews it. Absent if the issuer gave none.
+    /// The refresh token, if the identity provider issued one.
     pub refresh: Option<String>,
 }
 
 impl Login {
-    /// Returns a login with the tokens of an issuer's answer.
+    /// Builds a login from an identity provider's token response. Fails if the response has no ID
+    /// token.
     pub fn of(servers: Vec<String>, issuer: &str, client_id: &str, tokens: &Tokens) -> anyhow::Result<Self> {
         let token = tokens.extra_fields().id_token.clone();
-        let token = token.context("the issuer gave no ID token; does its client know the scope `openid`?")?;
+        let token = token.context("the identity provider returned no ID token; enable the `openid` scope")?;
         let refresh = tokens.refresh_token().map(|refresh| refresh.secret().clone());
         Ok(Self { servers, issuer: issuer.to_owned(), client_id: client_id.to_owned(), token, refresh })
     }
 
-    /// Returns the end of the token in seconds since 1970; 0 if it says none.
+    /// Returns the token's expiry time (`exp` claim) in seconds since the Unix epoch, or 0 if the
+    /// claim is missing.
     fn ends_s(&self) -> u64 {
         let payload = self.token.split('.').nth(1).unwrap_or_default();
         let claims = BASE64_URL_SAFE_NO_PAD.decode(payload).unwrap_or_default();
@@ -65,21 +68,22 @@ impl Login {
     }
 }
 
-/// Returns the directory of the command line's settings.
+/// Returns the configuration directory of the CLI.
 pub fn directory() -> anyhow::Result<PathBuf> {
     let given = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let directory = given("XDG_CONFIG_HOME").or_else(|| given("HOME").map(|home| home.join(".config")));
-    let hint = "set HOME or XDG_CONFIG_HOME to the directory for settings";
+    let hint = "cannot find the configuration directory: set HOME or XDG_CONFIG_HOME";
     Ok(directory.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical"))
 }
 
 fn load() -> anyhow::Result<Vec<Login>> {
     let path = directory()?.join(FILE);
     let Some(text) = read_text_if_exists(&path)? else { return Ok(Vec::new()) };
-    serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", path.display()))
+    serde_json::from_str(&text).with_context(|| format!("{} is corrupt; delete it and log in again", path.display()))
 }
 
-/// Changes the logins while no other command does.
+/// Loads the logins, applies `change` and writes them back. The caller must hold the lock returned
+/// by [`lock`].
 fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     let mut logins = load()?;
     let changed = change(&mut logins);
@@ -89,12 +93,12 @@ fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     Ok(changed)
 }
 
-/// Waits until no other command changes the files in [`directory`], which it creates. The lock ends
-/// with the returned file.
+/// Takes an exclusive lock on the files in [`directory`], creating the directory if necessary.
+/// Blocks until the lock is available. Dropping the returned file releases the lock.
 pub fn lock() -> anyhow::Result<File> {
     let directory = directory()?;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-    made.with_context(|| format!("making {}", directory.display()))?;
+    made.with_context(|| format!("creating {}", directory.display()))?;
     let path = directory.join("logins.lock");
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     let file = file.with_context(|| format!("opening {}", path.display()))?;
@@ -102,7 +106,8 @@ pub fn lock() -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// Keeps a login, in place of earlier ones at the same nodes. Returns the file.
+/// Stores a login, replacing earlier logins for the same nodes. Returns the path of the logins
+/// file.
 pub fn save(login: Login) -> anyhow::Result<PathBuf> {
     let _lock = lock()?;
     change(|logins| {
@@ -115,7 +120,7 @@ pub fn save(login: Login) -> anyhow::Result<PathBuf> {
     Ok(directory()?.join(FILE))
 }
 
-/// Forgets the login at a node, and returns it.
+/// Removes and returns the stored login for a node.
 pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
     let _lock = lock()?;
     change(|logins| {
@@ -124,13 +129,16 @@ pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
     })
 }
 
-/// Returns the token for a node; none if nobody is logged in there. A login that has ended is said
-/// to have ended, and the command goes on without it.
+/// Returns the stored token for a node, refreshing it if necessary.
+///
+/// Returns `None` if the user is not logged in there. If the token has expired and cannot be
+/// refreshed, this function prints a message and returns `None`, and the command continues without
+/// the token.
 pub async fn token_for(server: &str) -> Option<String> {
     let found = match load() {
         Ok(logins) => logins.into_iter().find(|login| login.is_at(server))?,
         Err(error) => {
-            remark(&format!("the logins cannot be used: {error:#}"));
+            remark(&format!("cannot read the stored logins: {error:#}"));
             return None;
         }
     };
@@ -141,7 +149,7 @@ pub async fn token_for(server: &str) -> Option<String> {
         Ok(token) => Some(token),
         Err(_) if found.is_valid_for(0) => Some(found.token),
         Err(error) => {
-            remark(&format!("your login at {server} has ended ({error:#}); log in again with `nethical auth login`"));
+            remark(&format!("your login at {server} has expired ({error:#}); run `nethical auth login` again"));
             None
         }
     }
@@ -149,14 +157,15 @@ pub async fn token_for(server: &str) -> Option<String> {
 
 async fn renewed(server: &str) -> anyhow::Result<String> {
     let _lock = tokio::task::spawn_blocking(lock).await??;
-    let old = load()?.into_iter().find(|login| login.is_at(server)).context("it was ended by another command")?;
+    let old = load()?.into_iter().find(|login| login.is_at(server)).context("another command logged you out")?;
     if old.is_valid_for(EARLY_S) {
         return Ok(old.token);
     }
-    let refresh = old.refresh.as_ref().context("its issuer does not renew it")?;
+    let refresh = old.refresh.as_ref().context("there is no refresh token")?;
     let tokens = Provider::discover(&old.issuer, &old.client_id).await?.renew(refresh).await?;
     let new = Login::of(old.servers.clone(), &old.issuer, &old.client_id, &tokens)?;
-    // An issuer may let the old one stand.
+    // Identity providers that do not rotate refresh tokens return none, so keep the old refresh
+    // token in that case.
     let new = Login { refresh: new.refresh.or_else(|| old.refresh.clone()), ..new };
     let token = new.token.clone();
     change(|logins| logins.iter_mut().filter(|login| **login == old).for_each(|login| *login = new.clone()))?;

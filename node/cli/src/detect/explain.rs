@@ -1,5 +1,5 @@
-//! `nethical policy detect`: shows the findings in one text with their position and
-//! severity, and the disguises that were removed first.
+//! `nethical policy detect`: prints the position and severity of each finding, and shows the input
+//! after normalisation has removed obfuscation such as invisible characters.
 
 use std::io::Read;
 
@@ -13,14 +13,15 @@ use nethical_protocol::limits::BODY_BYTES_MAX;
 
 use crate::output::{self, Exit, Format, stop};
 
-/// Maximum number of characters of a finding that a table shows.
+/// Maximum number of characters of a finding to show in the table.
 const CUT_CHARACTERS_MAX: usize = 60;
 
 /// The output of `-o json`.
 #[derive(Debug, Serialize)]
 struct Report {
     detectors_version: u16,
-    /// False if the text held too many decoys to be examined completely.
+    /// `false` if the scan was incomplete because the input contained too many near matches
+    /// (decoys).
     complete: bool,
     spans: Vec<ExplainedSpan>,
     normalised: NormalisationChanges,
@@ -31,27 +32,27 @@ struct ExplainedSpan {
     #[serde(rename = "type")]
     kind: &'static str,
     detector: &'static str,
-    /// Severity, 1 to 1000.
+    /// The severity, from 1 to 1000.
     severity: u16,
-    /// Offset of the first character.
+    /// The character offset at which the finding starts.
     start: usize,
-    /// Offset after the last character.
+    /// The character offset at which the finding ends (exclusive).
     end: usize,
     text: String,
 }
 
-/// The changes that normalisation made.
+/// The changes that normalisation made to the input.
 #[derive(Debug, Serialize)]
 struct NormalisationChanges {
     changed: bool,
-    /// Number of invisible characters that were dropped, or revealed if they spell something.
+    /// Number of invisible characters that were removed, or made visible because they encode text.
     invisible: usize,
-    /// The normalised text; absent if it equals the given one.
+    /// The normalised text. Omitted if it is identical to the input.
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
 }
 
-/// Explains the findings in a text.
+/// Scans `text`, or standard input if `text` is `-`, and prints the findings.
 pub fn run(text: String, format: Format) -> anyhow::Result<()> {
     let text = if text == "-" { read_input()? } else { text };
     let report = report_of(&text);
@@ -66,7 +67,7 @@ fn read_input() -> anyhow::Result<String> {
         .read_to_end(&mut bytes)
         .context("reading standard input")?;
     if bytes.len() > BODY_BYTES_MAX {
-        return Err(stop(Exit::Usage, format!("the text has more than {BODY_BYTES_MAX} bytes")));
+        return Err(stop(Exit::Usage, format!("the input exceeds the limit of {BODY_BYTES_MAX} bytes")));
     }
     let not_text = |error: std::string::FromUtf8Error| stop(Exit::Usage, format!("standard input: {error}"));
     String::from_utf8(bytes).map_err(not_text)
@@ -75,7 +76,7 @@ fn read_input() -> anyhow::Result<String> {
 fn report_of(text: &str) -> Report {
     let findings = Detectors::new().scan_whole(text, Form::Plain);
     let offsets = byte_offsets(text);
-    // Both ends are character boundaries, so the search finds them.
+    // Spans start and end on character boundaries, so the search always finds an exact match.
     let character = |byte: usize| offsets.binary_search(&byte).unwrap_or_else(|position| position);
     let found = |span: &Span| ExplainedSpan {
         kind: label(span.detector),
@@ -105,18 +106,19 @@ fn print(report: &Report) -> anyhow::Result<()> {
         let range = format!("{}..{}", found.start, found.end);
         row![found.kind, found.severity, range, cut(&found.text)]
     });
-    output::print_rows(&header, rows, "nothing was found")?;
+    output::print_rows(&header, rows, "no findings")?;
     if let Some(text) = &report.normalised.text {
         let invisible = report.normalised.invisible;
-        output::remark(&format!("{invisible} invisible characters; looked at as: {}", cut(text)));
+        output::remark(&format!("{invisible} invisible characters; normalised text: {}", cut(text)));
     }
     if !report.complete {
-        output::remark("the text is too dense with decoys to be looked at whole");
+        output::remark("the scan is incomplete: the input contains too many near matches");
     }
     Ok(())
 }
 
-/// Returns one line of limited length, with control characters escaped for the terminal.
+/// Truncates `text` to one short line and escapes control characters, so that it is safe to print
+/// to a terminal.
 fn cut(text: &str) -> String {
     let shown: String = text.chars().take(CUT_CHARACTERS_MAX).flat_map(char::escape_debug).collect();
     if text.chars().count() > CUT_CHARACTERS_MAX { format!("{shown}…") } else { shown }
@@ -127,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_count_characters_of_the_text_as_given() {
+    fn ranges_are_character_offsets_into_the_original_input() {
         let report = report_of("é: call 041\u{200b} 123 45 67 now");
         let found: Vec<(&str, usize, usize)> =
             report.spans.iter().map(|span| (span.kind, span.start, span.end)).collect();

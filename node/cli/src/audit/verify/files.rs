@@ -1,8 +1,8 @@
-//! Verifies audit segments on disk without a running node: those of one node, or of every node of a
-//! development cluster.
+//! Verifies audit segments on disk, without contacting a node. The directory may belong to one node
+//! or to a whole development cluster.
 //!
-//! Checks each replica's copy of each log, then compares the copies of one log. Replicas that
-//! disagree about a leaf are named, even if each copy is consistent.
+//! Each replica's copy of a log is verified separately, and the copies are then compared. Replicas
+//! that disagree about a leaf are reported even if each copy is internally consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -31,23 +31,24 @@ use nethical_protocol::ids::{GroupId, LogId};
 use crate::audit::{BodyCounts, VerifyReport};
 use crate::output::{Exit, stop};
 
-/// Maximum depth of the search for directories.
+/// Maximum directory depth to search for logs.
 const DEPTH_MAX: usize = 8;
 
-/// Maximum length of a segment's header.
+/// Maximum length of a segment header, in bytes.
 const HEAD_BYTES: u64 = 4_096;
 
 /// One replica's copy of one log.
 struct Copy {
     log: LogId,
     directory: PathBuf,
-    /// Segment files in the order of their first leaf.
+    /// The segment files, ordered by the index of their first leaf.
     files: Vec<PathBuf>,
-    /// Signed checkpoints in the same directory.
+    /// The signed checkpoints stored in the log's directory.
     checkpoints: Vec<String>,
-    /// The nearest keyring above the directory. It has the cluster's name, and opens `generations`.
+    /// The keyring in the nearest ancestor directory. It provides the cluster name and decrypts the
+    /// files that `generations` is read from.
     keyring: Option<Keyring>,
-    /// The generations of the cluster's key that the node knew.
+    /// The generations of the cluster's signing key that the node has stored.
     generations: Generations,
 }
 
@@ -58,7 +59,7 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     let mut copies: Vec<Copy> = Vec::new();
     for directory in &log_directories(dir, is_segment)? {
         if paths_in(directory).unwrap_or_default().iter().any(|path| offloaded_stub(path).is_some()) {
-            let why = "has offloaded segments, which only the backup has; verify the running cluster, without --data";
+            let why = "has segments that exist only in the backup; omit --data to verify the running cluster";
             return Err(stop(Exit::Usage, format!("{} {why}", directory.display())));
         }
         match open(directory, dir) {
@@ -66,12 +67,14 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
             Err(bad) => report.blame(bad),
         }
     }
-    // A node that was down or has just died may not know the latest rotation. The other nodes do.
+    // A node that was down or has just crashed may have missed the latest key rotation, so use the
+    // most recent key generations that any node has stored.
     let known = copies.iter().map(|copy| copy.generations.clone()).max_by_key(|known| {
         (known.0.len(), known.0.iter().filter(|generation| !generation.is_currently_active()).count())
     });
     copies.iter_mut().for_each(|copy| copy.generations = known.clone().unwrap_or_default());
-    // Read the cluster log first: the logs of running nodes are then at least as long as it says.
+    // Read the cluster log first. The logs of running nodes only grow, so each partition log read
+    // afterwards is at least as long as its checkpoints in the cluster log.
     copies.sort_by_key(|copy| copy.log);
     let (spoken, others) = copies.split_at(copies.partition_point(|copy| copy.log.group == GroupId::CONTROL));
     let bar = crate::output::bar(copies.iter().map(|copy| copy.files.len() as u64).sum(), "verifying segments");
@@ -80,7 +83,8 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     }
     bar.finish_and_clear();
     hold_claims(&mut logs, &mut report);
-    // All logs change their era together, and the cluster log's leaves name none.
+    // Leaves of the cluster log do not record an era. All logs change era together, so use the
+    // highest era found in any log.
     let era = logs.values().map(|longest| longest.eras.current()).max().unwrap_or(1);
     for (log, longest) in logs {
         let mut tree = Frontier::default();
@@ -90,17 +94,19 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     Ok(report)
 }
 
-/// Compares the cluster log's statements with the other logs.
+/// Checks the partition checkpoints in the cluster log against the partition logs.
 fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     let claims: Vec<Claims> = logs.values_mut().map(|longest| std::mem::take(&mut longest.claims)).collect();
     for claims in &claims {
         for log in claims.logs() {
-            // Only the valid start of a bad log was read, so statements about it cannot be checked.
+            // If a log failed verification, only its valid prefix was read, so its checkpoints
+            // cannot be checked.
             let Some(longest) = logs.get_mut(&log.first_era()).filter(|longest| !longest.bad) else { continue };
             let end = longest.eras.end_of(log.era);
             let kept = end.and_then(|end| longest.hashes.get(..end as usize)).unwrap_or(&longest.hashes);
             let held = claims.hold(log, kept).and_then(|beyond| match beyond.first() {
-                // A single copy may be older than the one that the checkpoint was made from.
+                // A checkpoint that extends beyond the log is an error only if there are several
+                // copies. A single copy may lag behind the replica that produced the checkpoint.
                 Some(claim) if longest.copies > 1 && end.is_none() => Err(longest.cut(*claim)),
                 _ => Ok(beyond.len() as u64),
             });
@@ -118,19 +124,21 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     }
 }
 
-/// Finds the directories below `top` that have a wanted file. Fails if there is none, or if an entry
-/// cannot be examined. Does not follow symbolic links.
+/// Finds the directories below `top` that contain a file for which `is_wanted` returns `true`.
+/// Symbolic links are not followed. Fails if no directory is found, or if a directory entry cannot
+/// be examined.
 pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyhow::Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     let mut open = vec![(top.to_owned(), 0)];
     while let Some((dir, depth)) = open.pop() {
         for path in paths_in(&dir).with_context(|| format!("reading {}", dir.display()))? {
-            // Skip the segments of the write-ahead log: they are no audit copy.
+            // Skip the write-ahead log, whose segment files are not part of the audit trail.
             if path.ends_with("wal") {
                 continue;
             }
             let metadata = match std::fs::symlink_metadata(&path) {
-                // A running node renames and removes files.
+                // A running node may have renamed or removed the file since the directory was
+                // listed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 read => read.with_context(|| format!("reading {}", path.display()))?,
             };
@@ -142,13 +150,13 @@ pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyho
         }
     }
     if found.is_empty() {
-        let hint = "name a node's or cluster's directory";
+        let hint = "specify the data directory of a node or cluster";
         return Err(stop(Exit::Usage, format!("there are no audit segments below {}; {hint}", top.display())));
     }
     Ok(found)
 }
 
-/// Lists the entries of a directory in the order of their names.
+/// Lists the entries of a directory, sorted by name.
 pub(crate) fn paths_in(dir: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
     std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
@@ -163,12 +171,12 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     };
     let paths = paths_in(directory).map_err(|error| blame(directory, error.to_string()))?;
     let files = segment_files(&paths);
-    let first = files.first().ok_or_else(|| blame(directory, "the segments are gone".to_owned()))?;
+    let first = files.first().ok_or_else(|| blame(directory, "no segment files were found".to_owned()))?;
     let mut head = Vec::new();
     let read = std::fs::File::open(first).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     read.map_err(|error| blame(first, error.to_string()))?;
     let meta = meta_of(&head).map_err(|reason| blame(first, reason))?;
-    // A file that a crash left incomplete ends in .tmp, and was never in force.
+    // Ignore `checkpoint.tmp`. It is an incomplete write left by a crash, and never took effect.
     let checkpoints = std::fs::read_to_string(directory.join("checkpoint")).into_iter().collect();
     let limit = top.parent().unwrap_or(top);
     let above = || directory.ancestors().take_while(|dir| dir.starts_with(limit));
@@ -179,34 +187,38 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     Ok(Copy { log: meta.log, directory, files, checkpoints, keyring, generations })
 }
 
-/// Reads the generations of the cluster's key from the slots that the node's keyring opens.
+/// Reads the generations of the cluster's signing key from the key slot files, decrypting them with
+/// the node's keyring.
 fn generations_in(dir: &Path, keyring: &Keyring) -> Option<Generations> {
     let slots: Vec<Vec<u8>> =
         seeds::SLOTS.iter().filter_map(|slot| std::fs::read(dir.join(seeds::DIR).join(slot)).ok()).collect();
     Some(seeds::newest(&slots, keyring)?.published)
 }
 
-/// Returns true for segment files, hot or warm.
+/// Returns `true` if `path` names a hot or warm segment file.
 pub(crate) fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg" || extension == "warm")
 }
 
-/// Reads the stub at a path. `None` if it is damaged or no stub, or if its segment has a file.
+/// Reads the stub that stands in for a segment offloaded to the backup. Returns `None` if `path` is
+/// not a stub, if the stub is corrupt, or if the segment still has a local file.
 pub(crate) fn offloaded_stub(path: &Path) -> Option<SegmentStub> {
     let has_file = || ["seg", "warm"].iter().any(|ending| path.with_extension(ending).exists());
     let is_stub = path.to_string_lossy().ends_with(STUB_ENDING) && !has_file();
     SegmentStub::decode(&is_stub.then(|| std::fs::read(path).ok())??)
 }
 
-/// Picks the segment files, one for each first leaf. An interrupted move leaves two; a starting
-/// node takes the warm one if it is intact, and so does this function.
+/// Selects one file for each segment.
+///
+/// An interrupted move between tiers leaves both a hot and a warm file. The warm file is selected
+/// if it is intact, which is the same choice that a node makes at startup.
 fn segment_files(paths: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let is_intact_warm = |path: &Path| {
         let bytes = std::fs::read(path).unwrap_or_default();
         warm_seal(&bytes).is_some_and(|seal| check_warm(&seal, &bytes, |_, _, _| {}).is_ok())
     };
     let mut files = BTreeMap::new();
-    // Of two files, the hot one comes first.
+    // The hot file (`.seg`) sorts before the warm file (`.warm`) of the same segment.
     for path in paths.iter().filter(|path| is_segment(path)) {
         if !files.contains_key(&path.file_stem()) || is_intact_warm(path) {
             files.insert(path.file_stem(), path.clone());
@@ -215,7 +227,7 @@ fn segment_files(paths: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     files.into_values().collect()
 }
 
-/// Returns the seal that a warm segment's file states of itself.
+/// Builds a warm segment's seal from the header and footer of the file itself.
 pub(crate) fn warm_seal(bytes: &[u8]) -> Option<SegmentSeal> {
     Some(SegmentSeal::of_warm(&WarmHeader::decode(bytes).ok()?, &WarmFooter::decode_end(bytes).ok()?))
 }
@@ -228,7 +240,7 @@ fn meta_of(bytes: &[u8]) -> Result<SegmentMeta, String> {
     }
 }
 
-/// Reads the leaves of a file up to the first damage.
+/// Reads the leaves of a segment file, stopping at the first corrupt record.
 fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
     if !WarmHeader::has_magic(&bytes) {
         let scan = SegmentScan::new(&bytes);
@@ -236,20 +248,21 @@ fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
     }
     let mut leaves = Vec::new();
     if let Some(seal) = warm_seal(&bytes) {
-        // The verifier reports damage, so ignore it here.
+        // Ignore corruption here, because the verifier reports it.
         let _ = check_warm(&seal, &bytes, |_, leaf, _| leaves.push(leaf.to_vec()));
     }
     leaves
 }
 
-/// Reads the keyring in a directory, if its key-encryption key lies beside it.
+/// Reads and decrypts the keyring in `dir`. Returns `None` unless the key-encryption key is in the
+/// same directory.
 fn keyring_in(dir: &Path) -> Option<Keyring> {
     let kek: [u8; KEY_BYTES] = parse_kek(&std::fs::read_to_string(dir.join("kek")).ok()?)?;
     Keyring::decode_encrypted(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
 }
 
-/// Verifies copies in parallel, one for each core. Merges the results in the order of the copies,
-/// so that the report does not depend on timing.
+/// Verifies copies in parallel, one per CPU core. The results are merged in input order, so that
+/// the report does not depend on thread timing.
 fn verify_copies(
     copies: &[Copy],
     bar: &ProgressBar,
@@ -273,7 +286,8 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<LogVerification
     let directory = copy.directory.as_path();
     let Some(keyring) = &copy.keyring else {
         let message = format!(
-            "no keyring with its kek lies above {}: without it neither the cluster's name nor the signing key is known",
+            "cannot verify {}: no parent directory contains the `keyring` and `kek` files, which are needed to read \
+             the cluster name and signing key",
             directory.display()
         );
         return Err(stop(Exit::Usage, message));
@@ -282,7 +296,8 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<LogVerification
     let cluster = &keyring.cluster;
     let generations = &copy.generations;
     let verifier = Verifier { cluster, keys: &keys, generations, body_keys: None };
-    // Treat an unreadable file as empty, which no segment is: the verifier then names it.
+    // An unreadable file is treated as empty. A valid segment is never empty, so the verifier
+    // reports the file.
     Ok(read_ahead(&copy.files, |contents| {
         let names = copy.files.iter().map(|path| {
             bar.inc(1);
@@ -295,7 +310,8 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<LogVerification
     }))
 }
 
-/// Adds the result of a copy, and compares the copy with earlier ones of the same log.
+/// Adds the result of one copy to the report, and compares the copy with the previously merged
+/// copies of the same log.
 fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     let LogVerification { report: checked, hashes, eras } = checked;
     let directory = copy.directory.display();
@@ -323,8 +339,9 @@ fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longe
     }
 }
 
-/// Returns the keys of a log, and for the cluster log also those of the logs that it covers. Empty
-/// if no node has recorded a generation of the cluster's key.
+/// Returns the verifier keys of a log. For the cluster log, the result includes the keys of the
+/// partition logs that it covers. The result is empty if no node has stored a generation of the
+/// cluster's signing key.
 fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
     let signed = copy.checkpoints.iter().filter_map(|note| Checkpoint::parse_unverified(note).ok());
     let signed = signed.filter_map(|checkpoint| LogId::of_origin(&keyring.cluster, &checkpoint.origin));
@@ -340,7 +357,7 @@ fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
     logs.into_iter().flat_map(|log| copy.generations.keys(&log.origin(&keyring.cluster))).collect()
 }
 
-/// The longest copy of a log so far.
+/// The merged results for one log, including the leaf hashes of the longest copy seen so far.
 #[derive(Default)]
 struct Longest {
     bad: bool,
@@ -348,12 +365,13 @@ struct Longest {
     bodies: BodyCounts,
     hashes: Vec<Hash>,
     eras: Eras,
-    /// Statements of the cluster log about other logs.
+    /// For the cluster log, the partition checkpoints that it contains.
     claims: Claims,
 }
 
 impl Longest {
-    /// Adds another copy. Returns the first leaf on which the copies disagree.
+    /// Compares another copy with the longest copy, and replaces the longest copy if the other one
+    /// extends it. Returns the index of the first leaf that differs.
     fn compare(&mut self, other: Vec<Hash>) -> Option<u64> {
         let differs = self.hashes.iter().zip(&other).position(|(mine, theirs)| mine != theirs);
         if other.len() > self.hashes.len() && differs.is_none() {
@@ -362,14 +380,14 @@ impl Longest {
         differs.map(|index| index as u64)
     }
 
-    /// Describes a statement that covers more leaves than any copy has.
+    /// Builds the error for a checkpoint that covers more leaves than any copy of the log contains.
     fn cut(&self, claim: Claim) -> FalseClaim {
         let index = claim.index;
         let size = claim.size;
         let here = self.hashes.len();
         FalseClaim {
             claim,
-            reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} are here"),
+            reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} were found"),
         }
     }
 }

@@ -1,6 +1,8 @@
-//! Decides on submitted checkpoints, one at a time for each log. It checks the log's signature,
-//! checks the proof against the last signed checkpoint, stores the new checkpoint durably, and
-//! signs it last.
+//! Validates and cosigns the checkpoints submitted to a witness.
+//!
+//! Submissions for the same log are processed one at a time. The witness verifies the log's
+//! signature, verifies the consistency proof against the last checkpoint it signed, and stores the
+//! new checkpoint durably. Only then does it sign.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,31 +15,33 @@ use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 
 use super::directory::WitnessDirectory;
 
-/// The reasons for refusing a signature.
+/// The reason why the witness did not cosign a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum CosignError {
-    /// The specification requires the refusal.
+    /// The witness protocol (c2sp.org/tlog-witness) requires refusing the submission.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The checkpoint may not be durable: the witness must end.
-    #[error("the checkpoint cannot be kept: {0}")]
+    /// The checkpoint could not be stored durably, so the witness must exit.
+    #[error("failed to store the checkpoint: {0}")]
     Disk(#[from] io::Error),
 }
 
-/// The state of a witness.
+/// A witness's signing key, the keys of the logs it witnesses, and the last checkpoint it signed
+/// for each log.
 pub struct WitnessState {
     directory: WitnessDirectory,
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
-    /// The last signed checkpoint by origin; locked while a submission is checked and stored.
+    /// The last signed checkpoint of each log, keyed by the log's origin. The mutex is held while a
+    /// submission is verified and stored.
     seen: BTreeMap<String, Mutex<CosignedTree>>,
 }
 
 impl WitnessState {
-    /// Opens the state of a witness for the logs of `keys`.
+    /// Loads the witness's state for the logs that `keys` belong to.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// Fails if a stored checkpoint cannot be read.
     pub fn open(directory: WitnessDirectory, cosigner: Cosigner, keys: Vec<VerifierKey>) -> anyhow::Result<Self> {
         let mut seen = BTreeMap::new();
         for key in &keys {
@@ -46,10 +50,11 @@ impl WitnessState {
         Ok(Self { directory, cosigner, keys, seen })
     }
 
-    /// Returns the signature line for a submission. Blocks on the disk.
+    /// Verifies and stores a submitted checkpoint, and returns the cosignature line. `at_s` is the
+    /// time of the cosignature in Unix seconds. This function blocks on disk I/O.
     ///
     /// # Errors
-    /// [`CosignError`].
+    /// Returns [`CosignError`] if the submission is refused or cannot be stored.
     pub fn add_checkpoint(&self, body: &[u8], at_s: u64) -> Result<String, CosignError> {
         let Self { directory, cosigner, keys, seen } = self;
         let submission = Submission::parse(body)?;

@@ -1,4 +1,4 @@
-//! Tests of the witness on a real directory, with generated logs.
+//! Tests the witness with generated logs and a real data directory.
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::{Note, Signer};
@@ -34,7 +34,7 @@ fn status(result: Result<String, CosignError>) -> u16 {
 }
 
 #[test]
-fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
+fn a_restarted_witness_resumes_and_refuses_a_conflicting_history() {
     let dir = tempfile::tempdir().expect("a directory");
     let key =
         WitnessDirectory::open(dir.path()).expect("free").cosigner(Some("w.example/1")).expect("a key").verifier_key();
@@ -42,7 +42,7 @@ fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
     let text = String::from_utf8(submission(5, None, 0)).expect("text").replacen("old 0\n\n", "", 1);
     let note = Note::parse(&(text + &line)).expect("a note");
     assert_eq!(note.cosigned_by(std::slice::from_ref(&key)), [(&key, 9)]);
-    // Each desk below simulates a restarted process.
+    // Each call to `state` below simulates a restart of the witness.
     assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, None, 0), 9)), 409);
     assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, Some(2), 5), 9)), 422);
     assert!(
@@ -57,7 +57,7 @@ fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
 }
 
 #[test]
-fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
+fn a_witness_keeps_its_last_checkpoint_when_the_log_key_is_rotated() {
     let dir = tempfile::tempdir().expect("a directory");
     assert_eq!(status(state(dir.path()).add_checkpoint(&submission(5, None, 0), 9)), 200);
     let turned = Signer::from_seed("demo/cluster/1", &[8; 32]).expect("a good name");
@@ -71,13 +71,13 @@ fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
     let cosigner = directory.cosigner(None).expect("a key");
     let both = WitnessState::open(directory, cosigner, vec![signer().verifier_key(), turned.verifier_key()])
         .expect("it reads");
-    assert_eq!(status(both.add_checkpoint(&by_turned(9, 0), 9)), 409, "its memory is of the log, not of a key");
+    assert_eq!(status(both.add_checkpoint(&by_turned(9, 0), 9)), 409, "state is stored per log, not per key");
     assert_eq!(status(both.add_checkpoint(&by_turned(9, 5), 9)), 200);
     assert_eq!(status(both.add_checkpoint(&submission(12, None, 9), 9)), 200);
 }
 
 #[test]
-fn a_directory_has_one_witness_one_name_and_no_memory_that_does_not_read() {
+fn a_second_witness_a_different_name_and_corrupt_state_are_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let directory = WitnessDirectory::open(dir.path()).expect("free");
     let name = |directory: &WitnessDirectory, name| {
@@ -98,7 +98,7 @@ fn a_directory_has_one_witness_one_name_and_no_memory_that_does_not_read() {
 }
 
 #[test]
-fn keys_of_others_than_logs_are_refused() {
+fn only_log_keys_are_accepted() {
     assert!(log_key(&signer().verifier_key().to_string()).is_ok());
     let dir = tempfile::tempdir().expect("a directory");
     let own = WitnessDirectory::open(dir.path()).expect("free").cosigner(None).expect("a key").verifier_key();

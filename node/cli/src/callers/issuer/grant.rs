@@ -1,4 +1,4 @@
-//! Reads and writes an issuer's grants as people write them:
+//! Parses and formats the `--grant` syntax of an identity provider, such as
 //! `operator of airline if groups=airline-ops`.
 
 use std::collections::BTreeMap;
@@ -10,12 +10,12 @@ use nethical_protocol::control::caller::Role;
 
 use crate::callers::key::{ROLES, role_word};
 
-/// The word for a grant that refuses.
+/// The role name of a grant that refuses matching tokens.
 const NOBODY: &str = "nobody";
 
-/// Parses a grant.
+/// Parses a grant of the form `ROLE [of TENANT] [for AGENTS] [in GROUPS] if CLAIM=VALUE`.
 pub fn parse(text: &str) -> Result<Grant, String> {
-    let form = "write `ROLE of TENANT for AGENTS in GROUPS if CLAIM=VALUE`; TENANT, AGENTS and GROUPS may be left out";
+    let form = "expected `ROLE of TENANT for AGENTS in GROUPS if CLAIM=VALUE`; TENANT, AGENTS and GROUPS are optional";
     let (rights, conditions) = text.split_once(" if ").ok_or(form)?;
     let (rights, groups) = rights.split_once(" in ").unwrap_or((rights, ""));
     let (rights, agents) = rights.split_once(" for ").unwrap_or((rights, ""));
@@ -32,10 +32,11 @@ fn role_of(word: &str) -> Result<Option<Role>, String> {
         return Ok(None);
     }
     let found = ROLES.into_iter().find(|role| role_word(*role) == word.replace('_', "-"));
-    found.map(Some).ok_or_else(|| format!("{word:?} is none of {}, {NOBODY}", ROLES.map(role_word).join(", ")))
+    found.map(Some).ok_or_else(|| format!("{word:?} is not one of {}, {NOBODY}", ROLES.map(role_word).join(", ")))
 }
 
-/// Splits the conditions. A value may contain ` and `, unless an `=` follows.
+/// Parses `CLAIM=VALUE` conditions separated by ` and `. A part without `=` continues the previous
+/// value, so `groups=Sales and Marketing` is one condition.
 fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
     let mut claims: Vec<(String, String)> = Vec::new();
     for part in conditions.split(" and ") {
@@ -47,10 +48,10 @@ fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
     }
     let count = claims.len();
     let claims = claims.into_iter().collect::<BTreeMap<_, _>>();
-    if claims.len() == count { Ok(claims) } else { Err("a claim comes twice".to_owned()) }
+    if claims.len() == count { Ok(claims) } else { Err("a claim may appear only once".to_owned()) }
 }
 
-/// Returns a grant in words.
+/// Formats a grant in the syntax that [`parse`] accepts.
 pub fn shown(grant: &Grant) -> String {
     let mut text = grant.role.map_or(NOBODY, role_word).to_owned();
     if !grant.tenant.is_empty() {
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_are_written_as_they_are_read() {
+    fn grants_round_trip_through_parsing_and_formatting() {
         for text in [
             "cluster-admin if groups=platform",
             "operator of airline if groups=Domain Admins",
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_grant_is_refused() {
+    fn malformed_grants_are_refused() {
         for text in
             ["operator", "operator of x", "root if a=b", "public if a=b", "operator if x", "auditor if a=b and a=c"]
         {

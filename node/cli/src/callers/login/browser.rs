@@ -1,5 +1,5 @@
-//! The browser of this machine: opens a page, and takes the answer that the issuer sends back
-//! through it.
+//! Opens the login page in the local browser and receives the identity provider's redirect on a
+//! loopback port.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -15,24 +15,25 @@ use tokio::sync::mpsc;
 
 use crate::serve::{Response, respond, serve};
 
-/// Time for a person to log in.
+/// How long to wait for the user to log in.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Maximum number of connections at once.
+/// Maximum number of concurrent connections to the redirect listener.
 const CONNECTIONS_MAX: usize = 64;
-/// Page shown after the login.
+/// The HTML page that the browser shows after the login.
 const DONE: &str = "<!doctype html><title>Nethical</title><p>Done. You can close this page and return to the terminal.";
-/// Path of the answer.
+/// The path of the OAuth redirect URI.
 const PATH: &str = "/callback";
 
-/// True if this machine probably has a browser: somebody has named one, or there is a screen.
+/// Returns `true` if this machine probably has a browser, because `$BROWSER` is set or there is a
+/// graphical display. In an SSH session, only `$BROWSER` is considered.
 pub fn is_here() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_remote = is_set("SSH_CONNECTION") && !is_set("BROWSER");
     !is_remote && (cfg!(target_os = "macos") || ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(is_set))
 }
 
-/// Opens a page. The address is shown as well, so a failure does not matter.
+/// Opens a URL in the browser. Failures are ignored because callers also print the URL.
 pub fn open(page: &str) {
     let named = std::env::var("BROWSER").ok().filter(|browser| !browser.is_empty());
     let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
@@ -40,24 +41,28 @@ pub fn open(page: &str) {
     let _ = command.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 }
 
-/// A port on loopback to which the issuer sends the browser back.
+/// A loopback listener that the identity provider redirects the browser to after the login.
 pub struct RedirectListener {
     listener: TcpListener,
 }
 
 impl RedirectListener {
-    /// Opens the port.
+    /// Binds the listener to a free loopback port.
     pub async fn listen() -> anyhow::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.context("opening a port for the browser")?;
         Ok(Self { listener })
     }
 
-    /// Returns the address for the issuer. Many issuers know loopback by its name only.
+    /// Returns the redirect URI. It uses `localhost` because many identity providers do not accept
+    /// a loopback IP address.
     pub fn address(&self) -> anyhow::Result<String> {
         Ok(format!("http://localhost:{}{PATH}", self.listener.local_addr()?.port()))
     }
 
-    /// Waits for the code. Ignores answers that do not have this state: any page can send some.
+    /// Waits for the redirect and returns its authorization code.
+    ///
+    /// Requests whose `state` parameter differs from `state` are ignored, because any web page can
+    /// send requests to a loopback port.
     pub async fn code(self, state: &str) -> anyhow::Result<String> {
         let (sender, mut heard) = mpsc::channel::<anyhow::Result<String>>(1);
         let state: Arc<str> = Arc::from(state);
@@ -65,9 +70,9 @@ impl RedirectListener {
         let code = tokio::select! {
             Some(code) = heard.recv() => code,
             ended = served => return ended,
-            () = tokio::time::sleep(TIMEOUT) => bail!("nobody has logged in for {} minutes", TIMEOUT.as_secs() / 60),
+            () = tokio::time::sleep(TIMEOUT) => bail!("the login timed out after {} minutes", TIMEOUT.as_secs() / 60),
         };
-        // The browser gets its page before the command ends.
+        // Give the server time to send the confirmation page before the command exits.
         tokio::time::sleep(Duration::from_millis(200)).await;
         code
     }
@@ -76,10 +81,10 @@ impl RedirectListener {
 async fn page(request: Request<Incoming>, state: Arc<str>, sender: mpsc::Sender<anyhow::Result<String>>) -> Response {
     let of = |status, text: &'static str| respond(status, "text/html; charset=utf-8", text);
     let base = Url::parse("http://localhost").expect("a fixed address");
-    let Ok(address) = base.join(&request.uri().to_string()) else { return of(StatusCode::BAD_REQUEST, "no address") };
+    let Ok(address) = base.join(&request.uri().to_string()) else { return of(StatusCode::BAD_REQUEST, "invalid URL") };
     let given: BTreeMap<String, String> = address.query_pairs().into_owned().collect();
     if address.path() != PATH || given.get("state").map(String::as_str) != Some(&*state) {
-        return of(StatusCode::NOT_FOUND, "there is nothing here");
+        return of(StatusCode::NOT_FOUND, "not found");
     }
     let _ = sender.try_send(code_in(&given));
     of(StatusCode::OK, DONE)
@@ -89,8 +94,8 @@ fn code_in(given: &BTreeMap<String, String>) -> anyhow::Result<String> {
     match (given.get("code"), given.get("error")) {
         (Some(code), _) => Ok(code.clone()),
         (None, Some(error)) => {
-            bail!("the issuer refuses: {error} {}", given.get("error_description").map_or("", |why| why))
+            bail!("the login was refused: {error} {}", given.get("error_description").map_or("", |why| why))
         }
-        _ => bail!("the issuer's answer has no code"),
+        _ => bail!("the identity provider's redirect contains no authorization code"),
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of offline verification on directories laid out like a development cluster's.
+//! Tests offline verification on directories that have the layout of a development cluster.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn segment(cluster: &str, leaves: u64, term: u64) -> Vec<u8> {
     bytes
 }
 
-/// Creates a cluster's directory, with one node for each given segment.
+/// Creates a cluster directory with one node for each of the given segments.
 fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
     let keyring = Keyring { cluster: "demo".into(), ring_keys: BTreeMap::from([(1, [5; 32])]), ..Keyring::default() };
@@ -58,7 +58,7 @@ fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
 }
 
 #[test]
-fn sound_copies_verify_and_count_once() {
+fn intact_copies_verify_and_are_counted_once() {
     let dir = cluster(&[segment("demo", 5, 1), segment("demo", 7, 1)]);
     let report = verify(dir.path()).expect("readable");
     assert!(report.ok, "{report:?}");
@@ -66,7 +66,7 @@ fn sound_copies_verify_and_count_once() {
 }
 
 #[test]
-fn checkpoints_are_believed_only_with_the_clusters_signature_and_debris_of_a_crash_is_left_out() {
+fn checkpoints_need_the_cluster_signature_and_temporary_files_are_ignored() {
     let bytes = segment("demo", 5, 1);
     let leaves: Vec<Hash> = SegmentScan::new(&bytes).expect("own").map(|record| tree::leaf_hash(record.leaf)).collect();
     let checkpoint = Checkpoint { origin: "demo/p/3/1".into(), size: 5, root: tree::root_of(&leaves) };
@@ -85,7 +85,7 @@ fn checkpoints_are_believed_only_with_the_clusters_signature_and_debris_of_a_cra
 }
 
 #[test]
-fn a_flipped_bit_is_named() {
+fn a_flipped_bit_is_reported() {
     let mut bytes = segment("demo", 5, 1);
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -96,7 +96,7 @@ fn a_flipped_bit_is_named() {
     assert!((1..5).contains(&bad.leaf_index), "{bad:?}");
 }
 
-/// Returns a log of three segments of 256 leaves.
+/// Returns the file names and contents of a log with three segments of 256 leaves each.
 fn segments() -> Vec<(String, Vec<u8>)> {
     let rules = SegmentRules { segment_leaves: 256, ..SegmentRules::RELEASED };
     let one = |first: u64| {
@@ -114,7 +114,7 @@ fn segments() -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn a_file_in_the_middle_that_is_missing_or_does_not_read_is_blamed_in_its_place() {
+fn a_missing_or_unreadable_segment_is_reported_at_its_first_leaf() {
     let files = segments();
     let dir = cluster(&[Vec::new()]);
     let audit = dir.path().join("node-1/data/audit/3");
@@ -127,22 +127,22 @@ fn a_file_in_the_middle_that_is_missing_or_does_not_read_is_blamed_in_its_place(
     let bad = verify(dir.path()).expect("readable").first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[2].0), "{bad:?}");
     assert!(bad.reason.contains("leaf 256 is expected"), "{bad:?}");
-    // A directory with the segment's name cannot be read as a file.
+    // Make the segment unreadable by putting a directory in its place.
     std::fs::create_dir(&middle).expect("made");
     let report = verify(dir.path()).expect("readable");
-    assert_eq!(report.entries, 256, "what stands before it was read");
+    assert_eq!(report.entries, 256, "the preceding segment was read");
     let bad = report.first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[1].0), "{bad:?}");
 }
 
 #[test]
-fn replicas_that_disagree_are_named_though_each_is_sound() {
+fn replicas_that_disagree_are_reported_even_if_each_is_intact() {
     let report = verify(cluster(&[segment("demo", 5, 1), segment("demo", 5, 2)]).path()).expect("readable");
     assert!(!report.ok);
     assert!(report.first_bad.expect("named").reason.contains("differs"), "the copies differ in every leaf's term");
 }
 
-/// Returns a segment of the cluster log that holds these checkpoints.
+/// Returns a cluster log segment that contains checkpoints with the given sizes and roots.
 fn cluster_segment(leaves: &[(u64, Hash)]) -> Vec<u8> {
     let log = LogId { group: GroupId::CONTROL, era: 1 };
     let (mut writer, header) = SegmentWriter::create(SegmentMeta::new("demo", log, 0));
@@ -157,7 +157,7 @@ fn cluster_segment(leaves: &[(u64, Hash)]) -> Vec<u8> {
 }
 
 #[test]
-fn what_the_cluster_log_says_is_held_against_each_log() {
+fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     let bytes = segment("demo", 5, 1);
     let leaves: Vec<Hash> = SegmentScan::new(&bytes).expect("own").map(|record| tree::leaf_hash(record.leaf)).collect();
     let dir = cluster(&[bytes.clone(), bytes]);
@@ -176,13 +176,13 @@ fn what_the_cluster_log_says_is_held_against_each_log() {
     let bad = report.first_bad.expect("another history");
     assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("leaf 1 of the cluster log"), "{bad:?}");
     let bad = verified(&[two, (6, [1; 32])]).first_bad.expect("every copy is cut");
-    assert!(bad.reason.contains("covers 6 leaves, only 5 are here"), "{bad:?}");
+    assert!(bad.reason.contains("covers 6 leaves, only 5 were found"), "{bad:?}");
     let bad = verified(&[five, two]).first_bad.expect("a log that shrinks");
     assert_eq!((bad.group, bad.leaf_index), (1, 1));
 }
 
 #[test]
-fn a_foreign_cluster_and_an_empty_directory_do_not_pass() {
+fn segments_of_another_cluster_and_an_empty_directory_fail_verification() {
     let report = verify(cluster(&[segment("other", 5, 1)]).path()).expect("readable");
     assert!(!report.ok, "segments of another cluster");
     let empty = tempfile::tempdir().expect("temporary directory");
@@ -197,7 +197,8 @@ fn decision_ids_name_their_log() {
 
 #[test]
 fn an_entry_that_cannot_be_examined_fails_the_search_for_logs() {
-    // Permissions do not stop root, but a path beyond `PATH_MAX` does.
+    // File permissions do not restrict root, so provoke the error with a path longer than
+    // `PATH_MAX`.
     const PATH_MAX: usize = if cfg!(target_os = "linux") { 4_096 } else { 1_024 };
     let dir = tempfile::tempdir().expect("temporary directory");
     let near = dir.path().join("near");
