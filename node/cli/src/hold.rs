@@ -1,5 +1,5 @@
-//! `nethical hold`: lists all holds in force, and places and lifts those on more than one
-//! agent.
+//! `nethical hold`: the kill switch. Lists all active holds, and places and lifts holds whose scope
+//! is wider than one agent.
 
 use clap::{Args, Subcommand};
 
@@ -12,15 +12,15 @@ use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 
-/// Stop tenants, cohorts, tools, sessions, regions or the whole cluster, and release them.
+/// Kill switch: stop a tenant, tool, session, region or the cluster.
 #[derive(Debug, Subcommand)]
 pub enum HoldCommand {
-    /// Place a hold: stop all actions in its scope.
-    #[command(after_help = "Once the hold is acknowledged, no node allows an action in its scope that is submitted \
-        afterwards. A hold on a region holds actions that name the region. It also holds \
-        actions that name none, if their agent's leader is there.\n\n\
-        If nobody has ever acted in the scope, the command places nothing and exits with 5. \
-        --allow-unmatched places the hold anyway. Exits with 4 while the hold is pending.\n\n\
+    /// Place a hold (kill switch) that stops all actions in its scope.
+    #[command(after_help = "Once all partitions have acknowledged the hold, no node allows any further action that \
+        is submitted in its scope. A hold on a region applies to actions that specify that region. It also applies \
+        to actions without a region if the leader of the agent's partition is in that region.\n\n\
+        If no action was ever submitted in the scope, the command does nothing and exits with 5. Use \
+        --allow-unmatched to place the hold anyway. Exits with 4 if the hold is not acknowledged yet.\n\n\
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
@@ -33,44 +33,44 @@ pub enum HoldCommand {
         endpoint: EndpointArgs,
     },
     /// Lift the holds on a scope.
-    #[command(after_help = "If the hold needs several approvers, each of them runs this once.\n\n\
-        Exits with 3 until none is missing, and with 5 if nothing is held.\n\n\
+    #[command(after_help = "If the release requires several approvers, each approver runs this command once.\n\n\
+        Exits with 3 if more approvals are needed, and with 5 if there is no hold on the scope.\n\n\
         Examples:\n  nethical hold lift --tenant bank --session task-17\n  nethical hold lift --all --approver ann")]
     Lift {
         #[command(flatten)]
         scope: ScopeArgs,
-        /// Name of the person who asks for the release.
+        /// Name of the person who approves the release.
         #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
         approver: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// List the holds in force, including automatic ones and those on single agents.
-    #[command(after_help = "Asks every partition. Exits with 10 if one did not answer. Holds on its agents are \
-        missing.\n\n\
+    /// List active holds, including automatic holds and agent quarantines.
+    #[command(after_help = "Queries every partition. Exits with 10 if a partition did not respond. Holds on the \
+        agents of that partition are missing from the list.\n\n\
         Examples:\n  nethical hold list\n  nethical hold list --tenant airline -o json")]
     List(PageArgs),
 }
 
-/// The scope of a hold.
+/// The flags that select the scope of a hold.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// Hold everything in the cluster.
+    /// Apply to all actions in the cluster.
     #[arg(long, conflicts_with_all = ["tenant", "region"])]
     all: bool,
-    /// Hold this tenant, or the part of it that another flag names.
+    /// Apply to this tenant. Narrow the scope with --cohort, --tool, --session or --region.
     #[arg(long)]
     tenant: Option<String>,
-    /// Hold this cohort of the tenant.
+    /// Apply only to the tenant's agents in this cohort.
     #[arg(long, requires = "tenant", group = "part")]
     cohort: Option<String>,
-    /// Hold this action name of the tenant.
+    /// Apply only to the tenant's actions with this tool or action name.
     #[arg(long, requires = "tenant", group = "part")]
     tool: Option<String>,
-    /// Hold this session of the tenant.
+    /// Apply only to this session of the tenant.
     #[arg(long, requires = "tenant", group = "part")]
     session: Option<String>,
-    /// Hold this region, for the tenant or for all tenants.
+    /// Apply to this region. Without --tenant, the scope includes all tenants.
     #[arg(long, group = "part")]
     region: Option<String>,
 }
@@ -111,9 +111,9 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let ask = |home, cursor| args.endpoint.call(ListHolds { query: HoldQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(args.cursor, ask).await?;
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
-    format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
+    format.list(&found, &header, found.holds.iter().map(row), "no active holds")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.missing_partitions, "the agents that they hold are missing")
+    output::require_answers("partitions", &found.missing_partitions, "holds on their agents are missing")
 }
 
 fn row(held: &ActiveHoldView) -> [String; 7] {
@@ -135,7 +135,7 @@ fn row(held: &ActiveHoldView) -> [String; 7] {
 
 fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
     let ScopeArgs { all, tenant, cohort, tool, session, region } = args;
-    let none = || stop(Exit::Usage, "say what to hold: --all, --tenant, --region …");
+    let none = || stop(Exit::Usage, "specify a scope with --all, --tenant or --region");
     if all {
         return Ok(HoldScope::All);
     }

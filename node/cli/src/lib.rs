@@ -1,4 +1,5 @@
-//! Commands that are clients of a cluster. A change here does not compile the cluster again.
+//! The `nethical` commands that act as clients of a cluster. They are in a separate crate so that
+//! changing them does not recompile the cluster crate.
 
 use std::str::FromStr;
 
@@ -44,38 +45,38 @@ pub mod tenant;
 pub mod watch;
 pub mod when;
 
-/// All commands that need no node in this process.
+/// The commands that do not run a node in this process.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Submit the actions in a file.
+    /// Submit actions from a JSON Lines file and report the verdicts.
     Submit(submit::SubmitArgs),
-    /// Check the hooks of coding agents and their nodes.
+    /// Check that coding agent hooks and their nodes are working.
     #[command(after_help = hook::doctor::HELP)]
     Doctor,
-    /// Run an MCP server behind a guard that asks before each tool call.
+    /// Proxy an MCP server and authorize each of its tool calls.
     Guard(guard::GuardArgs),
-    /// Put load on a cluster and measure its latency.
+    /// Run a load test against a cluster and measure latency.
     Load(load::LoadArgs),
     /// Show the health of nodes and partitions.
     Status(status::StatusArgs),
-    /// Open the console in a browser.
+    /// Open the web console in a browser and log in.
     Console(console::ConsoleArgs),
-    /// Show, quarantine and release agents.
+    /// List, inspect, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),
-    /// Stop tenants, sessions, regions or the cluster, and release them.
+    /// Kill switch: stop a tenant, tool, session, region or the cluster.
     #[command(subcommand)]
     Hold(hold::HoldCommand),
-    /// List, approve and deny actions that policy escalated.
+    /// List, approve and deny actions that require human approval.
     #[command(subcommand)]
     Approval(approval::ApprovalCommand),
-    /// Say who is told of approvals, holds, budgets and alarms.
+    /// Manage webhook, Slack and email notifications.
     #[command(subcommand)]
     Channel(channel::ChannelCommand),
     /// Create, list and delete tenants, and set their quarantine rules.
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Create, list, renew and revoke credentials of callers.
+    /// Create, list, rotate and revoke API keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
     /// Manage rate limits, budgets and model prices.
@@ -84,7 +85,7 @@ pub enum Command {
     /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Count decisions and spending; show service levels and alarms.
+    /// Show decision counts, spending, SLO status and alarms.
     Stats(stats::StatsArgs),
     /// Query, verify and export the audit trail, and create reports.
     #[command(subcommand)]
@@ -92,33 +93,34 @@ pub enum Command {
     /// Manage homes, partitions and blocked networks; revert changes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Log in and out, and manage identity providers.
+    /// Log in and out, and configure SSO (OpenID Connect).
     #[command(subcommand)]
     Auth(AuthCommand),
 }
 
-/// The commands of `nethical auth`.
+/// The subcommands of `nethical auth`.
 #[allow(clippy::large_enum_variant, reason = "parsed once a process")]
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
-    /// Declare, list and remove identity providers whose tokens count as credentials.
+    /// Add, list and remove SSO identity providers (OIDC issuers).
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
-    /// Log in at the identity provider. All commands then use your token.
+    /// Log in with SSO. Later commands use the stored token.
     Login(login::LoginArgs),
-    /// Show who the caller is for the cluster, and what its credential grants.
+    /// Show the identity, role and permissions of your credential.
     #[command(name = "whoami", after_help = "Example:\n  nethical auth whoami")]
     WhoAmI(connect::endpoint::EndpointArgs),
-    /// Forget the token of `nethical auth login`, and give it back to its issuer.
+    /// Log out: delete the stored token and revoke the refresh token.
     #[command(after_help = "Example:\n  nethical auth logout")]
     Logout(connect::endpoint::EndpointArgs),
 }
 
 impl Command {
-    /// Runs the command to its end.
+    /// Runs the command to completion.
     ///
-    /// This is not `async`: the code of a future is compiled in the crate that awaits it, and the
-    /// node's crate is optimised at a higher cost.
+    /// This function is deliberately not `async`. A future's code is compiled in the crate that
+    /// awaits it, which would be the node crate, and that crate has more expensive optimisation
+    /// settings.
     pub fn run(self, format: Format) -> anyhow::Result<()> {
         match self {
             Self::Submit(args) => block_on(submit::run(args, format)),
@@ -149,18 +151,19 @@ impl Command {
     }
 }
 
-/// Runs a command about a cluster's members, like [`Command::run`].
+/// Runs a cluster membership command to completion, like [`Command::run`].
 pub fn run_member(command: MemberCommand, format: Format) -> anyhow::Result<()> {
     block_on(member::run(command, format))
 }
 
-/// Runs a command's work on a runtime of its own.
+/// Runs `work` to completion on a new multi-threaded Tokio runtime.
 pub fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(work)
 }
 
-/// Returns the parser of a flag that takes one of `values`, each written as `word` names it.
+/// Returns a parser for a flag that accepts one of `values`. `word` gives the command-line spelling
+/// of each value.
 pub fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
     values: [T; N],
     word: fn(T) -> &'static str,
@@ -170,8 +173,11 @@ pub fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
     })
 }
 
-/// Parses a decimal number with up to `places` digits on each side of the point, without a float.
-/// Returns it in units of its last place: `0.5` with three places is 500.
+/// Parses a decimal number as a fixed-point integer, scaled by 10 to the power of `places`. For
+/// example, `0.5` with three places is 500.
+///
+/// Returns `None` if `text` is malformed or has more than `places` digits on either side of the
+/// point.
 fn fixed_point<T: FromStr>(text: &str, places: usize) -> Option<T> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let is_digits = |part: &str| (1..=places).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,4 +1,4 @@
-//! `nethical limit`: sets, lists and removes limits, and shows what is left of them.
+//! `nethical limit`: sets, lists and removes rate limits and budgets, and shows their usage.
 
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand, ValueEnum};
@@ -16,18 +16,18 @@ use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{Exit, Format, remark, report, stop, text_or_dash};
 use crate::{one_of, price, settle, when};
 
-/// Set, list and remove limits, and show what is left of them.
+/// Manage rate limits, budgets and model prices.
 #[derive(Debug, Subcommand)]
 pub enum LimitCommand {
-    /// Set a limit. An existing limit with the same tenant and id is replaced, and keeps its
-    /// counters.
-    #[command(after_help = "Give one of these:\n  \
-        --rate N --period T [--burst B]    N in each period, with bursts of B\n  \
-        --plan standard|premium            a rate of 60 or 300 a minute\n  \
-        --budget N --window T              N in each window; T is a length, or day, week or month\n  \
-        --rolling N --window T             N in any window of that length\n  \
-        --lifetime N                       N in all, never reset\n  \
-        --concurrency N                    N reservations at a time\n\n\
+    /// Create or replace a rate limit, budget or concurrency limit.
+    #[command(after_help = "An existing limit with the same tenant and id is replaced, but keeps its counters.\n\n\
+        Specify exactly one kind of limit:\n  \
+        --rate N --period T [--burst B]    N per period, with bursts of up to B\n  \
+        --plan standard|premium            60 or 300 requests per minute\n  \
+        --budget N --window T              N per fixed window; T is a duration, day, week or month\n  \
+        --rolling N --window T             N in any sliding window of length T\n  \
+        --lifetime N                       N in total, never reset\n  \
+        --concurrency N                    N concurrent reservations\n\n\
         Examples:\n  nethical limit set airline per-agent --rate 60 --period 60s --key agent\n  \
         nethical limit set bank daily-money --budget 12.50 --window 1d --unit usd --key tenant\n  \
         nethical limit set bank people --budget 100 --window month --timezone Asia/Tokyo --key user\n  \
@@ -38,29 +38,30 @@ pub enum LimitCommand {
         nethical limit set '*' everybody --rate 5000 --period 1s --burst 15000 --key cluster\n  \
         nethical limit set airline refunds --budget 5 --window 1h --tool issue_refund --key agent --mode shadow")]
     Set(Box<SetArgs>),
-    /// List the limits of all tenants or of one.
+    /// List the limits of all tenants or of one tenant.
     #[command(after_help = "Examples:\n  nethical limit list\n  nethical limit list --tenant airline -o json")]
     List(TenantArgs),
-    /// Show the counters of a tenant's limits, the fullest first.
+    /// Show the usage of a tenant's limits, fullest counters first.
     #[command(
-        after_help = "With an agent, it shows the counters that bind this agent. For limits by cohort, session, \
-        tool or region, they are those of its last action.\n\n\
-        Exits with 10 if a partition did not answer. What it holds is neither used nor left.\n\n\
+        after_help = "If you specify an agent, the command shows the counters that apply to it. For limits keyed by \
+        cohort, session, tool or region, it uses the values of the agent's last action.\n\n\
+        Exits with 10 if a partition did not respond. The units allocated to that partition are counted as neither \
+        used nor remaining.\n\n\
         Examples:\n  nethical limit usage airline\n  nethical limit usage airline --id per-agent --limit 100\n  \
         nethical limit usage airline gpt-4o-airline-00"
     )]
     Usage {
-        /// Tenant of the limits.
+        /// Tenant that owns the limits.
         tenant: String,
-        /// Show only what binds this agent.
+        /// Show only the counters that apply to this agent.
         agent: Option<String>,
-        /// Person behind the agent, for limits that count by person.
+        /// User on whose behalf the agent acts, for limits that are keyed by user.
         #[arg(long, requires = "agent")]
         user: Option<String>,
-        /// Show only this limit.
+        /// Show only the limit with this id.
         #[arg(long, value_name = "ID")]
         id: Option<String>,
-        /// Show this many counters of each limit; 20 if omitted, and at most 200.
+        /// Number of counters to show per limit, up to 200. Default: 20.
         #[arg(long, value_name = "N", conflicts_with = "agent")]
         limit: Option<usize>,
         #[command(flatten)]
@@ -69,14 +70,14 @@ pub enum LimitCommand {
     /// Remove a limit and its counters.
     #[command(after_help = "Example:\n  nethical limit remove airline per-agent")]
     Remove {
-        /// Tenant of the limit.
+        /// Tenant that owns the limit.
         tenant: String,
         /// Id of the limit.
         id: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Report the actual usage of an action that reserved costs.
+    /// Settle a reservation by reporting the action's actual usage.
     Settle(Box<settle::SettleArgs>),
     /// List, set and import the model prices that budgets use.
     #[command(subcommand)]
@@ -85,86 +86,88 @@ pub enum LimitCommand {
 
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// Tenant that the limit binds; '*' for all tenants of the cluster together (requests only).
+    /// Tenant that the limit applies to, or '*' for one limit shared by all tenants (requests
+    /// only).
     tenant: String,
     /// Id of the limit, unique within the tenant.
     id: String,
     #[command(flatten)]
     kind: KindArgs,
-    /// Length of the period: 60, 90s, 5m.
+    /// Period of a rate limit, such as 60, 90s or 5m.
     #[arg(long = "period", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
     period_s: u64,
-    /// Units that may be used at once; the rate if omitted.
+    /// Maximum number of units in one burst. Defaults to the rate.
     #[arg(long, value_name = "N", conflicts_with_all = ["budget", "rolling", "lifetime", "concurrency"])]
     burst: Option<String>,
-    /// Length of the window: 3600, 1h, 7d; 1d is a UTC day. A budget may also have day, week or
-    /// month, by the clocks of --timezone.
+    /// Window length, such as 3600, 1h or 7d; 1d is a UTC day. A budget also accepts day, week or
+    /// month, which are calendar periods in --timezone.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
     window: WindowArg,
-    /// Time zone of a day, week or month: Asia/Tokyo. UTC if omitted.
+    /// Time zone of a day, week or month window, such as Asia/Tokyo. Default: UTC.
     #[arg(long, value_name = "NAME", default_value = "", requires = "budget")]
     timezone: String,
-    /// Unit to count: requests, or a unit of the actions' cost. Money, such as usd, may have
-    /// fractions.
+    /// Unit to count: requests, or a unit that actions use in their cost. Amounts in a currency
+    /// such as usd may have decimals.
     #[arg(long, default_value = "requests")]
     unit: String,
-    /// Keep one counter for each combination of these keys.
+    /// Keep a separate counter for each combination of these keys.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [KeyArg::Agent])]
     key: Vec<KeyArg>,
-    /// Treatment of actions beyond the limit: refuse them (enforce), let them go ahead without
-    /// charging them (shadow), or let them go ahead and charge them (soft).
+    /// What happens to an action that exceeds the limit: enforce blocks it, shadow allows it
+    /// without charging it, and soft allows and charges it.
     #[arg(long, default_value = "enforce", value_parser = one_of(LimitMode::ALL, LimitMode::as_str))]
     mode: LimitMode,
-    /// Treatment of usage beyond the reserved amount: charge it and let later actions wait (debt),
-    /// or only report it (cap).
+    /// What happens when actual usage exceeds the reservation: debt charges the excess, so that
+    /// later actions have to wait, and cap only reports it.
     #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
     overrun: Overrun,
-    /// Units that are reserved for critical actions (`options.priority`).
+    /// Number of units that only critical actions may use (`options.priority`).
     #[arg(long, value_name = "N", default_value = "0")]
     reserve: String,
-    /// Count only this agent.
+    /// Apply the limit only to this agent.
     #[arg(long, default_value = "")]
     agent: String,
-    /// Count only these tools, in any spelling; `*` stands for any text.
+    /// Apply the limit only to these tools. Spelling variants of a name also match, and `*` matches
+    /// any text.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     tool: Vec<String>,
-    /// Count only this cohort.
+    /// Apply the limit only to agents in this cohort.
     #[arg(long, default_value = "")]
     cohort: String,
-    /// Leave out these agents.
+    /// Exempt these agents from the limit.
     #[arg(long, value_delimiter = ',', value_name = "AGENT")]
     except: Vec<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// The kind of a limit: exactly one of these.
+/// The flags that select the kind of limit. Exactly one is required.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct KindArgs {
-    /// Allow this many units per period.
+    /// Rate limit: allow this many units per period.
     #[arg(long, value_name = "N")]
     rate: Option<String>,
-    /// Allow the request rate of this plan.
+    /// Use the request rate limit of this predefined plan.
     #[arg(long, value_parser = one_of(PLANS, |(name, _)| name).map(|(_, kind)| kind))]
     plan: Option<LimitKind>,
-    /// Allow this many units per calendar window.
+    /// Budget: allow this many units per fixed or calendar window.
     #[arg(long, value_name = "N")]
     budget: Option<String>,
-    /// Allow this many units in any window, wherever it begins.
+    /// Allow this many units in any sliding window.
     #[arg(long, value_name = "N")]
     rolling: Option<String>,
-    /// Allow this many units in total, forever.
+    /// Allow this many units in total. The counter never resets.
     #[arg(long, value_name = "N")]
     lifetime: Option<String>,
-    /// Allow this many live reservations at once.
+    /// Allow this many unsettled reservations at a time.
     #[arg(long, value_name = "N")]
     concurrency: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum KeyArg {
-    /// One counter for everything that the limit binds.
+    /// A single counter for all actions that the limit applies to.
     Cluster,
     Tenant,
     Cohort,
@@ -172,11 +175,11 @@ pub enum KeyArg {
     Session,
     Tool,
     Region,
-    /// The person behind the agent (`context.user`).
+    /// The user on whose behalf the agent acts (`context.user`).
     User,
 }
 
-/// A window as typed: a length, or one of the calendar.
+/// The value of `--window`: a duration or a calendar period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WindowArg {
     Seconds(u64),
@@ -209,7 +212,8 @@ impl SetArgs {
         })
     }
 
-    /// An amount as typed, in the unit in which the limit counts.
+    /// Parses an amount from the command line into the limit's internal unit. For example, `12.5`
+    /// in `usd` becomes 12,500,000 `usd_micros`.
     fn amount(&self, written: &str) -> anyhow::Result<u64> {
         money::amount(&self.unit, written).map_err(|problem| stop(Exit::Usage, problem.detail))
     }
@@ -221,7 +225,7 @@ impl SetArgs {
             (WindowArg::Calendar(window), KindArgs { budget: Some(cap), .. }) => {
                 return Ok(LimitKind::Calendar { cap: self.amount(cap)?, window });
             }
-            _ => return Err(stop(Exit::Usage, "a day, week or month is the window of a --budget")),
+            _ => return Err(stop(Exit::Usage, "a day, week or month window requires --budget")),
         };
         Ok(match &self.kind {
             KindArgs { rate: Some(rate), .. } => {
@@ -241,7 +245,8 @@ impl SetArgs {
 }
 
 impl KeyArg {
-    /// Returns the part of the same name. The cluster is no part of a key.
+    /// Returns the corresponding [`KeyPart`], or `None` for `Cluster`, which is represented by an
+    /// empty key.
     fn part(self) -> Option<KeyPart> {
         Some(match self {
             KeyArg::Cluster => return None,
@@ -263,7 +268,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             if args.kind.concurrency.is_some() {
                 remark(
-                    "it counts actions that reserve something, as the SDKs' adapters do; hooks and proxies take no place",
+                    "this limit counts only actions with a reservation (as in the SDK adapters), not hooks or proxies",
                 );
             }
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)
@@ -325,22 +330,23 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
         ]
     });
     let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN"];
-    format.list(&usage, &header, rows, "no limit binds this tenant")?;
+    format.list(&usage, &header, rows, "no limits apply to this tenant")?;
     for entry in usage.iter().filter(|entry| entry.more) {
         remark(&format!("limit {0} has more counters; see them with --id {0} --limit 200", entry.limit.id));
     }
     Ok(())
 }
 
-/// Fails if a partition did not answer, because its share of the usage is then missing.
+/// Fails with exit code 10 if a partition did not respond, because the reported usage is then
+/// incomplete.
 fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
     let Some(first) = usage.iter().find(|entry| !entry.missing_partitions.is_empty()) else { return Ok(()) };
     let unknown: String = usage
         .iter()
         .filter(|entry| entry.unconfirmed > 0)
-        .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unconfirmed))
+        .map(|entry| format!("; for limit {}, the usage of {} units is unknown", entry.limit.id, entry.unconfirmed))
         .collect();
-    let message = format!("partitions {:?} did not answer{unknown}", first.missing_partitions);
+    let message = format!("partitions {:?} did not respond{unknown}", first.missing_partitions);
     Err(stop(Exit::Unhealthy, message))
 }
 
@@ -356,21 +362,21 @@ mod tests {
     }
 
     #[test]
-    fn money_may_have_a_fraction_and_nothing_else() {
+    fn only_monetary_amounts_may_have_decimals() {
         let spec = |words: &str| Line::parse_from(["x", "a", "b"].into_iter().chain(words.split(' '))).set.spec();
         let limit = spec("--budget 12.5 --reserve 0.25 --unit USD").expect("a limit");
         assert_eq!(
             (&*limit.unit, limit.kind, limit.reserve),
             ("usd_micros", LimitKind::Budget { cap: 12_500_000, window_s: 86_400 }, 250_000)
         );
-        assert_eq!(limit.amount_text(), "12.5 in each 1 d");
+        assert_eq!(limit.amount_text(), "12.5 per 1 d");
         for words in ["--budget 12.5 --unit tokens", "--rate 0.0000001 --unit usd", "--lifetime x"] {
             assert!(spec(words).is_err(), "{words}");
         }
     }
 
     #[test]
-    fn the_examples_make_the_specs_that_they_promise() {
+    fn the_example_flags_produce_the_expected_specs() {
         let line =
             Line::parse_from(["x", "airline", "per-agent", "--rate", "60", "--period", "60", "--key", "agent,tool"]);
         let spec = line.set.spec().expect("a limit");
@@ -380,7 +386,7 @@ mod tests {
         assert!(Line::try_parse_from(["x", "a", "b", "--rate", "1", "--budget", "1"]).is_err(), "two kinds");
         assert!(
             Line::try_parse_from(["x", "a", "b", "--lifetime", "1", "--burst", "1"]).is_err(),
-            "a burst of no rate"
+            "a burst without a rate"
         );
         for (words, kind) in [
             ("--rolling 5 --window 60", LimitKind::Rolling { cap: 5, window_s: 60 }),

@@ -1,5 +1,7 @@
-//! `nethical guard`: stands between an MCP client and its server, and has the cluster judge what
-//! they ask of each other and what the server says. Messages that may pass keep their bytes.
+//! `nethical guard`: a proxy between a Model Context Protocol (MCP) client and its server.
+//!
+//! The guard asks the cluster to authorize requests in both directions and to inspect the server's
+//! output. Messages that are allowed without changes are forwarded byte for byte.
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -32,45 +34,48 @@ use exchange::{Exchange, Step};
 use judge::Judge;
 use pins::Pins;
 
-/// Longest message. Longer ones end the guard, because nobody could check them.
+/// Maximum size of a message, in bytes. A larger message cannot be checked, so the guard exits.
 const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Messages that wait until the server reads them.
+/// Maximum number of messages queued for the server.
 const QUEUED_MAX: usize = 8;
-/// Environment variable with the caller's key. The server must not see it.
+/// The environment variable that holds the agent's API key. It is removed from the server's
+/// environment.
 const KEY_VARIABLE: &str = "NETHICAL_TOKEN";
 
 /// See `nethical guard --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Write it in front of the server's command, in the settings of the MCP client. A denied call comes \
-        back as a result that says why. If no endpoint answers, every call is denied.\n\n\
-        Tools that the agent may never call are left out of the list of tools. All that the server says is reported \
-        to the cluster before the client gets it. Definitions of tools are pinned in ~/.config/nethical/pins, and a \
-        change needs an approval.\n\n\
-        Examples:\n  nethical guard --agent ann-laptop -- npx -y @modelcontextprotocol/server-filesystem /srv/shop\n  \
-        nethical guard --server books --endpoint http://10.0.0.1:8001 --endpoint http://10.0.0.2:8001 -- ./books-mcp\n  \
-        nethical guard --server books --upstream http://127.0.0.1:3000/mcp --listen 127.0.0.1:3001"
+    after_help = "In the settings of the MCP client, put `nethical guard --` before the server's command. A denied \
+    call returns a tool result that explains the denial. If no endpoint responds, every call is denied.\n\n\
+    Tools that policy never allows the agent to call are hidden from the tool list. The cluster inspects the server's \
+    output before the client receives it. Tool definitions are pinned in ~/.config/nethical/pins, and any change to \
+    them requires approval.\n\n\
+    Examples:\n  nethical guard --agent ann-laptop -- npx -y @modelcontextprotocol/server-filesystem /srv/shop\n  \
+    nethical guard --server books --endpoint http://10.0.0.1:8001 --endpoint http://10.0.0.2:8001 -- ./books-mcp\n  \
+    nethical guard --server books --upstream http://127.0.0.1:3000/mcp --listen 127.0.0.1:3001"
 )]
 pub struct GuardArgs {
-    /// Name of the agent in decisions. Default: that of its key, else `mcp-client`.
+    /// Agent name to use in decisions. Default: the agent of the API key, or else `mcp-client`.
     #[arg(long, value_name = "NAME")]
     agent: Option<String>,
-    /// Tenant of the agent. Default: that of its key, else `default`.
+    /// Tenant of the agent. Default: the tenant of the API key, or else `default`.
     #[arg(long)]
     tenant: Option<String>,
-    /// Session in decisions. What an agent reads through one guard counts at all guards of its session.
+    /// Session to use in decisions. Content that the agent reads through one guard affects the
+    /// decisions of all guards with the same session.
     #[arg(long, default_value = "mcp", value_name = "NAME")]
     session: String,
-    /// Name of the server: policies can write `NAME/tool`. Default: name of the command or host.
+    /// Server name, which policies can refer to as `NAME/tool`. Default: the name of the command or
+    /// host.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Obligation that the server's surroundings fulfil, such as sandbox. May be repeated.
+    /// Obligation that the server's environment already fulfils, such as sandbox. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     obligations: Vec<String>,
-    /// Write the tools that the server lists into this file, for `nethical policy tool import`.
+    /// Save the server's tool definitions to this file, for `nethical policy tool import`.
     #[arg(long, value_name = "FILE")]
     save_tools: Option<PathBuf>,
-    /// HTTP listeners to ask, in order of preference. May be repeated.
+    /// URLs of the nodes' HTTP listeners, in order of preference. May be repeated.
     #[arg(
         long,
         env = "NETHICAL_ENDPOINT",
@@ -79,13 +84,13 @@ pub struct GuardArgs {
         value_name = "URL"
     )]
     endpoint: Vec<String>,
-    /// Key of the agent: `nth_…`.
+    /// API key of the agent (`nth_…`).
     #[arg(long, env = KEY_VARIABLE, hide_env_values = true, value_name = "KEY")]
     token: Option<String>,
-    /// Guard a server that listens on HTTP already, instead of starting one.
+    /// Guard the running HTTP server at this URL instead of starting a server.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     upstream: Option<Url>,
-    /// Address for the clients of that server.
+    /// Address on which the guard listens for clients. Requires --upstream.
     #[arg(long, default_value = "127.0.0.1:8700", value_name = "ADDRESS", requires = "upstream")]
     listen: SocketAddr,
     /// Command that starts the server.
@@ -100,8 +105,9 @@ impl GuardArgs {
         self.server.clone().or(host).or(program.map(|name| name.to_string_lossy().into_owned())).unwrap_or_default()
     }
 
-    /// Returns the server's pins in a directory. Without `--server`, the whole command or URL
-    /// identifies it, because one program such as `npx` starts many servers.
+    /// Returns the server's pin file in `directory`. Without `--server`, the server is identified
+    /// by its full command line or URL, because one program such as `npx` can start many different
+    /// servers.
     fn pins(&self, directory: &Path) -> Pins {
         let mut identity = vec![self.tenant.as_deref().unwrap_or_default(), self.agent.as_deref().unwrap_or_default()];
         match (&self.server, &self.upstream) {
@@ -113,11 +119,12 @@ impl GuardArgs {
     }
 }
 
-/// Runs the server until it ends, and exits with its code.
+/// Runs the guard until the server exits, then exits with the server's exit code.
 pub fn run(args: GuardArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let code = runtime.block_on(guard(args));
-    // A thread still reads from the client, which may never write again.
+    // Do not wait for the thread that reads standard input, because the client may never write
+    // again.
     runtime.shutdown_background();
     match code? {
         0 => Ok(()),
@@ -132,15 +139,16 @@ async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
     }
     let exchange = Exchange::new(&judge);
     let mut server = start(&args.command)?;
-    let to_server = server.stdin.take().context("the server's input")?;
-    let from_server = BufReader::new(server.stdout.take().context("the server's output")?);
+    let to_server = server.stdin.take().context("opening the server's input")?;
+    let from_server = BufReader::new(server.stdout.take().context("opening the server's output")?);
     let client = Mutex::new(stream(std::io::stdout())?);
     let mut terminated = signal(SignalKind::terminate())?;
     let (queue, queued) = mpsc::channel(QUEUED_MAX);
     let answers = answers(&exchange, from_server, queue.downgrade(), &client);
     let requests = requests(&exchange, BufReader::new(stream(std::io::stdin())?), queue, &client);
     let requests = futures::future::try_join(requests, deliver(queued, to_server));
-    // The client ends a server by closing its input. What the server still says is passed on.
+    // The client shuts down a server by closing its input. Keep forwarding the server's output
+    // after that.
     let whole = async {
         tokio::select! {
             ended = answers => ended?,
@@ -155,27 +163,27 @@ async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
     Ok(code(server.wait().await?))
 }
 
-/// Returns the standard input or output without its buffer.
+/// Returns an unbuffered handle to standard input or standard output.
 fn stream(standard: impl AsFd) -> anyhow::Result<File> {
     Ok(File::from_std(standard.as_fd().try_clone_to_owned()?.into()))
 }
 
 fn start(command: &[String]) -> anyhow::Result<Child> {
-    let (program, rest) = command.split_first().context("a command")?;
-    // Otherwise the server could read the key in the guard's environment or memory.
+    let (program, rest) = command.split_first().context("no server command was given")?;
+    // Prevent the server from reading the API key from the guard's memory or environment.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     let mut server = Command::new(program);
     server.args(rest).env_remove(KEY_VARIABLE);
     server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    server.spawn().map_err(|error| stop(Exit::Usage, format!("{program}: {error}; name the server's command after --")))
+    server.spawn().map_err(|error| stop(Exit::Usage, format!("{program}: {error}; put the server's command after --")))
 }
 
 fn code(status: ExitStatus) -> u8 {
     status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Failed as u8)
 }
 
-/// Passes the client's messages on, in their order, until there are no more.
+/// Checks the client's messages and forwards them in order, until the client closes its output.
 async fn requests(
     exchange: &Exchange,
     mut from: impl AsyncBufRead + Unpin,
@@ -184,14 +192,14 @@ async fn requests(
 ) -> anyhow::Result<()> {
     while let Some(line) = next(&mut from).await? {
         match exchange.request(&line).await {
-            Step::Pass(line) => server.send(line).await.context("the server does not read")?,
+            Step::Pass(line) => server.send(line).await.context("the server has stopped reading its input")?,
             Step::Answer(line) => write(&mut *client.lock().await, &line).await?,
         }
     }
     Ok(())
 }
 
-/// Writes messages to the server, and closes its input after the last one.
+/// Writes the queued messages to the server, and closes the server's input after the last message.
 async fn deliver(mut queued: mpsc::Receiver<String>, mut server: impl AsyncWrite + Unpin) -> anyhow::Result<()> {
     while let Some(line) = queued.recv().await {
         write(&mut server, &line).await?;
@@ -199,7 +207,7 @@ async fn deliver(mut queued: mpsc::Receiver<String>, mut server: impl AsyncWrite
     Ok(())
 }
 
-/// Passes the server's messages on until there are no more.
+/// Checks and forwards the server's messages until the server closes its output.
 async fn answers(
     exchange: &Exchange,
     mut from: impl AsyncBufRead + Unpin,
@@ -209,10 +217,11 @@ async fn answers(
     while let Some(line) = next(&mut from).await? {
         match exchange.answer(&line).await {
             Step::Pass(line) => write(&mut *client.lock().await, &line).await?,
-            // Waiting for a server that writes and does not read would stop both sides.
+            // Do not wait for space in the queue. If the server keeps writing without reading,
+            // waiting would deadlock both sides.
             Step::Answer(line) => {
                 if server.upgrade().is_none_or(|server| server.try_send(line).is_err()) {
-                    remark("nethical guard: a request of the server is denied, and the server does not read why");
+                    remark("nethical guard: denied a server request, but could not send the denial to the server");
                 }
             }
         }
@@ -220,14 +229,15 @@ async fn answers(
     Ok(())
 }
 
-/// Reads a line with its end; `None` if there are no more.
+/// Reads one line, including its terminator. Returns `None` at the end of the stream.
 async fn next(from: &mut (impl AsyncBufRead + Unpin)) -> anyhow::Result<Option<String>> {
     let mut line = Vec::new();
     from.take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
     if line.len() == MESSAGE_BYTES_MAX {
-        return Err(stop(Exit::Refused, format!("a message has more than {MESSAGE_BYTES_MAX} bytes")));
+        return Err(stop(Exit::Refused, format!("a message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")));
     }
-    // JSON takes a carriage return for a space. Some readers begin another message after it.
+    // Replace carriage returns inside the line with spaces. JSON treats them as whitespace, but
+    // some parsers would start a new message after one.
     let inside = line.trim_ascii_end().len();
     line[..inside].iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b' ');
     let text = String::from_utf8(line).context("a message is not UTF-8")?;

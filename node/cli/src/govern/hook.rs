@@ -1,5 +1,5 @@
-//! `nethical hook`: lets a coding agent ask the cluster before it runs a tool, through the hook in
-//! the agent's own settings.
+//! `nethical hook`: installs and runs a hook in a coding agent's settings, which requests a
+//! decision from the cluster before each tool call.
 
 use clap::{Args, Subcommand};
 
@@ -20,35 +20,39 @@ mod settings;
 use client::{Hook, HookOptions};
 pub use installed::watch;
 
-/// Let a coding agent ask before it runs a tool.
+/// Authorize the tool calls of coding agents such as Claude Code.
 #[derive(Debug, Subcommand)]
 pub enum HookCommand {
-    /// Add the hook to the settings of coding agents, and set up a node for it.
+    /// Install the hook in coding agents, and set up a node if needed.
     #[command(
-        after_help = "Without --endpoint and without a running `nethical dev`, it starts one node as a service of \
-        your user, gives the tenant `coding` the bundle for coding agents, and gives the hook a key that may only ask. \
-        It ends with a test call.\n\n\
-        Keeps everything else in the settings, and leaves a copy of the old file beside it. A second run only starts \
-        the node if it is down. It never replaces a bundle that you have changed.\n\n\
-        Examples:\n  nethical hook install\n  nethical hook install claude-code --observe\n  \
+        after_help = "Unless --endpoint is given or `nethical dev` is running, starts a local node as a user service, \
+        activates the policy for coding agents in the tenant `coding`, and creates an API key that can only request \
+        decisions. Finally, makes a test call.\n\n\
+        All other settings are preserved, and a backup is saved next to the settings file. Running the command again \
+        only restarts the node if it is down. It never replaces a policy that you have changed.\n\n\
+        Examples:\n  nethical hook install\n  \
+        nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \
         nethical hook install claude-code --headless --settings .claude/settings.json"
     )]
     Install(install::InstallArgs),
     /// Remove the hook from the settings of coding agents.
-    #[command(after_help = "The node of `nethical hook install` stops with its last hook. Its data stays.\n\n\
+    #[command(after_help = "Removing the last hook also stops the node that `nethical hook install` started. The \
+        node's data is not deleted.\n\n\
         Example:\n  nethical hook uninstall claude-code")]
     Uninstall(install::PlaceArgs),
-    /// Send a command through the hook, and show the answer that the agent would get.
+    /// Show how the hook would respond to a shell command.
     #[command(
-        after_help = "The command does not run. The decision is real: it is recorded, and counts for limits.\n\n\
+        after_help = "The shell command is not executed, but the decision is real: it is recorded and counts against \
+        limits.\n\n\
         Example:\n  nethical hook test claude-code --command 'git push --force'"
     )]
     Test(TestArgs),
-    /// Answer one event of a coding agent. This is the command that `install` puts into its settings.
+    /// Handle one hook event. Coding agents run this command.
     #[command(
-        after_help = "Reads the event from standard input, asks the nodes, and prints the answer in the agent's \
-        own form. Unless a node has decided, the answer stops the tool.\n\n\
+        after_help = "`nethical hook install` adds this command to the agent's settings. It reads an event from \
+        standard input, requests a decision, and prints the response in the agent's format. If no node returns a \
+        decision, the tool call is denied.\n\n\
         Example:\n  nethical hook run codex --endpoint http://127.0.0.1:8001,http://127.0.0.1:8002 < event.json"
     )]
     Run(Hook),
@@ -59,12 +63,13 @@ pub enum HookCommand {
 pub struct TestArgs {
     #[command(flatten)]
     hook: Hook,
-    /// Shell command to ask about.
+    /// Shell command to request a decision for.
     #[arg(long, default_value = "echo hello", value_name = "TEXT")]
     command: String,
 }
 
-/// Runs the command on the present thread, which is all that a hook has time for.
+/// Runs a subcommand of `nethical hook`. It uses a single-threaded runtime, because the hook starts
+/// for every tool call and must start quickly.
 pub fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = match command {
@@ -73,12 +78,13 @@ pub fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
         HookCommand::Test(args) => runtime.block_on(test(args, format)),
         HookCommand::Run(hook) => runtime.block_on(completed(hook)?.run()),
     };
-    // The lookup of a slow node's name must not keep the agent waiting.
+    // Do not wait for background tasks, because a slow DNS lookup would delay the agent.
     runtime.shutdown_background();
     ended
 }
 
-/// Completes a hook without endpoints: by the installed one, else by the endpoints of other commands.
+/// Fills in the endpoints of a hook that has none. They come from the installed hook of the same
+/// coding agent if there is one, and otherwise from the defaults that other commands use.
 fn completed(hook: Hook) -> anyhow::Result<Hook> {
     if !hook.endpoints.is_empty() {
         return Ok(hook);
@@ -95,10 +101,12 @@ fn completed(hook: Hook) -> anyhow::Result<Hook> {
     Ok(Hook { endpoints: EndpointArgs::given(None, None).servers()?.iter().map(Admin::origin).collect(), ..hook })
 }
 
-/// Asks about a command as the agent's hook does.
+/// Requests a decision for a shell command in the same way as the installed hook, and prints the
+/// result.
 async fn test(TestArgs { hook, command }: TestArgs, format: Format) -> anyhow::Result<()> {
     let hook = completed(hook)?;
     let answer = hook.try_command(&command).await;
-    let answer = answer.map_err(|why| stop(Exit::Failed, format!("nothing was decided ({why}). {}", hook.remedy())))?;
+    let answer =
+        answer.map_err(|why| stop(Exit::Failed, format!("no decision was made ({why}). {}", hook.remedy())))?;
     format.line(&answer, &format!("{command}: {}", coder::describe_answer(&answer)))
 }

@@ -1,8 +1,8 @@
-//! The messages between one client and one server.
+//! Checks the messages between one MCP client and one server.
 //!
-//! What either side asks the other to do is decided. Whatever the server says is reported as an
-//! observation before the client gets it. The lists of methods below are exceptions: a method that
-//! the guard does not know is decided and reported.
+//! Requests in either direction need a decision from the cluster. The server's output is submitted
+//! for inspection (as an observation) before the client receives it. Only the methods listed below
+//! are exempt, so an unknown method is always authorized and inspected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,20 +20,22 @@ use super::listing;
 use super::message::{Message, denial, failure, has_only, input_requests, is_error, may_list, refusal, restored, with};
 use crate::output::remark;
 
-/// Requests whose answers are awaited. Older ones are forgotten.
+/// Maximum number of in-flight requests to track. The oldest request is evicted first.
 const AWAITED_MAX: usize = 1_024;
-/// Stands for the method of an answer whose request is not known, as in a stream that was resumed.
+/// Placeholder method name for a response whose request is unknown, for example in a resumed
+/// stream.
 const UNKNOWN: &str = "unknown";
 const CALL: &str = "tools/call";
 const LIST: &str = "tools/list";
-/// Begins the methods of messages that expect no answer.
+/// The method prefix of notifications, which are messages that expect no response.
 const NOTIFICATION: &str = "notifications/";
-/// Requests whose answers describe the server or what it offers. They need no decision.
+/// Requests whose responses describe the server or its features. These requests need no decision.
 const DESCRIBING: [&str; 6] =
     ["initialize", "server/discover", LIST, "resources/list", "resources/templates/list", "prompts/list"];
-/// Other requests that only serve the protocol.
+/// Protocol housekeeping requests, which also need no decision.
 const PLUMBING: [&str; 3] = ["ping", "logging/setLevel", "subscriptions/listen"];
-/// Messages of a server that are not reported if they have no other parameters than [`COUNTERS`].
+/// Server messages that are forwarded without inspection if all their parameters are in
+/// [`COUNTERS`].
 const SIGNALS: [&str; 6] = [
     "ping",
     "notifications/progress",
@@ -42,28 +44,29 @@ const SIGNALS: [&str; 6] = [
     "notifications/resources/list_changed",
     "notifications/prompts/list_changed",
 ];
-/// Parameters that only the client's program reads.
+/// Parameters that are read only by the client software, and are not shown to the model.
 const COUNTERS: [&str; 4] = ["progressToken", "progress", "total", "requestId"];
-/// Fields that the client sends back unread. They may look like secrets, and are never redacted.
+/// Opaque fields that the client sends back to the server unchanged. They are never redacted, even
+/// if they look like secrets.
 const OPAQUE: [&str; 3] = ["nextCursor", "requestState", "progressToken"];
 
-/// The next step for a message.
+/// What to do with a message after it has been checked.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Give this line to the other side. It is empty if the message is dropped.
+    /// Forward this line to the recipient. The line is empty if the message is dropped.
     Pass(String),
-    /// Give this line back to the sender.
+    /// Send this line back to the sender instead of forwarding the message.
     Answer(String),
 }
 
-/// A request whose answer has not come yet.
+/// A client request that is waiting for its response.
 struct Awaited {
     id: String,
     method: String,
     action: Action,
 }
 
-/// The exchange of one connection.
+/// The state of one connection between a client and a server.
 pub struct Exchange {
     judge: Arc<Judge>,
     awaited: Mutex<VecDeque<Awaited>>,
@@ -74,7 +77,7 @@ impl Exchange {
         Self { judge: judge.clone(), awaited: Mutex::default() }
     }
 
-    /// Judges a message of the client.
+    /// Checks a message from the client.
     pub async fn request(&self, line: &str) -> Step {
         let message = match Message::read(line) {
             Ok(message) => message,
@@ -104,8 +107,8 @@ impl Exchange {
         }
     }
 
-    /// Has a request of the client decided. Returns the line for the server with its action, or why
-    /// it is denied.
+    /// Requests a decision for a client request. Returns the line to forward to the server together
+    /// with the action, or the reason for the denial.
     async fn decided(&self, line: &str, method: &str, message: &Message<'_>) -> Result<(String, Action), String> {
         let action = if method == CALL {
             let (tool, arguments) = message.call().map_err(unreadable)?;
@@ -142,7 +145,7 @@ impl Exchange {
         all.push_back(Awaited { id: id.to_owned(), method: method.to_owned(), action });
     }
 
-    /// Returns the method and the action of the request with this id, which is then forgotten.
+    /// Removes the in-flight request with this id, and returns its method and action.
     fn take_awaited(&self, id: &str) -> (String, Action) {
         let mut all = self.awaited.lock();
         let position = all.iter().position(|awaited| awaited.id == id);
@@ -152,17 +155,18 @@ impl Exchange {
         }
     }
 
-    /// Judges a message of the server.
+    /// Checks a message from the server.
     pub async fn answer(&self, line: &str) -> Step {
         let message = match Message::read(line) {
             Ok(message) => message,
             Err(_) if line.trim().is_empty() => return Step::Pass(line.to_owned()),
-            // A more lenient client could find a message in it.
+            // Do not forward a line that cannot be parsed, because a more lenient client might
+            // accept it as a message.
             Err(error) => {
-                remark(&format!("nethical guard: a message of the server is not passed on: {}", error.detail));
+                remark(&format!("nethical guard: dropped a message from the server: {}", error.detail));
                 let is_json = line.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[']);
                 return Step::Pass(if is_json {
-                    refusal("the server's message cannot be read")
+                    refusal("the server's message cannot be parsed")
                 } else {
                     String::new()
                 });
@@ -175,7 +179,7 @@ impl Exchange {
                 (Ok(line), _) => Step::Pass(line),
                 (Err(why), Some(id)) => Step::Answer(failure(id, &why)),
                 (Err(why), None) => {
-                    remark(&format!("nethical guard: a notification of the server is withheld. {why}"));
+                    remark(&format!("nethical guard: withheld a notification from the server. {why}"));
                     Step::Pass(String::new())
                 }
             },
@@ -186,8 +190,8 @@ impl Exchange {
         }
     }
 
-    /// Judges a request or notification of the server. Returns the line for the client, or why it
-    /// is withheld.
+    /// Checks a request or notification from the server. Returns the line to forward to the client,
+    /// or the reason why it is withheld.
     async fn initiated(&self, line: &str, method: &str, message: &Message<'_>) -> Result<String, String> {
         let params = message.params();
         if SIGNALS.contains(&method) && has_only(params, &COUNTERS) {
@@ -200,7 +204,8 @@ impl Exchange {
         changed(line, "params", params, &shown)
     }
 
-    /// Judges the result or the error of a request. Returns the line for the client.
+    /// Checks the server's result or error for a request, and returns the line to forward to the
+    /// client.
     async fn response(&self, line: &str, id: &str, field: &str, outcome: &str) -> String {
         let (method, action) = self.take_awaited(id);
         let shown = if field == "error" {
@@ -213,20 +218,22 @@ impl Exchange {
             Err(why) if method == CALL || method == UNKNOWN => {
                 denial(id, &format!("The tool has run, and its result is withheld. {why}"))
             }
-            Err(why) => failure(id, &format!("The answer to {method} is withheld. {why}")),
+            Err(why) => failure(id, &format!("The response to {method} is withheld. {why}")),
         }
     }
 
-    /// Returns what the client may see of a result, or why it is withheld.
+    /// Inspects a result. Returns the version that the client may see, or the reason why it is
+    /// withheld.
     async fn result(&self, method: &str, action: &Action, result: &str) -> Result<String, String> {
-        // A client may take `"3"` for the id 3, so a server could get a list past the pins.
+        // Also check any response with an unknown id that looks like a tool list. A client may
+        // treat the id `"3"` as 3, which would otherwise let a server bypass the pins.
         if method == LIST || (method == UNKNOWN && may_list(result)) {
             return listing::shown(&self.judge, action, result).await.map_err(|error| format!("{error:#}"));
         }
         if has_only(result, &[]) {
             return Ok(result.to_owned());
         }
-        for asked in input_requests(result).ok_or("Denied: it cannot be read.")? {
+        for asked in input_requests(result).ok_or("Denied: the result cannot be parsed.")? {
             self.judge.permit(&asked).await?;
         }
         if DESCRIBING.contains(&method) {
@@ -235,7 +242,8 @@ impl Exchange {
         self.judge.observe(&source_of(action, is_error(result)), result).await
     }
 
-    /// Judges the text of an HTTP error, which clients show. Returns the text for the client.
+    /// Inspects the body of an HTTP error response, because clients display it. Returns the body to
+    /// send to the client.
     pub async fn http_error(&self, text: &str) -> String {
         self.judge.identify().await;
         let source = source_of(&self.judge.method("http"), true);
@@ -250,10 +258,11 @@ impl Exchange {
 }
 
 fn unreadable(error: impl std::fmt::Display) -> String {
-    format!("Denied: the request cannot be read: {error}.")
+    format!("Denied: the request cannot be parsed: {error}.")
 }
 
-/// Returns a message with `shown` in a field that has `sent`. If both are equal, it keeps its bytes.
+/// Returns the message `line` with the value of `field` changed from `sent` to `shown`. If the two
+/// values are equal, the message is returned byte for byte.
 fn changed(line: &str, field: &str, sent: &str, shown: &str) -> Result<String, String> {
     if shown == sent {
         return Ok(line.to_owned());

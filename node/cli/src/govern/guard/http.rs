@@ -1,5 +1,6 @@
-//! The guard in front of a server that listens on HTTP: the Streamable HTTP transport of the Model
-//! Context Protocol. An answer is one message, or a stream of events with a message each.
+//! Runs the guard as a reverse proxy for an HTTP server, using the Streamable HTTP transport of the
+//! Model Context Protocol. A response is either a single message or a stream of server-sent events
+//! with one message each.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -26,11 +27,12 @@ use crate::connect::certificates::of_machine;
 use crate::output::remark;
 use crate::serve::{self, Response, respond};
 
-/// Maximum number of connections at once.
+/// Maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 256;
-/// Time limit for connecting to the server, and for telling it that its request is denied.
+/// Timeout for connecting to the server, and for sending it the denial of one of its requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Headers that concern one connection, or that the guard's changes make wrong.
+/// Headers that are not forwarded, because they apply to a single connection or become invalid when
+/// the guard rewrites a message.
 const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
 
@@ -40,7 +42,7 @@ struct Proxy {
     upstream: Url,
 }
 
-/// Serves until the process ends.
+/// Runs the proxy until the process exits.
 pub async fn serve(judge: Arc<Judge>, listen: SocketAddr, upstream: Url) -> anyhow::Result<u8> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
     remark(&format!("guarding {upstream} on http://{}{}", listener.local_addr()?, upstream.path()));
@@ -59,7 +61,7 @@ async fn answer(proxy: Arc<Proxy>, request: Request<Incoming>) -> Response {
 async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Response> {
     let (parts, body) = request.into_parts();
     if !is_own(&parts.headers) {
-        return Ok(respond(StatusCode::FORBIDDEN, "text/plain", "a web page may not use this guard\n"));
+        return Ok(respond(StatusCode::FORBIDDEN, "text/plain", "cross-origin requests are not allowed\n"));
     }
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(|error| anyhow::anyhow!(error))?;
     let mut body = String::from_utf8(body.to_bytes().into()).context("the message is not UTF-8")?;
@@ -70,22 +72,25 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
     }
     let mut headers = passed(&parts.headers);
     if !body.is_empty() {
-        // With another charset or encoding, the server would read another message than the guard.
+        // Override the charset and encoding, so that the server decodes the same message that the
+        // guard checked.
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.remove(CONTENT_ENCODING);
     }
     let request = proxy.client.request(parts.method, proxy.upstream.clone()).headers(headers.clone());
-    let answer = request.body(body).send().await.context("the server does not answer")?;
+    let answer = request.body(body).send().await.context("the server did not respond")?;
     let sender = Sender { client: proxy.client.clone(), upstream: proxy.upstream.clone(), headers };
     relay(answer, exchange, sender).await
 }
 
-/// Returns what the client may see of the server's answer. No body passes unread.
+/// Checks the server's response and returns the version that the client may see. No body is
+/// forwarded unchecked.
 async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) -> anyhow::Result<Response> {
     let status = answer.status();
     let mut headers = passed(answer.headers());
     let media = media(&headers).to_ascii_lowercase();
-    // With another charset or encoding, the client would read another message than the guard.
+    // Remove the charset and encoding, so that the client decodes the same message that the guard
+    // checked.
     headers.remove(CONTENT_ENCODING);
     if !media.is_empty() {
         headers.insert(CONTENT_TYPE, HeaderValue::from_str(&media)?);
@@ -93,14 +98,14 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
     let body = if status.is_success() && media == "text/event-stream" {
         BodyExt::boxed_unsync(StreamBody::new(events(answer, exchange, sender)))
     } else {
-        let text = String::from_utf8(read(answer).await?).context("the server's answer is not UTF-8")?;
+        let text = String::from_utf8(read(answer).await?).context("the server's response is not UTF-8")?;
         let has_result = Message::read(&text).is_ok_and(|message| matches!(message.outcome, Some(("result", _))));
         let text = if status.is_success() || has_result || text.is_empty() {
             judged(&exchange, &sender, &text).await
         } else {
             exchange.http_error(&text).await
         };
-        // The body is one line, so that no client finds events in it.
+        // Put the body on one line, so that no client can parse it as server-sent events.
         Full::<Bytes>::from(if status.is_success() { one_line(&text) } else { text }).boxed_unsync()
     };
     let mut response = Response::new(body);
@@ -108,15 +113,16 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
     Ok(response)
 }
 
-/// Sends messages to the server in the name of one client.
+/// Sends messages to the server on behalf of one client.
 struct Sender {
     client: reqwest::Client,
     upstream: Url,
-    /// The client's headers, with its session and credential.
+    /// The client's request headers, including its session id and credential.
     headers: HeaderMap,
 }
 
-/// Returns what the client may see of a message of the server. A denied request is answered.
+/// Checks a server message and returns the version that the client may see. If the message is a
+/// request that is denied, sends the denial to the server and returns an empty string.
 async fn judged(exchange: &Exchange, sender: &Sender, message: &str) -> String {
     let denial = match exchange.answer(message).await {
         Step::Pass(line) => return line,
@@ -127,13 +133,16 @@ async fn judged(exchange: &Exchange, sender: &Sender, message: &str) -> String {
     headers.insert(ACCEPT, HeaderValue::from_static("application/json, text/event-stream"));
     let request = sender.client.post(sender.upstream.clone()).headers(headers).timeout(TIMEOUT);
     if let Err(error) = request.body(denial).send().await {
-        remark(&format!("nethical guard: a request of the server is denied, and the server is not told: {error}"));
+        remark(&format!("nethical guard: denied a server request, but could not send the denial: {error}"));
     }
     String::new()
 }
 
-/// True if no page of others sends this request. Browsers name the page in `Origin`, and a page
-/// that has its own name point to this machine is known by that name.
+/// Returns `true` unless the request comes from a web page with another origin.
+///
+/// Browsers identify the page in the `Origin` header. The origin must match `Host` and must be
+/// `localhost` or a loopback address. The latter prevents DNS rebinding, where an attacker's domain
+/// resolves to this machine.
 fn is_own(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return true };
     let text = |value: &HeaderValue| value.to_str().map(str::to_ascii_lowercase).ok();
@@ -156,25 +165,26 @@ fn passed(headers: &HeaderMap) -> HeaderMap {
 async fn read(mut answer: reqwest::Response) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some(chunk) = answer.chunk().await? {
-        anyhow::ensure!(bytes.len() + chunk.len() <= MESSAGE_BYTES_MAX, "the server's answer is too long");
+        anyhow::ensure!(bytes.len() + chunk.len() <= MESSAGE_BYTES_MAX, "the server's response is too large");
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)
 }
 
-/// Cuts a stream into server-sent events, as the HTML standard defines them.
+/// Splits a byte stream into server-sent events, as defined by the HTML standard.
 #[derive(Default)]
 struct Events {
-    /// Bytes of events that are not passed on yet. Every line ends with a line feed alone.
+    /// The buffered bytes of events that have not been forwarded yet. Line endings are normalized
+    /// to LF.
     held: Vec<u8>,
-    /// Bytes of `held` in which no event ends.
+    /// Length of the prefix of `held` that has already been searched for the end of an event.
     searched: usize,
-    /// True if the last byte was a carriage return.
+    /// Whether the last byte was a carriage return.
     is_after_return: bool,
 }
 
 impl Events {
-    /// Adds bytes of the stream, whose lines end with CR, LF or both.
+    /// Appends bytes from the stream. Lines may end with CR, LF or CRLF.
     fn push(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             if !(self.is_after_return && byte == b'\n') {
@@ -184,7 +194,8 @@ impl Events {
         }
     }
 
-    /// Removes the first event, if an empty line has ended it.
+    /// Removes and returns the first event if it is complete, which means that an empty line
+    /// follows it.
     fn pop(&mut self) -> Option<String> {
         let Some(at) = self.held[self.searched..].windows(2).position(|pair| pair == b"\n\n") else {
             self.searched = self.held.len().saturating_sub(1);
@@ -196,7 +207,8 @@ impl Events {
     }
 }
 
-/// Passes a stream of events on, each once it is whole. An endless event ends the stream.
+/// Checks and forwards each server-sent event once it is complete. An event that exceeds the size
+/// limit ends the stream.
 fn events(
     answer: reqwest::Response,
     exchange: Exchange,
@@ -226,8 +238,9 @@ fn events(
     })
 }
 
-/// Returns the lines of an event that the protocol needs beside the data, and the data. The event
-/// is written again from these, so that nothing passes that another reader could take for data.
+/// Splits an event into the non-data lines that the protocol needs, and the data. The caller
+/// rebuilds the event from these parts, so that nothing is forwarded that another parser could
+/// interpret as data.
 fn fields(event: &str) -> (String, Option<String>) {
     let mut kept = String::new();
     let mut data = Vec::new();
@@ -237,7 +250,7 @@ fn fields(event: &str) -> (String, Option<String>) {
         match name {
             "data" => data.push(value.trim_start()),
             "id" | "event" | "retry" if is_plain => kept.push_str(&format!("{line}\n")),
-            // A comment keeps the connection alive.
+            // Forward comments without their text, because they keep the connection alive.
             "" if !line.is_empty() => kept.push_str(":\n"),
             _ => {}
         }
@@ -245,7 +258,7 @@ fn fields(event: &str) -> (String, Option<String>) {
     (kept, (!data.is_empty()).then(|| data.join("\n")))
 }
 
-/// Returns a JSON text without any character at which some reader ends a line.
+/// Replaces or escapes every character in `json` that some parsers treat as a line break.
 fn one_line(json: &str) -> String {
     let line = json.trim().replace(['\n', '\r'], " ");
     line.replace('\u{85}', "\\u0085").replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
@@ -256,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_found_however_its_lines_end_and_its_chunks_are_cut() {
+    fn events_are_parsed_with_any_line_ending_and_chunk_boundary() {
         for end in ["\n", "\r", "\r\n"] {
             let stream = format!("\u{feff}data: {{{end}id: 7{end}: hi{end}Data: x{end}data:}}{end}{end}data: cut");
             let mut events = Events::default();
@@ -270,13 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_passes_at_which_a_lenient_reader_begins_a_line() {
+    fn unicode_line_separators_are_not_forwarded() {
         assert_eq!(fields("id: 7\u{2028}data: {}\n\n"), (String::new(), None));
         assert_eq!(one_line("{\n\"a\":\"\u{2028}\"}\n"), r#"{ "a":"\u2028"}"#);
     }
 
     #[test]
-    fn only_pages_of_the_guard_itself_may_use_it() {
+    fn cross_origin_requests_are_refused() {
         let of = |host: &str, origin: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(HOST, host.parse().expect("a value"));

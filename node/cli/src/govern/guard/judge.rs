@@ -1,4 +1,5 @@
-//! Asks the cluster about what one server and its client do, and reports what the server says.
+//! The guard's interface to the cluster. It requests decisions for the actions of one MCP server
+//! and its client, and submits the server's output for inspection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,20 +31,21 @@ use crate::connect::sender::Decider;
 use crate::connect::session::directory;
 use crate::output::{Exit, stop};
 
-/// Tools in one page of a list.
+/// Maximum number of tools on one page of a tool list.
 pub const TOOLS_MAX: usize = 4_096;
-/// Time for a decision with all retries. Clients wait for a minute or longer.
+/// Deadline for a decision, including all retries. MCP clients wait for a minute or longer.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Time limit of one attempt at one node.
+/// Timeout for a single request to one node.
 const ATTEMPT: Duration = Duration::from_millis(2_500);
-/// Name of an agent that has no other.
+/// The agent name to use if neither `--agent` nor the API key specifies one.
 const AGENT_DEFAULT: &str = "mcp-client";
-/// Says why an action is denied that has no answer.
+/// The denial message for an action that the cluster did not respond to.
 const UNANSWERED: &str = "Denied: the cluster did not answer.";
-/// Says why a change is not accepted although policy allows it.
-const UNAPPROVED: &str = "Denied: a person must approve that, and policy does not escalate `change_mcp_tools`.";
+/// The denial message for a tool change that policy allowed without a person's approval.
+const UNAPPROVED: &str = "Denied: the change requires a person's approval, but policy does not escalate \
+                          `change_mcp_tools`.";
 
-/// The names that a key is bound to.
+/// The tenant and agents that an API key is restricted to.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Bound {
@@ -51,27 +53,28 @@ struct Bound {
     agents: Vec<String>,
 }
 
-/// Knows the agent and the server, and asks the cluster.
+/// Requests decisions from the cluster for one agent and one MCP server.
 pub struct Judge {
     cluster: Arc<dyn Decider>,
-    /// The same listeners, for dry runs.
+    /// HTTP clients for the same endpoints as `cluster`, used for dry runs and to look up the API
+    /// key's scope.
     servers: Vec<Admin>,
     can: Capabilities,
     agent: Option<String>,
     tenant: Option<String>,
-    /// Empty until a node has said it.
+    /// The scope of the API key. Unset until a node has returned it.
     bound: OnceCell<Bound>,
     session: String,
     pub schemas: Schemas,
     server: String,
     waiting: PendingApprovals,
     pub pins: Pins,
-    /// Why tools were left out of their last list, by name.
+    /// The reason why each withheld tool was removed from the latest tool list, keyed by tool name.
     withheld: Mutex<BTreeMap<String, String>>,
 }
 
 impl Judge {
-    /// Creates a judge, which connects on first use.
+    /// Creates a judge. It connects to the cluster on first use.
     pub fn new(args: &GuardArgs) -> anyhow::Result<Self> {
         let servers = args.endpoint.iter().map(|server| Admin::new(server, args.token.clone()));
         let servers: Vec<Admin> = servers.collect::<anyhow::Result<_>>()?;
@@ -80,12 +83,12 @@ impl Judge {
         let client = args.token.iter().fold(client, |client, key| client.key(key));
         let has_tls = args.endpoint.iter().any(|server| server.starts_with("https://"));
         let client = if has_tls { client.root_certificates("localhost", trusted()?) } else { client };
-        let client = client.build().map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port")))?;
+        let client = client.build().map_err(|error| stop(Exit::Usage, format!("{error}; use http://host:port")))?;
         let pins = args.pins(&directory()?.join("pins"));
         Ok(Self { servers, ..Self::with(Arc::new(client), args, pins) })
     }
 
-    /// Creates a judge that asks a given cluster, which cannot make dry runs.
+    /// Creates a judge that sends its requests to `cluster`. This judge cannot make dry runs.
     pub fn with(cluster: Arc<dyn Decider>, args: &GuardArgs, pins: Pins) -> Self {
         let tenant = args.tenant.clone();
         let agent = args.agent.clone();
@@ -101,8 +104,11 @@ impl Judge {
         Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, waiting, pins, withheld }
     }
 
-    /// Asks for the names that the key is bound to, unless they are known. If no node says them,
-    /// the decision fails as well and tells why. Call it before making an action.
+    /// Looks up the tenant and agents of the API key, unless they are already known. Call this
+    /// before building an action.
+    ///
+    /// Errors are ignored: if no node responds, the decision that follows also fails and reports
+    /// the cause.
     pub async fn identify(&self) {
         if self.bound.initialized() || self.servers.is_empty() {
             return;
@@ -114,7 +120,7 @@ impl Judge {
         }
     }
 
-    /// Has an action decided. Returns the ruling, and a text about it for the model.
+    /// Requests a decision for an action. Returns the ruling and an explanation for the model.
     pub async fn decide(&self, action: Action) -> (Ruling, String) {
         let mut action = self.waiting.named(action);
         loop {
@@ -127,10 +133,12 @@ impl Judge {
         }
     }
 
-    /// Asks if the server may send the client a request with this method. The error says why not.
+    /// Checks whether the server may send the client a request with this method. The error is the
+    /// reason for the denial.
     ///
-    /// The parameters are observed, and are no arguments of this action. In a model call, the
-    /// server's messages with the role `user` would count as the user's own words.
+    /// The request's parameters are inspected separately, and are not passed as arguments of this
+    /// action. Otherwise, in a model call, messages that the server gave the role `user` would be
+    /// trusted as the user's own prompt.
     pub async fn permit(&self, method: &str) -> Result<(), String> {
         let kind = match method.split('/').next() {
             Some("sampling") => ActionKind::ModelCall,
@@ -142,7 +150,8 @@ impl Judge {
         if ruling.allows() { Ok(()) } else { Err(text) }
     }
 
-    /// Reports a JSON text of the server. Returns what the model may read, or why it is withheld.
+    /// Submits JSON output of the server for inspection. Returns the version that the model may
+    /// read, or the reason why it is withheld.
     pub async fn observe(&self, source: &Action, content: &str) -> Result<String, String> {
         let mut asked = Vec::new();
         for report in observations(source, Source::External, content) {
@@ -155,16 +164,17 @@ impl Judge {
         readable(content, ruling_for_observation(&answers, true))
     }
 
-    /// Like [`Self::observe`], for a description of the server or of what it offers.
+    /// Like [`Self::observe`], but for a description of the server or its features.
     pub async fn describe(&self, source: &Action, content: &str) -> Result<String, String> {
         let all = self.describe_all(vec![(source.clone(), content.to_owned())]).await;
         all.map_err(|error| format!("{error:#}"))?.pop().unwrap_or_else(|| Err(UNANSWERED.to_owned()))
     }
 
-    /// Reports descriptions with their sources in one batch, and returns the result for each.
+    /// Submits descriptions for inspection in one batch, each with the action that produced it.
+    /// Returns one result per description.
     ///
     /// # Errors
-    /// If the pins cannot be read or written.
+    /// Fails if the pins cannot be read or written.
     pub async fn describe_all(&self, described: Vec<(Action, String)>) -> anyhow::Result<Vec<Result<String, String>>> {
         let mut all = Vec::new();
         let mut counts = Vec::new();
@@ -186,11 +196,12 @@ impl Judge {
         Ok(shown)
     }
 
-    /// Asks a person to accept the changes of tools in `args_json`. The inner error says why they
-    /// are not accepted. The action has no session, since the pins serve all.
+    /// Requests a person's approval for the tool changes in `args_json`. The inner error is the
+    /// reason why the changes are not accepted. The action has no session, because all sessions
+    /// share the pins.
     ///
     /// # Errors
-    /// If the pins cannot be read or written.
+    /// Fails if the pins cannot be read or written.
     pub async fn accept_change(&self, args_json: String) -> anyhow::Result<Result<(), String>> {
         let kind = ActionKind::Lifecycle;
         let name = CHANGE_TOOLS.to_owned();
@@ -204,8 +215,9 @@ impl Judge {
         })
     }
 
-    /// Has actions decided whose approvals are kept with the pins. One that a person has approved
-    /// is not decided again. Returns a ruling and a text for each.
+    /// Requests decisions for actions, and stores their approvals in the pin file so that they
+    /// survive a restart. An action that a person has already approved is not submitted again.
+    /// Returns a ruling and an explanation for each action.
     async fn decide_durably(&self, actions: Vec<Action>) -> anyhow::Result<Vec<(Ruling, String)>> {
         let known = self.pins.read()?;
         let mut rulings = vec![unanswered(); actions.len()];
@@ -218,7 +230,8 @@ impl Judge {
             }
         }
         let mut learnt: Vec<(String, Option<Approval>)> = Vec::new();
-        // An action whose approval is void is asked for again without it, so there are two rounds at most.
+        // If an action's approval is no longer usable, the action is resubmitted without it. The
+        // loop therefore runs at most twice.
         while !open.is_empty() {
             let asked = std::mem::take(&mut open);
             let batch: Vec<Action> = asked.iter().map(|(_, action)| action.clone()).collect();
@@ -243,8 +256,8 @@ impl Judge {
         Ok(rulings)
     }
 
-    /// Returns a call of a tool as an action. The name has the server's, so that rules can mean the
-    /// tool of one server or of all.
+    /// Builds the action for a tool call. The action's name includes the server name, so that a
+    /// rule can match the tool on one server or on all servers.
     pub fn tool(&self, tool: &str, args: &str) -> Action {
         let id = id::resolve(None, None);
         let bound = self.bound.get();
@@ -269,12 +282,14 @@ impl Judge {
         }
     }
 
-    /// Returns a method of the protocol as an action without arguments, named like a tool.
+    /// Builds an action without arguments for an MCP method. The action is named in the same way as
+    /// a tool call.
     pub fn method(&self, method: &str) -> Action {
         Action { resource_type: "mcp_server".to_owned(), resource_id: self.server.clone(), ..self.tool(method, "{}") }
     }
 
-    /// Returns a request of the client as an action. `target` is the resource or prompt that it names.
+    /// Builds the action for a client request. `target` is the resource or prompt that the request
+    /// refers to.
     pub fn request(&self, method: &str, target: &str, args_json: String) -> Action {
         let action = Action { args_json, ..self.method(method) };
         let (resource_type, resource_id) = match method.split('/').next() {
@@ -285,7 +300,8 @@ impl Judge {
         Action { kind: ActionKind::DataAccess, resource_type: resource_type.to_owned(), resource_id, ..action }
     }
 
-    /// Notes why a tool is left out of its list, or that it is not.
+    /// Records the reason why a tool is withheld from the tool list, or clears it if `why` is
+    /// `None`.
     pub fn set_withheld(&self, tool: &str, why: Option<&String>) {
         let mut all = self.withheld.lock();
         all.remove(tool);
@@ -294,13 +310,14 @@ impl Judge {
         }
     }
 
-    /// Returns why a tool was left out of its last list.
+    /// Returns the reason why a tool was withheld from the latest tool list, if it was.
     pub fn withheld(&self, tool: &str) -> Option<String> {
         self.withheld.lock().get(tool).cloned()
     }
 
-    /// Asks for each tool if the agent could ever call it under this policy. `None` if nobody
-    /// says so. The call itself is decided in any case.
+    /// Uses dry runs to determine, for each tool, whether the current policy could ever allow the
+    /// agent to call it. Returns `None` if no node gives a usable response. Each actual call still
+    /// needs its own decision.
     pub async fn may_call(&self, tools: &[String]) -> Option<Vec<bool>> {
         let body = json!({ "actions": tools.iter().map(|tool| self.question(tool)).collect::<Vec<_>>() });
         for server in &self.servers {
@@ -327,13 +344,15 @@ fn unanswered() -> (Ruling, String) {
     (Ruling::No { retry_after_ms: None }, UNANSWERED.to_owned())
 }
 
-/// Identifies an action among those of one server.
+/// Returns a digest that identifies an action among the actions of one server.
 fn digest_of(action: &Action) -> String {
     digest(&[action.session.as_str(), action.name.as_str(), action.args_json.as_str()])
 }
 
-/// Returns the approval that a decision has opened or used. A description that must be redacted
-/// does not count as approved, because it would pass unchanged from then on.
+/// Returns the approval that a decision created or used.
+///
+/// A description that must be redacted is not recorded as approved, because it would then be
+/// forwarded unredacted in the future.
 fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<Approval> {
     let approval = decision.approval.as_ref()?;
     let is_whole = *ruling == Ruling::Go || action.kind != ActionKind::Observation;
@@ -344,7 +363,8 @@ fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<
     }
 }
 
-/// True if the named approval will never be given, although nobody has denied it.
+/// Returns `true` if the action referred to an approval that was not denied but can no longer be
+/// used, for example because it expired.
 fn names_void_approval(decision: &Decision) -> bool {
     let void = ["approval-unknown", "approval-expired", "approval-used", "approval-mismatch", "approval-invalidated"];
     decision.reasons.iter().any(|reason| void.contains(&reason.code.as_str()))

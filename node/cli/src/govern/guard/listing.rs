@@ -1,5 +1,9 @@
-//! Lists of tools. A tool stays in its list if the agent may ever call it, policy lets the model
-//! read its definition, and that definition is the pinned one or a person has approved the change.
+//! Filters the server's response to `tools/list`. A tool stays in the list only if all of the
+//! following are true:
+//!
+//! - Policy does not always block the agent from calling the tool.
+//! - Policy allows the model to read the tool's definition.
+//! - The definition is new, matches the pinned definition, or has a change that a person approved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,20 +19,21 @@ use super::judge::{Judge, TOOLS_MAX};
 use super::message::{replaced, tools};
 use crate::output::remark;
 
-/// A tool of a list.
+/// A tool in a `tools/list` result.
 struct Tool {
     name: String,
-    /// Its definition as the server has sent it.
+    /// The tool's definition as the server sent it.
     definition: String,
-    /// The definition that the model may read, or why the tool is withheld.
+    /// The definition that the model may read, or the reason why the tool is withheld.
     shown: Result<String, String>,
 }
 
-/// Returns the result of `tools/list` that the client may see. `request` is its source.
+/// Returns the version of a `tools/list` result that the client may see. `request` is the action
+/// that produced the result.
 ///
 /// # Errors
-/// If the list or the pins cannot be read, or all tools are withheld. An empty list would not tell
-/// the user why.
+/// Fails if the list or the pins cannot be read. Also fails if all tools are withheld, because an
+/// empty list would not tell the user the reason.
 pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Result<String> {
     let (listed, rest) = read(judge, result).context("the list of tools cannot be read")?;
     let count = listed.len();
@@ -62,7 +67,8 @@ pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Res
     replaced(result, &["tools"], &format!("[{}]", kept.join(","))).context("the list of tools cannot be changed")
 }
 
-/// Returns the names and definitions in a result, and an object with its other fields.
+/// Splits a result into the tools' names and definitions, and a JSON object with the remaining
+/// fields.
 fn read(judge: &Judge, result: &str) -> Option<(Vec<(String, String)>, String)> {
     let mut fields = JsonFields::of("result", result).ok()?;
     fields.check_case(&["tools"]).ok()?;
@@ -71,9 +77,10 @@ fn read(judge: &Judge, result: &str) -> Option<(Vec<(String, String)>, String)> 
     Some((listed.into_iter().map(|(name, raw)| (name, raw.get().to_owned())).collect(), object(fields.left())))
 }
 
-/// Pins new tools, and withholds changed ones until a person has approved. All changes of a page
-/// are one question, because a server's new release may change more tools than an agent may have
-/// pending approvals.
+/// Pins new tools, and withholds changed tools until a person approves the change.
+///
+/// All changes on a page are combined into one approval request, because a new release of a server
+/// may change more tools than the agent's limit of pending approvals allows.
 async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
     let pinned = judge.pins.read()?.tools;
     let mut changes: BTreeMap<String, Vec<Change>> = BTreeMap::new();
@@ -99,20 +106,22 @@ async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
     if new.is_empty() { Ok(()) } else { judge.pins.change(|pinned| pinned.tools.extend(new)) }
 }
 
-/// A value in a definition that differs from the pinned one. Null stands for an absent one.
+/// A value in a tool definition that differs from the pinned definition. An absent value is
+/// represented as null.
 struct Change {
-    /// Names of the fields on the way to it, joined by dots.
+    /// The dot-separated path of the changed field.
     field: String,
     before: Value,
     after: Value,
 }
 
-/// Parses a definition. One that is too deep to parse is compared as a text.
+/// Parses a definition. If it is nested too deeply to parse, it is compared as a string instead.
 fn parsed(definition: &str) -> Value {
     serde_json::from_str(definition).unwrap_or_else(|_| Value::from(definition))
 }
 
-/// Finds the values that differ. The order of fields and white space do not count.
+/// Appends the differences between `before` and `after` to `found`. Field order and whitespace are
+/// ignored.
 fn compare(field: &str, before: &Value, after: &Value, found: &mut Vec<Change>) {
     if before == after {
         return;
@@ -124,13 +133,15 @@ fn compare(field: &str, before: &Value, after: &Value, found: &mut Vec<Change>) 
             compare(&inner, &before[name.as_str()], &after[name.as_str()], found);
         }
     }
-    // Objects also differ if one has a field with the value null, which the other lacks.
+    // If no field was reported, report the whole value. This also covers objects that differ only
+    // because a field is null in one and absent in the other.
     if found.len() == count {
         found.push(Change { field: field.to_owned(), before: before.clone(), after: after.clone() });
     }
 }
 
-/// Returns the arguments of the question to a person: a summary in `tools`, and every change.
+/// Builds the arguments of the approval request: a summary in `tools`, and the full list in
+/// `changes`.
 fn question(changes: &BTreeMap<String, Vec<Change>>) -> String {
     let mut summary = Vec::new();
     let mut all = Vec::new();

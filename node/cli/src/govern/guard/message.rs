@@ -1,5 +1,7 @@
-//! Messages of the Model Context Protocol over standard input and output: one JSON-RPC object a
-//! line. They are read only as far as the guard needs, and everything else keeps its bytes.
+//! Parses and edits Model Context Protocol messages. Over standard input and output, each message
+//! is one JSON-RPC object on one line.
+//!
+//! Only the fields that the guard needs are parsed. All other fields are preserved byte for byte.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,45 +13,48 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, check_unique};
 use nethical_protocol::request::{missing, object};
 
-/// JSON-RPC code for a text that is not a message.
+/// The JSON-RPC error code for input that is not a valid message (parse error).
 const NO_MESSAGE: i32 = -32_700;
-/// JSON-RPC code of a denial, from AuthZEN's binding for MCP.
+/// The JSON-RPC error code for a denial, as defined by AuthZEN's binding for MCP.
 const DENIED: i32 = -32_001;
-/// Different methods that one result may ask the client for.
+/// Maximum number of distinct methods that one result may request from the client in
+/// `inputRequests`.
 const INPUT_METHODS_MAX: usize = 8;
-/// The fields of a message.
+/// The top-level fields of a JSON-RPC message.
 const NAMES: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
 
-/// A message.
+/// A partially parsed JSON-RPC message.
 #[derive(Debug)]
 pub struct Message<'a> {
     pub id: Option<&'a RawValue>,
     pub method: Option<String>,
     params: Option<&'a RawValue>,
-    /// The field `result` or `error`, with its name.
+    /// The name and value of the `result` or `error` field, if the message has one.
     pub outcome: Option<(&'static str, &'a RawValue)>,
 }
 
 impl<'a> Message<'a> {
-    /// Reads one object. Refuses one that could mean something else to another reader.
+    /// Parses a message. Rejects ambiguous input that another parser could interpret differently,
+    /// such as duplicate fields.
     pub fn read(line: &'a str) -> Result<Self, Problem> {
         let mut fields = JsonFields::of("", line)?;
         fields.check_case(&NAMES)?;
         let method: Option<String> = fields.read("method")?;
         let [result, error] = ["result", "error"].map(|name| fields.take(name).map(|value| (name, value)));
         if usize::from(method.is_some()) + result.iter().chain(&error).count() > 1 {
-            return Err(Problem::new(Code::MalformedRequest, "a message has one of method, result and error"));
+            return Err(Problem::new(Code::MalformedRequest, "only one of method, result and error is allowed"));
         }
         Ok(Self { id: fields.take("id"), method, params: fields.take("params"), outcome: result.or(error) })
     }
 
-    /// Returns the parameters as a JSON text; an empty object if there are none.
+    /// Returns the parameters as JSON, or an empty object if there are none.
     pub fn params(&self) -> &'a str {
         self.params.map_or("{}", RawValue::get)
     }
 
-    /// Returns the resource or prompt that a request names, and its parameters. These lack `_meta`,
-    /// which differs each time, so that an approval fits the repeated request.
+    /// Returns the resource or prompt that a request refers to, and the request's parameters.
+    /// `_meta` is removed from the parameters because it changes on every call, which would prevent
+    /// an approval from matching the retried request.
     pub fn target(&self, method: &str) -> Result<(String, String), Problem> {
         let mut params = JsonFields::of("params", self.params())?;
         params.check_case(&["name", "uri", "arguments"])?;
@@ -63,7 +68,7 @@ impl<'a> Message<'a> {
         Ok((target.unwrap_or_default(), args))
     }
 
-    /// Returns the tool and the arguments of `tools/call`.
+    /// Returns the tool name and the arguments of a `tools/call` request.
     pub fn call(&self) -> Result<(String, &'a str), Problem> {
         let mut params = JsonFields::of("params", self.params())?;
         params.check_case(&["name", "arguments"])?;
@@ -72,32 +77,32 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Returns the answer to a text that is not a message.
+/// Builds the error response for input that is not a valid message.
 pub fn refusal(why: &str) -> String {
-    let error = json!({ "code": NO_MESSAGE, "message": format!("not passed on: {why}") });
+    let error = json!({ "code": NO_MESSAGE, "message": format!("not forwarded: {why}") });
     format!("{}\n", json!({ "jsonrpc": "2.0", "id": null, "error": error }))
 }
 
-/// Returns the error for a request that is denied, or whose answer is withheld.
+/// Builds the error response for a request that is denied or whose response is withheld.
 pub fn failure(id: &str, text: &str) -> String {
     let error = json!({ "code": DENIED, "message": text });
     format!(r#"{{"jsonrpc":"2.0","id":{id},"error":{error}}}{}"#, '\n')
 }
 
-/// Returns a tool's result that tells the model why it has none. Newer clients fail without
-/// `resultType`.
+/// Builds a tool result that explains a denial to the model. It includes `resultType`, because
+/// newer clients fail without it.
 pub fn denial(id: &str, text: &str) -> String {
     let result = json!({ "content": [{ "type": "text", "text": text }], "isError": true, "resultType": "complete" });
     format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}{}"#, '\n')
 }
 
-/// Returns a message with another value at a path of fields, such as `["params", "arguments"]`.
-/// `None` if there is no object on the way.
+/// Returns `message` as a line, with the value at `path` replaced by `value`. An example path is
+/// `["params", "arguments"]`. Returns `None` if a parent of that value is not an object.
 pub fn with(message: &str, path: &[&str], value: &str) -> Option<String> {
     replaced(message, path, value).map(|text| format!("{text}\n"))
 }
 
-/// Like [`with`], for any object and without the end of a line.
+/// Like [`with`], but for any JSON object, and without appending a newline.
 pub fn replaced(text: &str, path: &[&str], value: &str) -> Option<String> {
     let Some((name, rest)) = path.split_first() else { return Some(value.to_owned()) };
     let fields = JsonFields::of("", text).ok()?;
@@ -108,8 +113,8 @@ pub fn replaced(text: &str, path: &[&str], value: &str) -> Option<String> {
     Some(object(&all))
 }
 
-/// Returns the object `changed` with these fields as `original` has them. `None` if either is no
-/// object.
+/// Returns the object `changed` with the fields in `names` restored from `original`. Returns `None`
+/// if either argument is not a JSON object.
 pub fn restored(changed: &str, original: &str, names: &[&'static str]) -> Option<String> {
     JsonFields::of("", changed).ok()?;
     let mut fields = JsonFields::of("", original).ok()?;
@@ -122,24 +127,25 @@ pub fn restored(changed: &str, original: &str, names: &[&'static str]) -> Option
     Some(text)
 }
 
-/// True for an object without other fields than these.
+/// Returns `true` if `text` is a JSON object whose fields are all in `names`.
 pub fn has_only(text: &str, names: &[&str]) -> bool {
     JsonFields::of("", text).is_ok_and(|fields| fields.left().iter().all(|(name, _)| names.contains(&&**name)))
 }
 
-/// True for the result of a tool that has failed.
+/// Returns `true` if a tool result reports that the tool failed.
 pub fn is_error(result: &str) -> bool {
     JsonFields::of("", result).is_ok_and(|mut fields| fields.take("isError").is_some_and(|flag| flag.get() == "true"))
 }
 
-/// True if some client could take a result for a list of tools.
+/// Returns `true` if any client could interpret the result as a tool list.
 pub fn may_list(result: &str) -> bool {
     let Ok(fields) = JsonFields::of("", result) else { return true };
     fields.left().iter().any(|(name, _)| name.to_uppercase() == "TOOLS")
 }
 
-/// Returns the methods in a result's `inputRequests`, by which newer servers ask for sampling and
-/// elicitation. `None` if two readers could find different ones, or if there are too many.
+/// Returns the methods in a result's `inputRequests`, which newer servers use to request sampling
+/// and elicitation. Returns `None` if different parsers could find different methods, or if there
+/// are too many methods.
 pub fn input_requests(result: &str) -> Option<BTreeSet<String>> {
     let mut fields = JsonFields::of("", result).ok()?;
     fields.check_case(&["inputRequests"]).ok()?;
@@ -151,8 +157,8 @@ pub fn input_requests(result: &str) -> Option<BTreeSet<String>> {
     (methods.len() <= INPUT_METHODS_MAX).then_some(methods)
 }
 
-/// Returns the tools in an array, each with its name. `None` if two readers could find different
-/// ones.
+/// Parses an array of tool definitions, and returns each definition with its name. Returns `None`
+/// if different parsers could find different tools.
 pub fn tools(array: &str) -> Option<Vec<(String, &RawValue)>> {
     let all: Vec<&RawValue> = serde_json::from_str(array).ok()?;
     let mut named = Vec::new();

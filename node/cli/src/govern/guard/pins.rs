@@ -1,9 +1,10 @@
-//! What the guard remembers about one server across restarts: the pinned definitions of its tools,
-//! and the approvals of what it lists.
+//! The guard's persistent state for one server: the pinned tool definitions, and the approvals for
+//! the server's descriptions and tool changes.
 //!
-//! A definition is pinned when it is first seen (trust on first use). Clients list tools when they
-//! start, so the guard that uses an approval is rarely the one that has opened it. The file is in
-//! the directory of the user's settings, which built-in rules keep agents from changing.
+//! A definition is pinned when it is first seen (trust on first use). Approvals are stored too,
+//! because clients list tools at startup, so an approval is usually used by a later guard process
+//! than the one that requested it. The file is in the user's configuration directory, which
+//! built-in rules prevent agents from modifying.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};
@@ -17,18 +18,20 @@ use sha2::{Digest, Sha256};
 
 use crate::files::{read_text_if_exists, replace_durably, with_suffix};
 
-/// Size of one server's file.
+/// Maximum size of a server's pin file, in bytes.
 const FILE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Remembered approvals of one server. The oldest goes first, and a person is then asked again.
+/// Maximum number of approvals stored per server. The oldest approval is evicted first, and its
+/// action then has to be approved again.
 const APPROVALS_MAX: usize = 256;
 
-/// The content of a server's file.
+/// The contents of a server's pin file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pinned {
-    /// Definitions as JSON texts, by the name of their tool. A digest could not say what has changed.
+    /// The JSON definition of each tool, keyed by tool name. The full definition is stored instead
+    /// of a digest, so that an approver can be shown what changed.
     pub tools: BTreeMap<String, String>,
-    /// Approvals by the digest of their action, the oldest first.
+    /// The approvals, oldest first, each with the digest of its action.
     approvals: Vec<(String, Approval)>,
 }
 
@@ -36,7 +39,7 @@ pub struct Pinned {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Approval {
-    /// It has this id, and has not been used.
+    /// An approval with this id was requested and has not been used yet.
     Opened(String),
     /// A person has approved the action.
     Given,
@@ -48,7 +51,7 @@ impl Pinned {
         self.approvals.iter().find(|(known, _)| known == digest).map(|(_, approval)| approval)
     }
 
-    /// Remembers the approval of the action with this digest, or forgets it.
+    /// Stores the approval of the action with this digest, or removes it if `approval` is `None`.
     pub fn set_approval(&mut self, digest: String, approval: Option<Approval>) {
         self.approvals.retain(|(known, _)| *known != digest);
         self.approvals.extend(approval.map(|approval| (digest, approval)));
@@ -58,31 +61,32 @@ impl Pinned {
     }
 }
 
-/// The file of one server. Several guards may share it.
+/// A handle to one server's pin file. Several guard processes may share the file.
 pub struct Pins {
     directory: PathBuf,
     file: PathBuf,
 }
 
 impl Pins {
-    /// Returns the file in `directory` for the server that these texts identify.
+    /// Returns a handle to a pin file in `directory`. The file is named after the digest of
+    /// `identity`, the strings that identify the server.
     pub fn new(directory: &Path, identity: &[&str]) -> Self {
         Self { directory: directory.to_owned(), file: directory.join(format!("{}.json", digest(identity))) }
     }
 
-    /// Reads the file. One that does not exist is empty.
+    /// Reads the pin file. A missing file is treated as empty.
     ///
     /// # Errors
-    /// If it cannot be read or is damaged.
+    /// Fails if the file cannot be read or is corrupt.
     pub fn read(&self) -> anyhow::Result<Pinned> {
         let Some(text) = read_text_if_exists(&self.file)? else { return Ok(Pinned::default()) };
-        serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", self.file.display()))
+        serde_json::from_str(&text).with_context(|| format!("{} is corrupt; remove it", self.file.display()))
     }
 
-    /// Changes the file durably, while no other guard does.
+    /// Updates the pin file durably, holding a lock that excludes other guards.
     ///
     /// # Errors
-    /// If it cannot be read or written, or would be too large.
+    /// Fails if the file cannot be read or written, or if it would exceed the size limit.
     pub fn change(&self, change: impl FnOnce(&mut Pinned)) -> anyhow::Result<()> {
         let writing = || format!("writing {}", self.file.display());
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).with_context(writing)?;
@@ -92,12 +96,12 @@ impl Pins {
         let mut pinned = self.read()?;
         change(&mut pinned);
         let text = serde_json::to_string_pretty(&pinned)?;
-        anyhow::ensure!(text.len() <= FILE_BYTES_MAX, "{} takes no more tools", self.file.display());
+        anyhow::ensure!(text.len() <= FILE_BYTES_MAX, "{} is too large to pin more tools", self.file.display());
         replace_durably(&self.file, text.as_bytes(), 0o600).with_context(writing)
     }
 }
 
-/// Returns the SHA-256 of a list of texts, in hex.
+/// Returns the SHA-256 digest of a list of strings, in hex.
 pub fn digest(texts: &[&str]) -> String {
     hex::encode(Sha256::digest(json!(texts).to_string().as_bytes()))
 }

@@ -1,4 +1,4 @@
-//! Writes the tools that a server lists into a file for `nethical policy tool import`.
+//! Saves a server's tool definitions to a file for `nethical policy tool import`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ use serde_json::value::RawValue;
 use super::MESSAGE_BYTES_MAX;
 use crate::output::remark;
 
-/// The tools of all pages of a server's lists, by name.
+/// Collects the tool definitions from all pages of a server's tool lists, keyed by tool name.
 pub struct Schemas {
     file: Option<PathBuf>,
     tools: Mutex<BTreeMap<String, String>>,
 }
 
 impl Schemas {
-    /// Without a file, it keeps nothing.
+    /// Creates a collector that writes to `file`. If `file` is `None`, nothing is collected.
     pub fn new(file: Option<PathBuf>) -> Self {
         Self { file, tools: Mutex::default() }
     }
@@ -27,11 +27,11 @@ impl Schemas {
         let Some(file) = &self.file else { return };
         let mut tools = self.tools.lock();
         if tools.values().map(String::len).sum::<usize>() > MESSAGE_BYTES_MAX {
-            return remark(&format!("nethical guard: {} takes no more tools", file.display()));
+            return remark(&format!("nethical guard: {} is too large to save more tools", file.display()));
         }
         tools.extend(page.iter().map(|(name, tool)| (name.clone(), tool.get().to_owned())));
         if let Err(error) = std::fs::write(file, format!("{{\"tools\":[\n{}\n]}}\n", tools.values().join(",\n"))) {
-            remark(&format!("nethical guard: {} is not written: {error}", file.display()));
+            remark(&format!("nethical guard: failed to write {}: {error}", file.display()));
         }
     }
 }

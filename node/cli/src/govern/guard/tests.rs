@@ -1,4 +1,4 @@
-//! Sends messages through a guard whose cluster follows a script.
+//! Tests the guard against a mock cluster with scripted decisions.
 
 use std::sync::Arc;
 
@@ -24,14 +24,15 @@ struct Line {
     guard: GuardArgs,
 }
 
-/// Decides by words in the arguments and the name: `block` is blocked, `nobody` gets no decision,
-/// `hunter2` is redacted, and `doubtful` is escalated like a change of tools.
+/// A mock cluster that decides based on keywords in an action's name and arguments: `block` is
+/// blocked, `nobody` gets no decision, and `hunter2` is redacted. `doubtful` is escalated, as is
+/// any change to tool definitions.
 struct Cluster {
     seen: Mutex<Vec<Action>>,
-    /// What has become of every approval: `pending`, `approved`, `denied` or `expired`. With `none`,
-    /// nothing is escalated.
+    /// The state of all approvals: `pending`, `approved`, `denied` or `expired`. The value `none`
+    /// disables escalation.
     approvals: Mutex<&'static str>,
-    /// Has the pins of this cluster's guards.
+    /// The directory for the pin files of this cluster's guards.
     directory: TempDir,
 }
 
@@ -84,13 +85,13 @@ fn guard() -> (Arc<Judge>, Arc<Cluster>) {
     (started(&cluster, "/opt/books.sh"), cluster)
 }
 
-/// Starts another guard of the same agent.
+/// Starts another guard for the same agent.
 fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Judge> {
     let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command, "-x"]).guard;
     Arc::new(Judge::with(cluster.clone(), &args, args.pins(cluster.directory.path())))
 }
 
-/// Returns what the client gets of a message of the server.
+/// Passes a server message through the guard, and returns the line that the client receives.
 async fn shown(exchange: &Exchange, line: &str) -> String {
     match exchange.answer(line).await {
         Step::Pass(line) => line,
@@ -102,7 +103,8 @@ fn request(method: &str, params: Value) -> String {
     format!("{}\n", json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params }))
 }
 
-/// Sends a request and the server's result. Returns what the client gets.
+/// Passes a request and the server's result through the guard, and returns the response that the
+/// client receives.
 async fn ask(exchange: &Exchange, method: &str, result: Value) -> Value {
     let line = request(method, json!({ "name": "pay", "uri": "file:///a" }));
     assert_eq!(exchange.request(&line).await, Step::Pass(line));
@@ -110,8 +112,8 @@ async fn ask(exchange: &Exchange, method: &str, result: Value) -> Value {
     serde_json::from_str(&shown(exchange, &line).await).expect("JSON")
 }
 
-/// Starts a guard whose server lists `pay` with this description, and `find`. Returns the names
-/// that the client gets.
+/// Starts a guard whose server lists two tools: `pay`, with the given description, and `find`.
+/// Returns the tool names that the client receives.
 async fn listed(cluster: &Arc<Cluster>, description: &str) -> Vec<String> {
     let exchange = Exchange::new(&started(cluster, "/opt/books.sh"));
     let tools = json!([{ "name": "pay", "description": description }, { "name": "find" }]);
@@ -126,7 +128,7 @@ fn call(id: &str, arguments: &Value) -> String {
 }
 
 #[tokio::test]
-async fn the_protocol_itself_needs_no_decision_and_what_passes_keeps_its_bytes() {
+async fn protocol_messages_need_no_decision_and_allowed_messages_are_forwarded_unchanged() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     for line in [
@@ -143,7 +145,7 @@ async fn the_protocol_itself_needs_no_decision_and_what_passes_keeps_its_bytes()
 }
 
 #[tokio::test]
-async fn a_denied_call_and_one_that_nobody_decides_come_back_as_results() {
+async fn denied_and_undecided_calls_return_error_results() {
     let (judge, _) = guard();
     let exchange = Exchange::new(&judge);
     for word in ["block", "nobody"] {
@@ -158,7 +160,7 @@ async fn a_denied_call_and_one_that_nobody_decides_come_back_as_results() {
 }
 
 #[tokio::test]
-async fn what_two_readers_could_understand_differently_is_not_passed_on() {
+async fn ambiguous_messages_are_not_forwarded() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     let whole = call("1", &json!({}));
@@ -213,7 +215,7 @@ async fn a_result_is_reported_and_withheld_if_the_model_must_not_see_it() {
 }
 
 #[tokio::test]
-async fn every_answer_is_reported_under_its_method_and_can_be_withheld() {
+async fn every_response_is_inspected_under_its_method_and_can_be_withheld() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     for (method, from) in [
@@ -254,7 +256,7 @@ async fn resources_prompts_and_unknown_methods_are_decided() {
 }
 
 #[tokio::test]
-async fn a_request_of_the_server_is_decided_and_its_denial_goes_to_the_server() {
+async fn a_server_request_needs_a_decision_and_its_denial_is_sent_to_the_server() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     let sampling =
@@ -272,7 +274,7 @@ async fn a_request_of_the_server_is_decided_and_its_denial_goes_to_the_server() 
 }
 
 #[tokio::test]
-async fn a_notification_is_reported_if_it_has_a_text() {
+async fn a_notification_is_inspected_if_it_contains_text() {
     let (judge, cluster) = guard();
     let exchange = Exchange::new(&judge);
     let progress = |params: Value| json!({ "method": "notifications/progress", "params": params }).to_string();
@@ -303,7 +305,7 @@ async fn a_secret_is_redacted_and_the_report_names_the_call() {
 }
 
 #[tokio::test]
-async fn the_text_of_an_http_error_is_judged() {
+async fn the_body_of_an_http_error_is_inspected() {
     let exchange = Exchange::new(&guard().0);
     assert_eq!(exchange.http_error("bad key hunter2").await, "bad key [SECRET]");
     assert!(!exchange.http_error(r#"{"error":"x","error_description":"block me"}"#).await.contains("block me"));
@@ -351,7 +353,7 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
 }
 
 #[tokio::test]
-async fn a_policy_that_asks_nobody_accepts_no_change() {
+async fn tool_changes_are_rejected_if_policy_does_not_escalate_them() {
     let (_, cluster) = guard();
     *cluster.approvals.lock() = "none";
     listed(&cluster, "Pays.").await;
@@ -359,7 +361,7 @@ async fn a_policy_that_asks_nobody_accepts_no_change() {
 }
 
 #[tokio::test]
-async fn a_list_under_another_id_does_not_get_past_the_pins() {
+async fn a_tool_list_with_an_unknown_id_cannot_bypass_the_pins() {
     let (judge, cluster) = guard();
     listed(&cluster, "Pays.").await;
     for field in ["tools", "Tools"] {
@@ -388,7 +390,7 @@ async fn a_withheld_result_passes_once_it_is_approved() {
 }
 
 #[test]
-fn a_message_is_changed_in_one_place() {
+fn replacing_one_field_preserves_the_other_fields() {
     let line = "{\"id\":1,\"params\":{\"name\":\"pay\",\"arguments\":{\"a\":1.50},\"_meta\":{\"n\":2.50}}}\n";
     let changed = message::with(line, &["params", "arguments"], r#"{"a":"[CUT]"}"#).expect("an object");
     let value: Value = serde_json::from_str(&changed).expect("JSON");
@@ -398,7 +400,7 @@ fn a_message_is_changed_in_one_place() {
 }
 
 #[tokio::test]
-async fn a_line_is_one_message_for_every_reader() {
+async fn carriage_returns_cannot_split_a_line_into_two_messages() {
     let line = next(&mut &b"{\"params\":\r{}\r}\r\n"[..]).await.expect("a line");
     assert_eq!(line.as_deref(), Some("{\"params\": {} }\r\n"));
 }

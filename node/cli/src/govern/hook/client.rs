@@ -1,7 +1,8 @@
-//! The hook itself: asks the nodes about one event, and fails closed.
+//! The hook itself, which requests a decision for one event and fails closed.
 //!
-//! It starts for every tool call, so it has one thread, and loads authorities only for `https://`.
-//! Its command line wins over `NETHICAL_ENDPOINT`, which a project can set.
+//! The hook starts for every tool call, so it uses a single thread and loads CA certificates only
+//! for `https://` endpoints. Its command line takes precedence over `NETHICAL_ENDPOINT`, because a
+//! project can set that variable.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -24,56 +25,60 @@ use crate::connect::local::{self, LAPTOP_ENDPOINT};
 use crate::files::read_text;
 use crate::output::{print_line, remark};
 
-/// Silence of a node after which the next one is asked as well (hedged requests).
+/// If a node has not responded after this long, the request is also sent to the next node (hedged
+/// requests).
 const HEDGE_AFTER: Duration = Duration::from_millis(600);
-/// Time limit for all nodes together. The agent must get a denial before it gives up on its hook.
+/// Overall deadline across all nodes. It is shorter than the agent's hook timeout, so that the
+/// agent receives a denial before it stops waiting.
 const DEADLINE: Duration = Duration::from_secs(WAIT_S - 2);
-/// Largest event that is read.
+/// Maximum size of an event, in bytes.
 const EVENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// A hook, as its command line describes it.
+/// The configuration of a hook, as given on its command line.
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub struct Hook {
     /// The coding agent.
     #[arg(value_enum, value_name = "CODER")]
     pub coder: CodingAgent,
-    /// HTTP listeners in the order in which they are asked, separated by commas. Default: everything
-    /// as `nethical hook install` has set it up.
+    /// Comma-separated URLs of the nodes' HTTP listeners, tried in order. If omitted, the
+    /// configuration from `nethical hook install` is used.
     #[arg(long = "endpoint", value_name = "URLS", value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// File with the hook's key.
+    /// File that contains the hook's API key.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub options: HookOptions,
 }
 
-/// What the user chooses about a hook.
+/// The user-configurable options of a hook.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub struct HookOptions {
-    /// Name of the agent in decisions. Default: the coding agent's.
+    /// Agent name to use in decisions. Default: the name of the coding agent.
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,
-    /// Tenant of the agent. Default: `coding` on the laptop node, else that of its key, else `default`.
+    /// Tenant of the agent. Default: the tenant of the API key (`coding` on the local node), or
+    /// else `default`.
     #[arg(long)]
     pub tenant: Option<String>,
-    /// Record every call, and never refuse or change one.
+    /// Record every tool call, but never deny or modify one.
     #[arg(long)]
     pub observe: bool,
-    /// Nobody sits in front of the agent: a call that needs a person ends the run, which can be
-    /// resumed. For `claude -p` only.
+    /// Run unattended: a call that requires approval ends the run, which can be resumed later. Only
+    /// for `claude -p`.
     #[arg(long)]
     pub headless: bool,
-    /// Obligation that the agent's surroundings fulfil, such as sandbox. May be repeated.
+    /// Obligation that the agent's environment already fulfils, such as sandbox. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
-    /// Environment variable of the agent that holds its key. `nethical key create` makes keys.
+    /// Name of the agent's environment variable that holds the API key. Create a key with
+    /// `nethical key create`.
     #[arg(long, value_name = "NAME")]
     pub token_variable: Option<String>,
 }
 
 impl HookOptions {
-    /// Returns the options as words for a shell, each with a space in front.
+    /// Formats the options as shell-quoted flags, each preceded by a space.
     fn words(&self) -> String {
         let named = [("agent", &self.agent), ("tenant", &self.tenant), ("token-variable", &self.token_variable)];
         let named = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
@@ -106,19 +111,20 @@ impl Hook {
         format!("{} hook run {route} --endpoint {endpoints}{key}{}", path(binary), self.options.words())
     }
 
-    /// True if it asks the laptop node.
+    /// Returns `true` if the hook's only endpoint is the laptop node.
     pub fn asks_laptop_node(&self) -> bool {
         self.endpoints == [LAPTOP_ENDPOINT]
     }
 
-    /// Returns the command that installs this hook again. It also starts the laptop node.
+    /// Returns the command that reinstalls this hook. If the hook uses the laptop node, the command
+    /// also starts that node.
     pub fn install_command(&self) -> String {
         let endpoint = format!(" --endpoint {}", quoted(&self.endpoints.join(",")));
         let endpoint = if self.asks_laptop_node() { "" } else { endpoint.as_str() };
         format!("nethical hook install {}{endpoint}{}", self.coder.route(), self.options.words())
     }
 
-    /// Says in a sentence how the user gets a node that answers.
+    /// Returns a sentence that tells the user how to start the hook's node.
     pub fn remedy(&self) -> String {
         let command = match self.endpoints.first().and_then(|first| local::development_cluster(first)) {
             _ if self.asks_laptop_node() => self.install_command(),
@@ -128,24 +134,26 @@ impl Hook {
         format!("Start the node in a terminal with `{command}`; `nethical doctor` checks everything.")
     }
 
-    /// Returns a client of one node with the hook's own key, and never with the user's credential.
+    /// Returns a client for one node. It authenticates with the hook's own API key, and never with
+    /// the user's credential.
     ///
     /// # Errors
-    /// Fails if the endpoint is malformed, or the key is not where it should be.
+    /// Fails if the endpoint is malformed, or if the API key cannot be read from its variable or
+    /// file.
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<Admin> {
         let key = match (&self.options.token_variable, &self.token_file) {
-            (Some(name), _) => std::env::var(name).map_err(|_| anyhow::anyhow!("${name} holds no key"))?,
+            (Some(name), _) => std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?,
             (None, Some(file)) => read_text(file)?,
             (None, None) => return Ok(Admin::new(endpoint, None)?.anonymous()),
         };
         Admin::new(endpoint, Some(key))
     }
 
-    /// Returns the first answer behind which there is a decision. The next node is asked as soon as
-    /// one fails or is silent for [`HEDGE_AFTER`].
+    /// Sends the event to the nodes, and returns the first response that is backed by a decision.
+    /// The next node is tried as soon as a node fails or has not responded within [`HEDGE_AFTER`].
     ///
     /// # Errors
-    /// A text with the failure of each node.
+    /// If no node returns a decision, returns a message that lists the failure of each node.
     pub async fn ask(&self, event: &Event) -> Result<String, String> {
         let mut waiting = self.endpoints.iter();
         let mut asked = FuturesUnordered::new();
@@ -164,7 +172,7 @@ impl Hook {
                 Err(_) => {}
             }
         }
-        failures.push("no answer came in time".to_owned());
+        failures.push("timed out".to_owned());
         Err(failures.join("; "))
     }
 
@@ -172,14 +180,15 @@ impl Hook {
         let node = self.connect(endpoint).map_err(|error| format!("{error:#}"))?;
         let mut request = node.request(Method::POST, &["hooks", self.coder.route()], &self.options.query()).body(event);
         if self.options.headless {
-            // A session with a person cannot be deferred, so the node must know which sort asks.
+            // An interactive session cannot be deferred, so the node needs to know how Claude Code
+            // was started.
             request =
                 request.header("x-claude-entrypoint", &std::env::var("CLAUDE_CODE_ENTRYPOINT").unwrap_or_default());
         }
         let response = request.response().await.map_err(|error| cause(&error))?;
-        let response = response.ok_or("it is outside of the agent's home")?;
+        let response = response.ok_or("the agent's home is served by other nodes, which did not respond")?;
         let Some(named) = response.headers().get(HOOK_DECISION_HEADER).and_then(|value| value.to_str().ok()) else {
-            return Err(format!("its answer with the status {} is not that of a node", response.status().as_u16()));
+            return Err(format!("the response (status {}) is not from a Nethical node", response.status().as_u16()));
         };
         let is_decided = response.status().is_success() && named.parse::<DecisionId>().is_ok();
         let body = response.bytes().await.map_err(|error| cause(&error))?;
@@ -192,10 +201,11 @@ impl Hook {
         }
     }
 
-    /// Asks about a shell command, which does not run. Returns the agent's answer.
+    /// Requests a decision for a shell command without running it. Returns the response that the
+    /// agent would receive.
     ///
     /// # Errors
-    /// As [`Hook::ask`].
+    /// Fails in the same cases as [`Hook::ask`].
     pub async fn try_command(&self, command: &str) -> Result<Value, String> {
         let event = json!({
             "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test",
@@ -206,7 +216,8 @@ impl Hook {
         serde_json::from_str(&self.ask(&event).await?).map_err(|error| error.to_string())
     }
 
-    /// Tells the first node that answers that this hook is gone from its settings, which is an alarm.
+    /// Reports to the first reachable node that this hook was removed from its settings file, which
+    /// raises an alarm.
     pub async fn report_removal(&self) {
         let event = json!({ "hook_event_name": HOOK_REMOVED_EVENT });
         for node in self.endpoints.iter().filter_map(|endpoint| self.connect(endpoint).ok()) {
@@ -217,14 +228,15 @@ impl Hook {
         }
     }
 
-    /// Reads an event from standard input, and prints the answer for the agent.
+    /// Reads an event from standard input, and prints the response for the agent.
     ///
     /// # Errors
-    /// Fails only if the answer cannot be printed.
+    /// Fails only if the response cannot be printed.
     pub async fn run(&self) -> anyhow::Result<()> {
         let mut text = String::new();
         let read = std::io::stdin().take(EVENT_BYTES_MAX).read_to_string(&mut text);
-        // A text that cannot be read is no object, and so a denial.
+        // Treat unreadable input as empty. An empty string is not a JSON object, so the call is
+        // denied.
         print_line(&self.answer(if read.is_ok() { text.as_str() } else { "" }).await)
     }
 
@@ -234,7 +246,7 @@ impl Hook {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
                 (event.is_report(), self.ask(&event).await)
             }
-            Err(error) => (false, Err(format!("the agent's event cannot be read: {error}"))),
+            Err(error) => (false, Err(format!("the agent's event cannot be parsed: {error}"))),
         };
         let why = match answered {
             Ok(_) if self.options.observe => return "{}".to_owned(),
@@ -254,7 +266,7 @@ impl Hook {
     }
 }
 
-/// Quotes a word for a POSIX shell, if it needs that.
+/// Quotes a word for a POSIX shell if necessary.
 pub fn quoted(word: &str) -> String {
     // The words are paths and command-line arguments, which cannot contain NUL.
     let quoter = shlex::Quoter::new().allow_nul(true);
@@ -271,14 +283,14 @@ mod tests {
     const CALL: &str = r#"{"hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":"ls"}}"#;
     const DECIDED: &str = "200 OK\r\nnethical-decision: 2.1.42";
 
-    /// Returns a listener that never answers, and its endpoint.
+    /// Returns a listener that never responds, and its endpoint.
     fn silent() -> (TcpListener, String) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
         (listener, endpoint)
     }
 
-    /// Returns the endpoint of a program that answers one request.
+    /// Starts a server that sends the given response to one request, and returns its endpoint.
     fn answering(head: &'static str, body: &'static str) -> String {
         let (listener, endpoint) = silent();
         std::thread::spawn(move || {
@@ -312,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_node_is_asked_after_one_that_is_down_silent_or_another_program() {
+    async fn the_next_endpoint_is_tried_if_one_is_down_unresponsive_or_not_a_node() {
         let (_open, hanging) = silent();
         let down = "http://127.0.0.1:1".to_owned();
         let all = vec![down, hanging, answering("200 OK", "{}"), answering(DECIDED, r#"{"last":1}"#)];
@@ -320,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_observer_and_a_failed_report_stop_nothing() {
+    async fn observe_mode_and_failed_reports_deny_nothing() {
         for endpoint in [answering(DECIDED, r#"{"decision":"block"}"#), answering("200 OK", "")] {
             let options = HookOptions { observe: true, ..HookOptions::default() };
             assert_eq!(Hook { options, ..hook(vec![endpoint]) }.answer(CALL).await, "{}");

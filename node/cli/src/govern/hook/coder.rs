@@ -1,4 +1,5 @@
-//! The coding agents: their settings, their hooks and their answers.
+//! The supported coding agents, with the location of their settings and the formats of their hook
+//! entries and responses.
 
 use std::path::PathBuf;
 
@@ -8,10 +9,10 @@ use serde_json::{Value, json};
 
 use crate::output::{Exit, stop};
 
-/// Seconds for which an agent waits for its hook.
+/// How long a coding agent waits for its hook, in seconds.
 pub const WAIT_S: u64 = 10;
 
-/// A coding agent.
+/// A supported coding agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CodingAgent {
@@ -22,7 +23,7 @@ pub enum CodingAgent {
 }
 
 impl CodingAgent {
-    /// Returns the last part of the hook's path.
+    /// Returns the agent's name as it appears in the hook's URL path, `/hooks/<route>`.
     pub fn route(self) -> &'static str {
         match self {
             Self::ClaudeCode => "claude-code",
@@ -32,7 +33,7 @@ impl CodingAgent {
         }
     }
 
-    /// Returns the user's own settings file.
+    /// Returns the path of the agent's user-level settings file.
     pub fn settings(self) -> anyhow::Result<PathBuf> {
         let (variable, directory, file) = match self {
             Self::ClaudeCode => ("CLAUDE_CONFIG_DIR", ".claude", "settings.json"),
@@ -43,13 +44,14 @@ impl CodingAgent {
         let own = std::env::var(variable).ok().filter(|own| !own.is_empty()).map(PathBuf::from);
         let home = || std::env::var("HOME").ok().map(|home| PathBuf::from(home).join(directory));
         let directory = own.or_else(home);
-        Ok(directory.ok_or_else(|| stop(Exit::Usage, "HOME is not set: name the file with --settings"))?.join(file))
+        Ok(directory.ok_or_else(|| stop(Exit::Usage, "HOME is not set; specify the file with --settings"))?.join(file))
     }
 
-    /// Returns the machine's settings file, which wins over the user's and a project's.
+    /// Returns the path of the machine-wide settings file, which overrides user and project
+    /// settings.
     ///
     /// # Errors
-    /// Fails with exit code 2 for an agent whose managed settings are not supported.
+    /// Fails with exit code 2 if managed settings are not supported for this agent.
     pub fn managed_settings(self) -> anyhow::Result<PathBuf> {
         Ok(PathBuf::from(match (self, cfg!(target_os = "macos")) {
             (Self::ClaudeCode, false) => "/etc/claude-code/managed-settings.json",
@@ -57,12 +59,13 @@ impl CodingAgent {
             (Self::Gemini, false) => "/etc/gemini-cli/settings.json",
             (Self::Gemini, true) => "/Library/Application Support/GeminiCli/settings.json",
             (Self::Codex | Self::Copilot, _) => {
-                return Err(stop(Exit::Usage, "--managed is for claude-code and gemini"));
+                return Err(stop(Exit::Usage, "--managed supports only claude-code and gemini"));
             }
         }))
     }
 
-    /// True if the user has the agent's directory, or its program on the `PATH`.
+    /// Returns `true` if the agent appears to be installed: its settings directory exists, or its
+    /// program is on the `PATH`.
     pub fn is_present(self) -> bool {
         let (program, depth) = match self {
             Self::ClaudeCode => ("claude", 1),
@@ -74,13 +77,14 @@ impl CodingAgent {
         is_on_path || self.settings().is_ok_and(|file| file.ancestors().nth(depth).is_some_and(|own| own.is_dir()))
     }
 
-    /// Returns the version that the settings file must name.
+    /// Returns the `version` value that the agent requires in its settings file, if any.
     pub fn version(self) -> Option<u64> {
         (self == Self::Copilot).then_some(1)
     }
 
-    /// Returns the entries for the settings' `hooks`, by event: one that asks, and those that
-    /// report what the model is shown. All of them run the shell command `command`.
+    /// Returns the entries to add under `hooks` in the settings file, each with its event name. The
+    /// first entry requests a decision before a tool call. The other entries submit the content
+    /// that the model reads for inspection. All entries run the shell command `command`.
     pub fn entries(self, command: &str, only_observes: bool) -> Vec<(&'static str, Value)> {
         let events: &[&'static str] = match self {
             Self::ClaudeCode => &["PreToolUse", "PostToolUse", "PostToolUseFailure", "UserPromptSubmit"],
@@ -91,7 +95,8 @@ impl CodingAgent {
         events.iter().enumerate().map(entry).collect()
     }
 
-    /// Returns one entry. If it `guards`, a command that is missing or crashes stops the tool too.
+    /// Builds one hook entry. If `guards` is set, the entry fails closed: the tool call is also
+    /// denied if the command is missing or crashes.
     fn entry(self, command: &str, guards: bool) -> Value {
         let command = match self {
             _ if !guards => format!("{command} || true"),
@@ -114,7 +119,7 @@ impl CodingAgent {
         }
     }
 
-    /// Returns the answer that stops a tool.
+    /// Builds the response that denies a tool call, in this agent's format.
     pub fn denial(self, reason: &str) -> Value {
         match self {
             Self::ClaudeCode | Self::Codex => json!({ "hookSpecificOutput": {
@@ -125,24 +130,24 @@ impl CodingAgent {
         }
     }
 
-    /// Returns the next step of the user.
+    /// Returns the instruction to show the user after the hook is installed.
     pub fn next(self) -> &'static str {
         match self {
             Self::ClaudeCode => "next: start Claude Code; /hooks shows the hook",
             Self::Codex => "next: start Codex and trust the hook with /hooks. Until then Codex ignores it",
-            Self::Copilot => "next: start Copilot again. It asks from then on",
-            Self::Gemini => "next: start Gemini CLI again; /hooks shows the hook",
+            Self::Copilot => "next: restart Copilot to activate the hook",
+            Self::Gemini => "next: restart Gemini CLI; /hooks shows the hook",
         }
     }
 }
 
-/// Returns the text of an answer for the model or its user, if it has one.
+/// Returns the message for the model or the user in a hook response, if there is one.
 pub fn reason_in(answer: &Value) -> Option<&str> {
     let inner = answer.get("hookSpecificOutput").unwrap_or(answer);
     inner["permissionDecisionReason"].as_str().or(answer["reason"].as_str()).or(answer["systemMessage"].as_str())
 }
 
-/// Says what an agent does after an answer.
+/// Describes what a coding agent does when it receives this hook response.
 pub fn describe_answer(answer: &Value) -> String {
     let inner = answer.get("hookSpecificOutput").unwrap_or(answer);
     let text = |name: &str| inner[name].as_str().or(answer[name].as_str());
@@ -160,7 +165,8 @@ pub fn describe_answer(answer: &Value) -> String {
 mod tests {
     use super::*;
 
-    /// Runs the command of an agent's entry for an event, with a program that does not exist.
+    /// Runs the hook entry at index `at` with a binary that does not exist, and returns whether the
+    /// entry denies the tool call.
     fn stops_without_program(coder: CodingAgent, only_observes: bool, at: usize) -> bool {
         let (_, entry) = &coder.entries("/missing/nethical", only_observes)[at];
         let command = entry["bash"].as_str().or(entry["hooks"][0]["command"].as_str()).expect("a command");
@@ -169,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_program_stops_tools_unless_it_would_only_have_recorded() {
+    fn a_missing_binary_denies_tool_calls_unless_the_entry_only_observes() {
         for &coder in CodingAgent::value_variants() {
             assert!(stops_without_program(coder, false, 0), "{coder:?}");
             assert!(!stops_without_program(coder, false, 1) && !stops_without_program(coder, true, 0), "{coder:?}");

@@ -1,5 +1,5 @@
-//! `nethical doctor`: checks everything between this user's coding agents and their nodes, and says
-//! how to repair it.
+//! `nethical doctor`: checks this user's hooks and the nodes that they use, and suggests a fix for
+//! each problem.
 
 use clap::ValueEnum;
 use reqwest::Method;
@@ -15,15 +15,15 @@ use super::installed::{self, Installed};
 use super::service;
 use crate::output::{Exit, Format, print_line, stop};
 
-/// Time limit for a node to say that it is ready.
+/// Timeout for a node's readiness check.
 const READY_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Claude Code's settings in the current directory.
+/// The paths of Claude Code's project settings, relative to the current directory.
 const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.local.json"];
 
-/// The end of `nethical doctor --help`.
-pub const HELP: &str = "Checks each installed hook: its settings, its nodes and its key. It makes a test call, \
-    which is recorded, and raises the alarm `hook-bypassed` for a hook that is gone.\n\n\
+/// The description and example at the end of `nethical doctor --help`.
+pub const HELP: &str = "Checks the settings, nodes and API key of each installed hook. Makes a test call, which is \
+    recorded in the audit trail. If a hook has been removed, raises the alarm `hook-bypassed`.\n\n\
     Exits with 10 if a check fails.\n\n\
     Example:\n  nethical doctor";
 
@@ -35,7 +35,7 @@ enum State {
     Failed,
 }
 
-/// The result of one check. Unless all is well, its detail ends with the next step.
+/// The result of one check. For a warning or failure, `detail` ends with a suggested fix.
 #[derive(Debug, Serialize)]
 struct Check {
     subject: &'static str,
@@ -43,7 +43,7 @@ struct Check {
     detail: String,
 }
 
-/// Runs the command.
+/// Runs `nethical doctor`.
 pub async fn run(format: Format) -> anyhow::Result<()> {
     let all = installed::load()?;
     let mut checks = Vec::new();
@@ -58,7 +58,7 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
     }
     for &coder in CodingAgent::value_variants() {
         if coder.is_present() && all.iter().all(|one| one.hook.coder != coder) {
-            let detail = format!("it has no hook. Run `nethical hook install {}`.", coder.route());
+            let detail = format!("no hook is installed. Run `nethical hook install {}`.", coder.route());
             checks.push(Check { subject: coder.route(), state: State::Warning, detail });
         }
     }
@@ -70,7 +70,7 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
         let again = one.hook.install_command();
         let (state, detail) = match service::is_installed() {
             true => (State::Ok, "the node starts when you log in".to_owned()),
-            false => (State::Warning, format!("the node will not survive a reboot. Run `{again}` after one.")),
+            false => (State::Warning, format!("the node will not survive a reboot. Run `{again}` to restart it.")),
         };
         checks.push(Check { subject: "service", state, detail });
     }
@@ -96,10 +96,10 @@ async fn check_settings(one: &Installed) -> (State, String) {
     if !one.is_currently_active() {
         one.hook.report_removal().await;
         let repair = format!("Remove `disableAllHooks` if it is there, and run `{again}`.");
-        return (State::Failed, format!("the hook in {settings} is removed, changed or switched off. {repair}"));
+        return (State::Failed, format!("the hook in {settings} was removed, changed or disabled. {repair}"));
     }
     if !one.binary.exists() {
-        return (State::Failed, format!("the hook runs {}, which is gone. Run `{again}`.", one.binary.display()));
+        return (State::Failed, format!("the hook's binary {} is missing. Run `{again}`.", one.binary.display()));
     }
     let is_off = |path: &&str| {
         let settings = std::fs::read_to_string(path).ok().and_then(|text| serde_json::from_str::<Value>(&text).ok());
@@ -107,42 +107,42 @@ async fn check_settings(one: &Installed) -> (State, String) {
             && settings.is_some_and(|settings| settings["disableAllHooks"] == true)
     };
     if let Some(path) = PROJECT_SETTINGS.into_iter().find(is_off) {
-        return (State::Failed, format!("{path} switches this user's hooks off here. Remove its `disableAllHooks`."));
+        return (State::Failed, format!("{path} disables your hooks in this project. Remove `disableAllHooks`."));
     }
     match one.hook.options.observe {
         false if one.hook.coder == CodingAgent::Codex => {
             (State::Ok, format!("the hook is in {settings}; it runs only if you have trusted it under /hooks"))
         }
-        true => (State::Warning, format!("the hook in {settings} only records. Install it without --observe.")),
+        true => (State::Warning, format!("the hook in {settings} only records calls. Reinstall it without --observe.")),
         false => (State::Ok, format!("the hook is in {settings}")),
     }
 }
 
-/// Checks each node, a test call, and the hook's key.
+/// Makes a test call, and checks each node's readiness and the permissions of the hook's API key.
 async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
     let answer = match hook.try_command("ls").await {
         Ok(answer) => answer,
-        Err(why) => return vec![(State::Failed, format!("a test call gets no decision ({why}). {}", hook.remedy()))],
+        Err(why) => return vec![(State::Failed, format!("the test call got no decision ({why}). {}", hook.remedy()))],
     };
     let said = format!("test call `ls`: {}", coder::describe_answer(&answer));
     let mut found = vec![match coder::reason_in(&answer) {
         None => (State::Ok, said),
         Some(_) => {
-            (State::Failed, format!("{said} Look at `nethical hold list` and `nethical policy show --tenant NAME`."))
+            (State::Failed, format!("{said} Check `nethical hold list` and `nethical policy show --tenant NAME`."))
         }
     }];
     let mut permissions = None;
     for node in hook.endpoints.iter().filter_map(|endpoint| hook.connect(endpoint).ok()) {
         if !matches!(node.request(Method::GET, &["readyz"], &[]).within(READY_WAIT).answer().await, Ok((200, _))) {
-            found.push((State::Warning, format!("{} is not ready. Look at `nethical status`.", node.origin())));
+            found.push((State::Warning, format!("{} is not ready. Check `nethical status`.", node.origin())));
         } else if permissions.is_none() {
             permissions = node.call(GetCaller {}).await.ok().map(|caller| caller.permissions);
         }
     }
     found.extend(permissions.map(|permissions| {
         match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
-            true => (State::Ok, "the hook may only ask".to_owned()),
-            false => (State::Failed, "its key may do more than ask. Give it one of the role agent.".to_owned()),
+            true => (State::Ok, "the hook's API key can only request decisions".to_owned()),
+            false => (State::Failed, "the hook's API key has too many permissions. Use the role agent.".to_owned()),
         }
     }));
     found

@@ -1,5 +1,5 @@
-//! An agent's event on its way to a node. The hook adds what only this machine knows, and leaves the
-//! bytes of all other fields as they are.
+//! A coding agent's hook event, as it is sent to a node. The hook adds information that is only
+//! available on this machine, and preserves all other field values byte for byte.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -10,22 +10,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 
-/// Names of the events that come too late to stop a tool, in lower case.
+/// The lowercase names of report events. These events carry content for the model, such as a tool's
+/// output or a prompt, and cannot prevent a tool call.
 const REPORTS: [&str; 6] =
     ["posttooluse", "posttoolusefailure", "aftertool", "userpromptsubmit", "userpromptsubmitted", "beforeagent"];
-/// Fields by which a report without a name is known.
+/// If an event has no name, any of these fields identifies it as a report.
 const CONTENTS: [&str; 5] = ["tool_response", "tool_result", "toolResult", "error", "prompt"];
-/// Maximum number of new directories that an event names.
+/// Maximum number of new directories listed in an event.
 const DIRECTORIES_MAX: usize = 16;
-/// Maximum number of a command's words that are looked up on the disk.
+/// Maximum number of words in a command that are looked up as paths on disk.
 const WORDS_MAX: usize = 256;
 
-/// An event: a JSON object whose values are not parsed.
+/// A hook event: a JSON object whose values are left unparsed.
 #[derive(Debug, Serialize)]
 pub struct Event(BTreeMap<String, Box<RawValue>>);
 
 impl Event {
-    /// Reads an event.
+    /// Parses an event.
     ///
     /// # Errors
     /// Fails if the text is not a JSON object.
@@ -33,7 +34,8 @@ impl Event {
         serde_json::from_str(text).map(Self)
     }
 
-    /// True if the event only reports what the model is shown. Every other one may precede a tool.
+    /// Returns `true` if the event only reports content that the model reads. Any other event is
+    /// assumed to precede a tool call.
     pub fn is_report(&self) -> bool {
         match self.field::<String>("hook_event_name").or_else(|| self.field("hookEventName")) {
             Some(name) => REPORTS.contains(&name.to_ascii_lowercase().as_str()),
@@ -41,16 +43,20 @@ impl Event {
         }
     }
 
-    /// Sets `workspace`, and `new_directories` before a shell command. Values that the event has
-    /// brought along never stay. An empty list counts too: it overrules forged reports of `mkdir`.
+    /// Sets the `workspace` field and, before a shell command, the `new_directories` field.
+    ///
+    /// Existing values of these fields are always overwritten or removed. An empty list of
+    /// directories is sent too, because it overrides any forged `mkdir` reports that the node has
+    /// recorded for the session.
     pub fn add_local_facts(&mut self, workspace: Option<String>) {
         let directories = if self.is_report() { None } else { self.new_directories() };
         self.set("workspace", workspace.filter(|workspace| !workspace.is_empty()));
         self.set("new_directories", directories);
     }
 
-    /// Returns the directories that the command names and that were created during the session.
-    /// `None` also where the file system keeps no birth times.
+    /// Returns the directories in the command that were created during the session. Returns `None`
+    /// if this cannot be determined, for example because the file system does not record creation
+    /// times.
     fn new_directories(&self) -> Option<Vec<String>> {
         let command = Self::read(self.0.get("tool_input")?.get()).ok()?.field::<String>("command")?;
         let begun = std::fs::metadata(self.field::<PathBuf>("transcript_path")?).ok()?.created().ok()?;
@@ -69,11 +75,14 @@ impl Event {
     }
 }
 
-/// Returns the absolute paths of the directories among a command's words that are younger than `begun`.
+/// Returns the absolute paths of the directories that appear in `command` and were created after
+/// `begun`.
 fn created_after(begun: SystemTime, command: &str, cwd: &Path) -> Vec<String> {
-    // Without a slash at its end, the path of a symbolic link names the link.
+    // Remove any trailing slash, so that the path of a symbolic link refers to the link instead of
+    // its target.
     let resolved = |word: String| cwd.join(word.trim_end_matches("/*")).components().collect::<PathBuf>();
-    // Behind a symbolic link, `..` is not where the text suggests.
+    // Skip paths that contain `..`, because after a symbolic link it does not lead to the parent
+    // that the path suggests.
     let is_plain = |path: &PathBuf| path.is_absolute() && !path.components().any(|part| part == Component::ParentDir);
     let is_new = |path: &PathBuf| {
         let found = std::fs::symlink_metadata(path);
@@ -83,8 +92,8 @@ fn created_after(begun: SystemTime, command: &str, cwd: &Path) -> Vec<String> {
     paths.filter(is_new).filter_map(|path| path.to_str().map(str::to_owned)).take(DIRECTORIES_MAX).collect()
 }
 
-/// Splits a command at spaces and operators outside of quotes. A word that is misread is only not
-/// found on the disk.
+/// Splits a command at unquoted whitespace and shell operators. The parsing is approximate, which
+/// is safe because a misparsed word is simply not found on disk.
 fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -107,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hook_states_its_own_facts_and_changes_no_argument() {
+    fn the_hook_overwrites_local_fields_and_preserves_the_arguments() {
         let text = r#"{"new_directories":["/"],"tool_input":{"n":1e999,"n":2},"workspace":"/"}"#;
         let mut event = Event::read(text).expect("an object");
         event.add_local_facts(Some("/shop".into()));
@@ -123,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_real_directories_that_were_born_later_are_new() {
+    fn only_real_directories_created_during_the_session_are_new() {
         let cwd = tempfile::tempdir().expect("a directory");
         let (cwd, new) = (cwd.path(), cwd.path().join("a b"));
         std::fs::create_dir(&new).expect("made");

@@ -1,5 +1,5 @@
-//! `nethical hook install` and `uninstall`: put the hook into the settings of coding agents, with a
-//! node behind it, and take both away again.
+//! `nethical hook install` adds the hook to the settings of coding agents, and sets up a local node
+//! if one is needed. `nethical hook uninstall` removes the hook and stops that node.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -29,22 +29,23 @@ pub struct InstallArgs {
     place: PlaceArgs,
     #[command(flatten)]
     options: HookOptions,
-    /// HTTP listeners of a cluster's nodes, separated by commas. Default: `nethical dev` if it runs,
-    /// else a node on this machine, which is set up.
+    /// Comma-separated URLs of the nodes' HTTP listeners. Default: the running `nethical dev`
+    /// cluster, or else a local node that this command sets up.
     #[arg(long, env = "NETHICAL_ENDPOINT", value_name = "URLS")]
     endpoint: Option<String>,
 }
 
-/// The settings to change.
+/// Selects the settings files to change.
 #[derive(Debug, Args)]
 pub struct PlaceArgs {
-    /// The coding agent. Default: all that this user has.
+    /// The coding agent. Default: all coding agents installed for this user.
     #[arg(value_enum, value_name = "CODER")]
     coder: Option<CodingAgent>,
-    /// Settings file. Default: the user's own one.
+    /// Settings file to change. Default: the agent's user-level settings file.
     #[arg(long, value_name = "FILE", requires = "coder")]
     settings: Option<PathBuf>,
-    /// Change the machine's managed settings, which only root can write. For claude-code and gemini.
+    /// Change the machine-wide managed settings, which only root can write. Supported for
+    /// claude-code and gemini.
     #[arg(long, requires = "coder", conflicts_with = "settings")]
     managed: bool,
     /// Show the change without making it.
@@ -52,19 +53,19 @@ pub struct PlaceArgs {
     dry_run: bool,
 }
 
-/// The change to a settings file, as `-o json` prints it.
+/// A change to a settings file, as printed by `-o json`.
 #[derive(Debug, Serialize)]
 struct Change {
     settings: PathBuf,
     changed: bool,
-    /// The copy of the old file.
+    /// Path of the backup of the original file, if one was made.
     backup: Option<PathBuf>,
     #[serde(skip)]
     lines: Vec<String>,
 }
 
 impl PlaceArgs {
-    /// Returns the agents with the absolute paths of their settings.
+    /// Returns the selected coding agents, each with the absolute path of its settings file.
     fn targets(&self) -> anyhow::Result<Vec<(CodingAgent, PathBuf)>> {
         let found = || -> Vec<CodingAgent> {
             CodingAgent::value_variants().iter().copied().filter(|coder| coder.is_present()).collect()
@@ -109,7 +110,8 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
             continue;
         }
         remarks.extend([test_call(&new.hook).await, coder.next().to_owned()]);
-        // A file of the user's choice may be a project's, and go with it.
+        // Do not track a custom settings file unless its hook needs the laptop node. The file may
+        // belong to a project and be deleted with it.
         if args.place.settings.is_none() || sets_up_node {
             installed::change(|all| {
                 all.retain(|old| old.settings != new.settings);
@@ -122,7 +124,8 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `nethical hook uninstall`. The laptop node stops with the last hook that asks it.
+/// Runs `nethical hook uninstall`. The laptop node is stopped when the last hook that uses it is
+/// removed.
 pub async fn uninstall(place: PlaceArgs, format: Format) -> anyhow::Result<()> {
     let known = installed::load()?;
     let mut targets = place.targets()?;
@@ -150,18 +153,19 @@ pub async fn uninstall(place: PlaceArgs, format: Format) -> anyhow::Result<()> {
 fn check(options: &HookOptions, targets: &[(CodingAgent, PathBuf)]) -> anyhow::Result<()> {
     let is_name = |name: &String| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
     let refusal = if targets.is_empty() {
-        "no coding agent was found; name one: claude-code, codex, copilot or gemini"
+        "no coding agent was found; specify one of claude-code, codex, copilot or gemini"
     } else if options.headless && targets.iter().any(|(coder, _)| *coder != CodingAgent::ClaudeCode) {
-        "--headless is for claude-code: the others cannot be resumed at a tool call"
+        "--headless supports only claude-code, because other agents cannot resume at a tool call"
     } else if !options.token_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
-        "--token-variable takes the name of a variable, and no key"
+        "--token-variable expects the name of an environment variable, not an API key"
     } else {
         return Ok(());
     };
     Err(stop(Exit::Usage, refusal))
 }
 
-/// Returns the nodes that a new hook asks. One node of a development cluster stands for all of them.
+/// Returns the endpoints for a new hook. If the first endpoint belongs to a development cluster,
+/// all nodes of that cluster are included.
 fn endpoints(given: Option<String>) -> anyhow::Result<Vec<String>> {
     let given = EndpointArgs::given(given, None);
     if given.is_default() {
@@ -182,7 +186,7 @@ async fn test_call(hook: &Hook) -> String {
     }
 }
 
-/// Puts these entries in place of the agent's earlier hook.
+/// Replaces the agent's existing Nethical hook in the settings file with the entries in `wanted`.
 fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &PlaceArgs) -> anyhow::Result<Change> {
     let old = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -196,7 +200,8 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
     let new = with(wanted)?;
     let mut backup = None;
     if before != new && !place.dry_run {
-        // The copy is of the file as it was without any hook of ours.
+        // Make a backup only if the file has no Nethical hook yet, so that the backup is always the
+        // original.
         let is_original = old.is_some() && with(&[])? == before;
         backup = match store(path, is_original, &new) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(leave_to_root(path, &new)?),
@@ -206,7 +211,8 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
     Ok(Change { settings: path.to_owned(), changed: before != new, backup, lines: settings::differences(before, &new) })
 }
 
-/// Saves settings that this user may not write. Returns the error that says how root installs them.
+/// Saves a draft of a settings file that this user has no permission to write. Returns an error
+/// with the `sudo` command that installs the draft.
 fn leave_to_root(path: &Path, new: &str) -> anyhow::Result<anyhow::Error> {
     let _lock = session::lock()?;
     let draft = session::directory()?.join("managed-settings.json");
@@ -214,10 +220,18 @@ fn leave_to_root(path: &Path, new: &str) -> anyhow::Result<anyhow::Error> {
     let [draft, directory, path] =
         [draft.as_path(), path.parent().unwrap_or(path), path].map(|path| quoted(&path.to_string_lossy()));
     let copy = format!("sudo mkdir -p {directory} && sudo install -m 644 {draft} {path}");
-    Ok(stop(Exit::Refused, format!("only root may write {path}. Run this, and then this command again:\n  {copy}")))
+    Ok(stop(
+        Exit::Refused,
+        format!(
+            "only root may write {path}. Run the following, then repeat this command:\n  \
+                                    {copy}"
+        ),
+    ))
 }
 
-/// Replaces a settings file. Returns the copy of the old one, if it keeps one. A link stays a link.
+/// Replaces a settings file atomically. If `keeps_copy` is set, backs up the old file and returns
+/// the backup's path. If `path` is a symbolic link, its target is replaced and the link is
+/// preserved.
 fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<PathBuf>> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     if let Some(directory) = path.parent() {
@@ -236,7 +250,7 @@ fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<Pat
     Ok(backup)
 }
 
-/// Prints the changes; their lines only in a dry run.
+/// Prints the changed files. In a dry run, also prints the changed lines.
 fn show(changes: &[Change], is_dry_run: bool, format: Format) -> anyhow::Result<()> {
     format.print(&changes, || {
         for Change { settings, changed, backup, lines } in changes {
@@ -245,7 +259,7 @@ fn show(changes: &[Change], is_dry_run: bool, format: Format) -> anyhow::Result<
                 (true, true) => format!("\n{}", lines.join("\n")),
                 (true, false) => " changed".to_owned(),
             };
-            let copy = backup.as_ref().map(|backup| format!("; the old file is {}", backup.display()));
+            let copy = backup.as_ref().map(|backup| format!("; backup saved to {}", backup.display()));
             print_line(&format!("{}:{what}{}", settings.display(), copy.unwrap_or_default()))?;
         }
         Ok(())
@@ -261,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_key_and_no_unusable_address_gets_into_the_settings() {
+    fn api_keys_and_unusable_endpoints_are_not_written_to_the_settings() {
         let options = HookOptions { token_variable: Some("nth_abc".into()), ..HookOptions::default() };
         assert!(check(&options, &[(CodingAgent::Codex, PathBuf::new())]).is_err());
         assert!(endpoints(Some("quic://n1:9001".into())).is_err());
@@ -269,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_comes_once_and_leaves_everything_as_it_was() {
+    fn installing_is_idempotent_and_uninstalling_removes_the_hook() {
         let directory = tempfile::tempdir().expect("a directory");
         for &coder in CodingAgent::value_variants() {
             let settings = directory.path().join(coder.route());

@@ -1,5 +1,5 @@
-//! Lists the hooks that `nethical hook install` has installed for this user, and notices when one of
-//! them is gone from its agent's settings.
+//! Tracks the hooks that `nethical hook install` has installed for this user, and detects when a
+//! hook is removed from its agent's settings.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,48 +13,49 @@ use super::settings;
 use crate::connect::session;
 use crate::files::{read_text_if_exists, replace_durably};
 
-/// Interval between two looks at the settings.
+/// Interval between checks of the settings files.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A hook in a settings file.
+/// A hook that is installed in a settings file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
     /// Absolute path of the settings file.
     pub settings: PathBuf,
-    /// The program that the agent runs.
+    /// Path of the `nethical` binary that the agent runs.
     pub binary: PathBuf,
-    /// The hook.
+    /// The hook's configuration.
     pub hook: Hook,
 }
 
 impl Installed {
-    /// Returns its entries in the settings, by event.
+    /// Returns the entries that this hook needs in the settings file, each with its event name.
     pub fn entries(&self) -> Vec<(&'static str, Value)> {
         self.hook.coder.entries(&self.hook.command(&self.binary), self.hook.options.observe)
     }
 
-    /// True if the settings still run it for every event and tool.
+    /// Returns `true` if the settings file still runs this hook for all of its events and for every
+    /// tool.
     pub fn is_currently_active(&self) -> bool {
         std::fs::read_to_string(&self.settings).is_ok_and(|text| settings::runs(&text, &self.entries()))
     }
 }
 
-/// Returns the path of the list.
+/// Returns the path of the file that lists the installed hooks.
 pub fn list_path() -> anyhow::Result<PathBuf> {
     Ok(session::directory()?.join("hooks.json"))
 }
 
-/// Reads the list.
+/// Reads the list of installed hooks.
 pub fn load() -> anyhow::Result<Vec<Installed>> {
     load_from(&list_path()?)
 }
 
 fn load_from(path: &Path) -> anyhow::Result<Vec<Installed>> {
     let Some(text) = read_text_if_exists(path)? else { return Ok(Vec::new()) };
-    serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", path.display()))
+    serde_json::from_str(&text).with_context(|| format!("{} is corrupt; remove it", path.display()))
 }
 
-/// Changes the list while no other command does.
+/// Updates the list of installed hooks, holding a lock that excludes other commands.
 pub fn change(change: impl FnOnce(&mut Vec<Installed>)) -> anyhow::Result<()> {
     let _lock = session::lock()?;
     let path = list_path()?;
@@ -64,11 +65,12 @@ pub fn change(change: impl FnOnce(&mut Vec<Installed>)) -> anyhow::Result<()> {
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Starts a thread that reports the hooks in the list at `path` while they are gone from their
-/// settings. It ends with the process.
+/// Starts a thread that watches the hooks listed in the file at `path`. For as long as a hook is
+/// missing from its settings file, the thread reports it to the cluster. The thread runs until the
+/// process exits.
 ///
 /// # Errors
-/// Fails if the system starts no thread.
+/// Fails if the thread or its runtime cannot be created.
 pub fn watch(path: PathBuf) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("hook-watch".to_owned()).spawn(move || runtime.block_on(keep_watching(&path)))?;
@@ -81,7 +83,8 @@ async fn keep_watching(path: &Path) {
         tokio::time::sleep(WATCH_INTERVAL).await;
         let mut gone = load_from(path).unwrap_or_default();
         gone.retain(|one| !one.is_currently_active());
-        // A single look may catch a file while it is being written.
+        // Report a hook only if it is missing in two consecutive checks, because one check may read
+        // the file while it is being written.
         for one in gone.iter().filter(|one| before.contains(one)) {
             one.hook.report_removal().await;
         }

@@ -1,11 +1,11 @@
-//! The laptop node: a cluster of one node and one partition, which decides about the calls of one
-//! user's coding agents.
+//! The laptop node: a local cluster with one node and one partition, which authorizes the tool
+//! calls of one user's coding agents. Its directory has this layout:
 //!
 //! ```text
-//! DIR/admin-token, ca/, node-1/    as `nethical init` makes them
-//! DIR/hook-<agent>.key             the key of an agent's hook, which may only ask
+//! DIR/admin-token, ca/, node-1/    created by `nethical init`
+//! DIR/hook-<agent>.key             the hook's API key, which can only request decisions
 //! DIR/<tenant>.cedar               the bundle that was last installed for a tenant
-//! DIR/pid, log                     of a node without a service manager
+//! DIR/pid, log                     process id and log, if there is no service manager
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -26,11 +26,12 @@ use crate::connect::local::{self, LAPTOP_ENDPOINT};
 use crate::files::{read_text, read_text_if_exists, replace_durably, with_suffix};
 use crate::output::{Exit, remark, require_acknowledged, stop};
 
-/// Tenant of coding agents for which the user names none.
+/// The default tenant for coding agents.
 pub const TENANT: &str = "coding";
-/// The tenant's first bundle.
+/// The tenant's initial policy bundle.
 const BUNDLE: &str = include_str!("../../../../../config/policies/coding-agent.cedar");
-/// The cluster's first bundle. Its `forbid` would win over the tenant's, so it has none.
+/// The cluster's initial policy bundle. It has no `forbid` rules, because they would override the
+/// tenant's bundle.
 const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `nethical policy show --tenant coding`.
 // Knowledge about your own programs, paths and sources belongs here (docs/how-to/knowledge-base.md).
 
@@ -38,33 +39,34 @@ const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `n
 permit (principal, action, resource)
 unless { principal in Tenant::"default" };
 "#;
-/// The node's configuration, inside its directory.
+/// Path of the node's configuration file, relative to the laptop directory.
 const CONFIG: &str = "node-1/config.toml";
-/// The ports of `nethical init`, each with the one that keeps the node clear of other clusters.
+/// Maps each default port of `nethical init` to the port that the laptop node uses instead, to
+/// avoid conflicts with other clusters.
 const PORTS: [(u16, u16); 3] = [(8000, 8601), (9000, 9601), (9100, 9701)];
-/// Time limit for the node to start or to stop.
+/// Timeout for the node to start or stop.
 const WAIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The running laptop node, in its administrator's name.
+/// A handle to the running laptop node, authenticated as its administrator.
 pub struct Laptop {
     directory: PathBuf,
     admin: Admin,
 }
 
 impl Laptop {
-    /// Creates the node if there is none, starts it with `binary` unless it runs, and waits until it
-    /// is ready.
+    /// Creates the node if it does not exist, starts it with `binary` if it is not running, and
+    /// waits until it is ready.
     ///
     /// # Errors
-    /// Fails if another program has its port, or if it does not become ready.
+    /// Fails if another program is using the node's port, or if the node does not become ready.
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
         let directory = local::laptop_directory()?;
         let is_running = local::is_listening(LAPTOP_ENDPOINT);
         if !local::has_laptop_node() {
             ensure!(
                 !is_running,
-                "another program listens at {LAPTOP_ENDPOINT}; stop it, or name a node with --endpoint"
+                "another program is listening on {LAPTOP_ENDPOINT}; stop it, or specify a node with --endpoint"
             );
             create(&directory, binary)?;
             remark(&format!("the node's data and keys are in {}", directory.display()));
@@ -94,8 +96,9 @@ impl Laptop {
         Ok(Self { directory, admin })
     }
 
-    /// Creates a tenant if it is missing, and gives it the shipped bundle, unless its user has put
-    /// another one in force.
+    /// Creates the tenant if it does not exist, and activates the built-in bundle for coding
+    /// agents. If the user has activated a different bundle since the last installation, that
+    /// bundle stays active.
     pub async fn prepare_tenant(&self, tenant: &str) -> anyhow::Result<()> {
         if !self.admin.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant) {
             let created = PutTenant { tenant: tenant.to_owned(), body: TenantSpec::named(tenant) };
@@ -112,12 +115,12 @@ impl Laptop {
         }
         let put = request(Method::PUT).text_body(BUNDLE).bytes().await;
         put.with_context(|| format!("activating the bundle of tenant {tenant}"))?;
-        remark(&format!("tenant {tenant} has the bundle for coding agents; a copy is {}", copy.display()));
+        remark(&format!("activated the coding agent policy for tenant {tenant}; a copy is in {}", copy.display()));
         replace_durably(&copy, BUNDLE.as_bytes(), 0o600).with_context(|| format!("writing {}", copy.display()))
     }
 
-    /// Makes sure that the file of [`token_file`] holds a key that may only ask, and only for this
-    /// agent.
+    /// Ensures that the file at [`token_file`] contains an API key that can only request decisions,
+    /// and only for this agent.
     pub async fn prepare_key(&self, tenant: &str, agent: &str) -> anyhow::Result<()> {
         let file = token_file(agent)?;
         if let Some(key) = read_text_if_exists(&file)?
@@ -139,23 +142,24 @@ impl Laptop {
         };
         let made = self.admin.call(CreateKey { body }).await?;
         require_acknowledged(&made.ack)?;
-        let key = made.key.context("the node has made no key")?;
+        let key = made.key.context("the node did not return an API key")?;
         replace_durably(&file, key.as_bytes(), 0o600).with_context(|| format!("writing {}", file.display()))
     }
 }
 
-/// Returns the path of the key of an agent's hook.
+/// Returns the path of the file that contains the API key of an agent's hook.
 pub fn token_file(agent: &str) -> anyhow::Result<PathBuf> {
     Ok(local::laptop_directory()?.join(format!("hook-{}.key", file_name(agent))))
 }
 
-/// Stops the node and removes its service. Its directory stays, because it holds the audit trail.
+/// Stops the node and removes its service. The node's directory is not deleted, because it contains
+/// the audit trail.
 pub async fn shut_down() -> anyhow::Result<()> {
     let directory = local::laptop_directory()?;
     let deadline = Instant::now() + WAIT;
     service::stop(&directory)?;
     while local::is_listening(LAPTOP_ENDPOINT) {
-        ensure!(Instant::now() < deadline, "a node still runs at {LAPTOP_ENDPOINT}");
+        ensure!(Instant::now() < deadline, "a node is still running at {LAPTOP_ENDPOINT}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     remark(&format!("the node is stopped; its audit trail and keys stay in {}", directory.display()));
@@ -166,7 +170,8 @@ fn file_name(name: &str) -> String {
     name.replace(|letter: char| !letter.is_alphanumeric() && letter != '-', "_")
 }
 
-/// Bootstraps the node's directory, which appears only once it is complete.
+/// Bootstraps the node in a temporary directory and then renames it, so that `directory` is never
+/// left incomplete.
 fn create(directory: &Path, binary: &Path) -> anyhow::Result<()> {
     let draft = with_suffix(directory, ".draft");
     if draft.exists() {
@@ -177,13 +182,13 @@ fn create(directory: &Path, binary: &Path) -> anyhow::Result<()> {
     let output = init.output().context("running `nethical init`")?;
     ensure!(output.status.success(), "`nethical init` failed: {}", String::from_utf8_lossy(&output.stderr));
     let path = draft.join(CONFIG);
-    let token = local::token_in(&draft).context("`nethical init` has made no token")?;
+    let token = local::token_in(&draft).context("`nethical init` did not create an admin token")?;
     replace_durably(&path, for_laptop(&read_text(&path)?, &token).as_bytes(), 0o600)?;
-    std::fs::rename(&draft, directory).with_context(|| format!("making {}", directory.display()))
+    std::fs::rename(&draft, directory).with_context(|| format!("creating {}", directory.display()))
 }
 
-/// Moves a configuration to the laptop node's ports. Its admin token becomes that of a developer as
-/// well, who may answer approvals under a name.
+/// Rewrites a configuration to use the laptop node's ports. It also sets the admin token as the
+/// developer token, which allows the user to approve or deny actions under an approver name.
 fn for_laptop(config: &str, token: &str) -> String {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
     PORTS.iter().fold(config, |config, (from, to)| config.replace(&format!(":{from}\""), &format!(":{to}\"")))

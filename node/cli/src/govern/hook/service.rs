@@ -1,5 +1,5 @@
-//! Runs the laptop node as a service of the user: under systemd or launchd, else as a detached
-//! process.
+//! Runs the laptop node as a user service under systemd or launchd, or as a detached process if
+//! neither is available.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
@@ -17,11 +17,12 @@ use crate::output::remark;
 const UNIT: &str = "nethical.service";
 /// Label of the launchd job.
 const LABEL: &str = "local.nethical.node";
-/// Variable that keeps the node small on a machine with many cores, and its value.
+/// The environment variable and value that limit the node's thread count, so that it uses few
+/// resources on a machine with many cores.
 const THREADS: (&str, &str) = ("TOKIO_WORKER_THREADS", "2");
 const HAS_LAUNCHD: bool = cfg!(target_os = "macos");
 
-/// Returns the path of the file that defines the service.
+/// Returns the path of the systemd unit file or launchd property list.
 fn definition_path() -> anyhow::Result<PathBuf> {
     if HAS_LAUNCHD {
         let home = std::env::var_os("HOME").context("HOME is not set")?;
@@ -30,12 +31,13 @@ fn definition_path() -> anyhow::Result<PathBuf> {
     Ok(session::directory()?.with_file_name("systemd").join("user").join(UNIT))
 }
 
-/// True if a service manager starts the node when the user logs in.
+/// Returns `true` if the service is installed, so that the node starts when the user logs in.
 pub fn is_installed() -> bool {
     definition_path().is_ok_and(|path| path.exists())
 }
 
-/// Says where the log of the node in `directory` is.
+/// Returns the location of the node's log for use in messages: a `journalctl` command, or a file in
+/// `directory`.
 pub fn log_place(directory: &Path) -> String {
     match is_installed() && !HAS_LAUNCHD {
         true => format!("`journalctl --user -u {UNIT}`"),
@@ -43,10 +45,11 @@ pub fn log_place(directory: &Path) -> String {
     }
 }
 
-/// Starts the node in `directory` by running `binary` with `arguments`. It is not ready yet.
+/// Starts the node in `directory` by running `binary` with `arguments`. Does not wait for the node
+/// to become ready.
 ///
 /// # Errors
-/// Fails if not even a detached process can be started.
+/// Fails if the node can be started neither as a service nor as a detached process.
 pub fn start(directory: &Path, binary: &str, arguments: &[String]) -> anyhow::Result<()> {
     let path = definition_path()?;
     let log = directory.join("log");
@@ -54,10 +57,11 @@ pub fn start(directory: &Path, binary: &str, arguments: &[String]) -> anyhow::Re
     let text = if HAS_LAUNCHD { property_list(&words, &log.to_string_lossy()) } else { unit(&words) };
     let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     if made.and_then(|()| std::fs::write(&path, text)).is_ok() && enable(&path) {
-        remark(&format!("the node runs as a service of your user: {}", path.display()));
+        remark(&format!("the node runs as a user service: {}", path.display()));
         return Ok(());
     }
-    // A definition that no manager has taken must not look like a service.
+    // No service manager accepted the definition. Remove it, so that `is_installed` does not report
+    // a service.
     let _ = std::fs::remove_file(&path);
     let log = OpenOptions::new().create(true).append(true).open(&log).context("opening the node's log")?;
     let mut command = Command::new(binary);
@@ -65,39 +69,40 @@ pub fn start(directory: &Path, binary: &str, arguments: &[String]) -> anyhow::Re
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let pid = command.spawn().context("starting the node")?.id();
     std::fs::write(directory.join("pid"), pid.to_string()).context("writing the node's process id")?;
-    remark("neither systemd nor launchd runs services for this user, so the node will not survive a reboot");
+    remark("no user service manager (systemd or launchd) is available, so the node will not survive a reboot");
     Ok(())
 }
 
 /// Stops the node in `directory`, and removes its service.
 ///
 /// # Errors
-/// Fails if the service's definition cannot be removed.
+/// Fails if the service definition cannot be removed.
 pub fn stop(directory: &Path) -> anyhow::Result<()> {
     if is_installed() {
         let is_stopped = if HAS_LAUNCHD { unload() } else { systemctl(&["disable", "--now", UNIT]) };
         if !is_stopped {
-            remark("the service manager has not stopped the node");
+            remark("the service manager failed to stop the node");
         }
         let path = definition_path()?;
         std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
     }
     let pid = std::fs::read_to_string(directory.join("pid")).unwrap_or_default();
     if let Some(pid) = pid.trim().parse::<i32>().ok().filter(|pid| runs_from(*pid, directory)).and_then(Pid::from_raw) {
-        // The only possible error is that the process has just ended, as intended.
+        // This can only fail if the process has just exited, which is the desired result.
         let _ = kill_process(pid, Signal::TERM);
     }
     Ok(())
 }
 
-/// True if a process was started with a path inside `directory`. Process ids are reused, so the id
-/// alone proves nothing.
+/// Returns `true` if the command line of process `pid` contains a path inside `directory`. Process
+/// ids are reused, so the id alone does not identify the node.
 fn runs_from(pid: i32, directory: &Path) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(directory))
 }
 
-/// Has the service manager start the service now, and at each login. False if there is no manager.
+/// Asks the service manager to start the service now and at every login. Returns `false` if that
+/// fails, for example because there is no service manager.
 fn enable(definition: &Path) -> bool {
     if HAS_LAUNCHD {
         unload();
@@ -119,19 +124,19 @@ fn succeeds(program: &str, arguments: &[&str]) -> bool {
     Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
 }
 
-/// Returns a systemd unit (systemd.service(5)).
+/// Generates the systemd unit file (see systemd.service(5)).
 fn unit(words: &[&str]) -> String {
     let escaped = |word: &&str| word.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
     let command = words.iter().map(|word| format!("\"{}\"", escaped(word))).join(" ");
     let (name, value) = THREADS;
     format!(
-        "[Unit]\nDescription=Nethical, which decides about the calls of coding agents\n\n\
+        "[Unit]\nDescription=Nethical authorization node for coding agents\n\n\
          [Service]\nExecStart={command}\nEnvironment={name}={value}\nRestart=always\nRestartSec=2\n\n\
          [Install]\nWantedBy=default.target\n"
     )
 }
 
-/// Returns a launchd job (launchd.plist(5)).
+/// Generates the launchd job definition (see launchd.plist(5)).
 fn property_list(words: &[&str], log: &str) -> String {
     let string = |text: &str| maud::html! { string { (text) } }.into_string();
     let arguments = words.iter().map(|word| string(word)).join("");
@@ -152,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_managers_read_a_path_as_it_is() {
+    fn paths_are_escaped_for_systemd_and_launchd() {
         let words = ["/a b/100%$&<\"", "node"];
         assert!(unit(&words).contains("\nExecStart=\"/a b/100%%$$&<\\\"\" \"node\"\n"), "{}", unit(&words));
         let array = "<array><string>/a b/100%$&amp;&lt;&quot;</string><string>node</string></array>";

@@ -1,4 +1,5 @@
-//! Edits a settings file. Comments, order and spaces of everything else stay.
+//! Edits the hooks in a coding agent's settings file, preserving the comments, order and whitespace
+//! of all other settings.
 
 use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstArray, CstInputValue, CstNode, CstRootNode};
@@ -6,23 +7,22 @@ use reqwest::Url;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-/// Returns the settings with these hooks in place of all earlier ones of the same route. Without
-/// hooks, only removes the earlier ones.
+/// Returns the settings with all existing Nethical hooks for `route` replaced by the entries in
+/// `wanted`. If `wanted` is empty, the existing hooks are only removed.
 ///
 /// # Errors
-/// A sentence for the user, if the text is not what the agent reads.
+/// Returns a message for the user if `text` is not a valid settings file.
 pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Option<u64>) -> Result<String, String> {
     if wanted.is_empty() && text.trim().is_empty() {
         return Ok(text.to_owned());
     }
-    let root =
-        CstRootNode::parse(text, &ParseOptions::default()).map_err(|error| format!("it is not JSON: {error}"))?;
+    let root = CstRootNode::parse(text, &ParseOptions::default()).map_err(|error| format!("invalid JSON: {error}"))?;
     let before = root.to_serde_value();
-    let whole = root.object_value_or_create().ok_or("it holds no object")?;
+    let whole = root.object_value_or_create().ok_or("expected a JSON object")?;
     if let (Some(version), None, false) = (version, whole.get("version"), wanted.is_empty()) {
         whole.append("version", version.into());
     }
-    let hooks = whole.object_value_or_create("hooks").ok_or("its `hooks` are no object")?;
+    let hooks = whole.object_value_or_create("hooks").ok_or("`hooks` is not an object")?;
     for property in hooks.properties() {
         let Some(entries) = property.array_value() else { continue };
         if strip(&entries, route) && entries.elements().is_empty() {
@@ -30,7 +30,7 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
         }
     }
     for (event, entry) in wanted {
-        let entries = hooks.array_value_or_create(event).ok_or(format!("its `hooks.{event}` is not a list"))?;
+        let entries = hooks.array_value_or_create(event).ok_or(format!("`hooks.{event}` is not a list"))?;
         entries.ensure_multiline();
         entries.append(input(entry));
     }
@@ -42,7 +42,7 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
     Ok(if is_same { text.to_owned() } else { format!("{}\n", new.trim_end()) })
 }
 
-/// True if the settings run the commands of these entries, for all tools.
+/// Returns `true` if the settings run the commands of all entries in `wanted`, for all tools.
 pub fn runs(text: &str, wanted: &[(&str, Value)]) -> bool {
     let root = CstRootNode::parse(text, &ParseOptions::default()).ok();
     let settings = root.and_then(|root| root.to_serde_value()).unwrap_or_default();
@@ -59,8 +59,8 @@ fn commands(entry: &Value) -> impl Iterator<Item = &str> {
     inner.chain([&entry["bash"]]).filter_map(Value::as_str)
 }
 
-/// Removes the hooks that ask at this route, and groups without others. Returns true if there were
-/// any.
+/// Removes the Nethical hooks for `route`, and any hook groups that become empty as a result.
+/// Returns `true` if a hook was removed.
 fn strip(entries: &CstArray, route: &str) -> bool {
     let mut found = false;
     for entry in entries.elements() {
@@ -77,8 +77,8 @@ fn strip(entries: &CstArray, route: &str) -> bool {
     found
 }
 
-/// True if an entry runs `nethical hook run` for this route, or has its address. A script in a
-/// directory `hooks` is somebody else's.
+/// Returns `true` if an entry runs `nethical hook run` for `route`, or contains a URL with the path
+/// `/hooks/<route>`. A local script that happens to be in a directory named `hooks` does not match.
 fn asks_at(entry: &CstNode, route: &str) -> bool {
     let command = format!(" hook run {route} --endpoint ");
     let path = format!("/hooks/{route}");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_stays_and_a_hook_goes_as_it_came() {
+    fn installing_and_removing_a_hook_preserves_other_settings() {
         let first = changed(OLD, "codex", &[("PreToolUse", hook("/hooks/codex"))], None).expect("settings");
         assert!(first.contains("// mine") && first.contains("./lint.sh") && first.contains("1/hooks/codex"), "{first}");
         assert!(first.find("model") < first.find("permissions"), "{first}");
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_that_is_narrowed_changed_or_switched_off_does_not_run() {
+    fn a_restricted_modified_or_disabled_hook_is_not_considered_active() {
         let wanted = [("PreToolUse", json!({ "hooks": [{ "command": "ask" }] }))];
         let with =
             |entry: &str, more: &str| runs(&format!(r#"{{"hooks": {{"PreToolUse": [{entry}]}}{more}}}"#), &wanted);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_another_form_are_refused() {
+    fn malformed_settings_are_refused() {
         let add = [("PreToolUse", hook("/hooks/codex"))];
         for text in ["[]", "{", r#"{"hooks": []}"#, r#"{"hooks": {"PreToolUse": {}}}"#] {
             assert!(changed(text, "codex", &add, None).is_err(), "{text}");
