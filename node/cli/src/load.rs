@@ -1,8 +1,10 @@
-//! `nethical load`: generates open-loop load. Latency counts from the time at which an action
-//! *should* have been sent, so that a stalled cluster cannot hide its stall by slowing down the
-//! generator (coordinated omission).
+//! `nethical load`: an open-loop load generator.
 //!
-//! The thresholds and CSV columns match the load generator of V1B3hR/nethical, so that results
+//! Latency is measured from the time at which an action *should* have been sent. This avoids
+//! coordinated omission, in which a stalled cluster slows down the generator and so hides the
+//! stall.
+//!
+//! The pass thresholds and CSV columns match the load generator of V1B3hR/nethical, so that results
 //! can be compared.
 
 use std::collections::BTreeMap;
@@ -36,100 +38,105 @@ use rows::Rows;
 
 use crate::when;
 
-/// Delay after which a request counts as sent late.
+/// A request is counted as late if it is sent more than this long after its scheduled time.
 const LATE: Duration = Duration::from_millis(5);
-/// Shortest sleep of the schedule's thread. Requests that become due meanwhile leave together.
+/// The minimum sleep time of the scheduler thread. Requests that become due during one sleep are
+/// sent together.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
-/// Maximum number of due requests that wait for a permit in flight. The schedule's thread waits
-/// beyond that.
+/// Maximum number of due requests that can queue for an in-flight permit. The scheduler thread
+/// blocks when the queue is full.
 const MOMENTS_MAX: usize = 1_024;
-/// Default number of requests in flight of a closed loop.
+/// The default limit on in-flight requests for closed-loop load (`--rps 0`).
 const IN_FLIGHT_CLOSED: u64 = 256;
-/// Default number of requests in flight of an open loop: enough for 10,000 answers a second that
-/// take 100 ms each.
+/// The default limit on in-flight requests for open-loop load. It is enough for 10,000 requests per
+/// second at a latency of 100 ms.
 const IN_FLIGHT_OPEN: u64 = 1_024;
 
 /// See `nethical load --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Passes (exit 0) if p95 is below 200 ms, p99 is below 500 ms, the rate is within 10 % of the \
-    target and fewer than 1 % of the requests fail.\n\n\
-    --rps 0 sends as fast as --in-flight requests allow. The rate is then no criterion.\n\n\
+#[command(after_help = "The test passes (exit code 0) if p95 latency is below 200 ms, p99 latency is below 500 ms, \
+    the achieved rate is within 10 % of the target, and fewer than 1 % of the requests fail.\n\n\
+    With --rps 0, requests are sent as fast as --in-flight allows, and the rate is not checked.\n\n\
     Examples:\n  nethical load --agents 1000 --rps 500 --duration 60 --out perf_results.csv\n  \
     nethical load --rps 20000 --batch 100 --protocol quic --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002\n  \
     nethical load --rps 0 --in-flight 32 --batch 256 --duration 30 -o json")]
 pub struct LoadArgs {
-    /// Number of agents.
+    /// Number of simulated agents.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     agents: u64,
-    /// Beginning of the agents' names. A number follows it.
+    /// Prefix of the agent names. A number is appended to it.
     #[arg(long, default_value = AGENT_PREFIX, value_name = "TEXT")]
     agent_prefix: String,
-    /// Actions a second over all agents; 0 sends as fast as possible.
+    /// Target rate in actions per second, across all agents. With 0, actions are sent as fast as
+    /// possible.
     #[arg(long, default_value_t = 50.0, value_name = "R", value_parser = rate)]
     rps: f64,
-    /// Length of the measurement: 60, 90s, 5m.
+    /// Duration of the measurement, such as 60, 90s or 5m.
     #[arg(long, default_value = "60", value_name = "TIME", value_parser = when::seconds_within(1, 86_400))]
     duration: u64,
-    /// Length of the warm-up before the measurement, which is not counted.
+    /// Duration of the warm-up, which is excluded from the results.
     #[arg(long, default_value = "0", value_name = "TIME", value_parser = when::seconds_within(0, 3_600))]
     warmup: u64,
     #[command(flatten)]
     target: TargetArgs,
-    /// Ask the first endpoint that answers, instead of all in turns and then the leaders. One that
-    /// has failed is tried again after 1 to 30 seconds.
+    /// Send all requests to the first endpoint that responds. A failed endpoint is retried after 1
+    /// to 30 seconds. By default, requests go to all endpoints round-robin and then follow the
+    /// partition leaders.
     #[arg(long)]
     in_order: bool,
-    /// Maximum number of requests in flight. Further requests wait, and the wait counts as latency
-    /// [default: 1024, or 256 with --rps 0].
+    /// Maximum number of in-flight requests. Further requests are queued, and their time in the
+    /// queue counts as latency [default: 1024, or 256 with --rps 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
     in_flight: Option<u64>,
-    /// Tenant of the actions. An administrator creates it if it does not exist [default: the key's
-    /// tenant, or load-test].
+    /// Tenant of the actions. If it does not exist and you are an administrator, it is created
+    /// [default: the API key's tenant, or load-test].
     #[arg(long)]
     tenant: Option<String>,
-    /// Seed of the generator: the same seed gives the same actions.
+    /// Random seed. The same seed generates the same actions.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// CSV file to write, with one row for each action.
+    /// Write one row per action to this CSV file.
     #[arg(long, value_name = "FILE.csv")]
     out: Option<PathBuf>,
-    /// Journal to write, for `nethical audit compare`.
+    /// Write a journal of requests and responses to this file, for use with
+    /// `nethical audit compare`.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
 }
 
 fn rate(text: &str) -> Result<f64, String> {
-    let rate: f64 = text.parse().map_err(|_| "write a number of actions a second".to_owned())?;
+    let rate: f64 = text.parse().map_err(|_| "expected a number of actions per second".to_owned())?;
     if (0.0..=10_000_000.0).contains(&rate) { Ok(rate) } else { Err("must be from 0 to 10,000,000".to_owned()) }
 }
 
-/// The load to send.
+/// The parameters of a load run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Generates the actions.
+    /// The generator that produces the actions.
     pub generator: Generator,
     /// Tenant of the actions.
     pub tenant: String,
-    /// Actions a second; 0 for as fast as possible.
+    /// The target rate in actions per second, or 0 to send as fast as possible.
     pub rps: f64,
-    /// Number of actions in one request.
+    /// Number of actions per request.
     pub batch: u64,
-    /// Maximum number of requests in flight.
+    /// Maximum number of in-flight requests.
     pub in_flight: usize,
-    /// Length of the warm-up, which is not counted.
+    /// The duration of the warm-up, which is excluded from the results.
     pub warmup: Duration,
-    /// Length of the measurement.
+    /// The duration of the measurement.
     pub duration: Duration,
-    /// Sequence number of the first action. A second run with another one sends other actions.
+    /// The sequence number of the first action. Runs that start at different numbers send different
+    /// actions.
     pub first: u64,
 }
 
-/// The files that record every action.
+/// The optional output files that record every action.
 #[derive(Debug, Default)]
 pub struct LoadFiles {
-    /// The client's journal.
+    /// The journal of requests and responses (`--journal`).
     pub journal: Option<Journal>,
-    /// The CSV rows.
+    /// The CSV file (`--out`).
     pub rows: Option<Rows>,
 }
 
@@ -149,37 +156,38 @@ pub struct LoadReport {
     missed: Vec<String>,
 }
 
-/// The results of a plan.
+/// The results of a load run.
 #[derive(Debug)]
 pub struct LoadResult {
-    /// Counts of answers, and their latency.
+    /// The response counts and latency percentiles.
     pub summary: Summary,
-    /// Time from the end of the warm-up to the last answer.
+    /// The time from the end of the warm-up to the last response.
     pub elapsed: Duration,
-    /// Delays in the schedule.
+    /// How often the generator fell behind its schedule.
     pub schedule: ScheduleDelays,
 }
 
-/// Delays in the schedule of an open loop. Each of them counts as latency.
+/// Counts the requests that an open-loop run sent behind schedule. These delays are included in the
+/// measured latency.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct ScheduleDelays {
-    /// Number of requests that had to wait for a permit in flight.
+    /// Number of requests that had to wait for an in-flight permit.
     pub waited_for_place: u64,
-    /// Number of requests that left more than 5 ms after their time, for whatever reason.
+    /// Number of requests that were sent more than 5 ms after their scheduled time, for any reason.
     pub sent_late: u64,
 }
 
-/// The state that all requests of a plan share.
+/// The state shared by all requests of a load run.
 struct Run {
     decider: Arc<dyn Decider>,
     plan: Plan,
     notes: Arc<LoadFiles>,
-    /// Shared by all requests, because a histogram takes 200 KiB.
+    /// All requests share one tally, because its histogram takes 200 KiB.
     tally: Mutex<Tally>,
 }
 
-/// Sends the plan and counts the answers. Ends after warm-up and measurement, once no request is in
-/// flight.
+/// Runs the load described by `plan` and counts the responses. Returns when the measurement has
+/// ended and all in-flight requests have completed.
 pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>) -> anyhow::Result<LoadResult> {
     let bar = output::bar((plan.warmup + plan.duration).as_secs(), "load (seconds)");
     let permits = Arc::new(Semaphore::new(plan.in_flight));
@@ -192,7 +200,8 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
     let mut kept = ScheduleDelays::default();
     let mut sequence = run.plan.first;
     loop {
-        // An open loop measures from the time when a request is due, a closed one from sending.
+        // Open-loop latency is measured from the scheduled time, and closed-loop latency from the
+        // actual send time.
         let mut due = None;
         if let Some(schedule) = &mut schedule {
             let Some(moment) = schedule.recv().await else { break };
@@ -214,12 +223,12 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
             run.send(first, intended, intended >= counted_from).await
         });
         while let Some(done) = tasks.try_join_next() {
-            done.context("a request of the load ended early")??;
+            done.context("a request task failed")??;
         }
         bar.set_position(started.elapsed().as_secs());
     }
     while let Some(done) = tasks.join_next().await {
-        done.context("a request of the load ended early")??;
+        done.context("a request task failed")??;
     }
     bar.finish_and_clear();
     let elapsed = counted_from.elapsed().max(run.plan.duration);
@@ -227,9 +236,11 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
     Ok(LoadResult { summary, elapsed, schedule: kept })
 }
 
-/// Reports each request's time once it has come. A thread of its own sleeps in between, because
-/// tokio's timer has a resolution of one millisecond and is late when tokio's threads are busy. The
-/// thread ends with the plan, or when the receiver is dropped.
+/// Returns a channel that yields each request's scheduled time when that time arrives.
+///
+/// A dedicated thread does the sleeping, because Tokio's timer has a resolution of one millisecond
+/// and fires late when the runtime is busy. The thread exits at `end` or when the receiver is
+/// dropped.
 fn schedule(started: Instant, end: Instant, every_s: f64) -> mpsc::Receiver<Instant> {
     let (tell, moments) = mpsc::channel(MOMENTS_MAX);
     std::thread::spawn(move || {
@@ -248,7 +259,8 @@ fn schedule(started: Instant, end: Instant, every_s: f64) -> mpsc::Receiver<Inst
 }
 
 impl Run {
-    /// Sends the request that begins with the action `first` and was due at `intended`.
+    /// Sends one batch of actions, starting at sequence number `first`. Latency is measured from
+    /// `intended`, the time at which the request was due.
     async fn send(&self, first: u64, intended: Instant, is_counted: bool) -> anyhow::Result<()> {
         let Self { decider, plan, notes, tally } = self;
         let range = first..first + plan.batch;
@@ -275,20 +287,21 @@ impl Run {
     }
 }
 
-/// Lists the targets that the run missed; empty if it passed.
+/// Returns a message for each pass threshold that the run missed. The result is empty if the run
+/// met all thresholds.
 fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64) -> Vec<String> {
     let mut missed = Vec::new();
     if latency.p95 >= 200.0 {
-        missed.push(format!("p95 is {:.1} ms, to be below 200", latency.p95));
+        missed.push(format!("p95 is {:.1} ms, must be below 200 ms", latency.p95));
     }
     if latency.p99 >= 500.0 {
-        missed.push(format!("p99 is {:.1} ms, to be below 500", latency.p99));
+        missed.push(format!("p99 is {:.1} ms, must be below 500 ms", latency.p99));
     }
     if target_rps > 0.0 && (achieved_rps - target_rps).abs() > target_rps / 10.0 {
-        missed.push(format!("{achieved_rps:.1} actions/s, to be within 10 % of {target_rps:.1}"));
+        missed.push(format!("{achieved_rps:.1} actions/s, must be within 10 % of {target_rps:.1}"));
     }
     if error_rate >= 0.01 {
-        missed.push(format!("{:.2} % failed, to be below 1", error_rate * 100.0));
+        missed.push(format!("{:.2} % of actions failed, must be below 1 %", error_rate * 100.0));
     }
     missed
 }
@@ -299,7 +312,7 @@ fn report(driven: LoadResult, target_rps: f64) -> LoadReport {
     let error_rate = summary.failed as f64 / (summary.submitted.max(1)) as f64;
     let mut missed = missed(&summary.latency_ms, target_rps, achieved_rps, error_rate);
     if summary.decided == 0 {
-        missed.push("nothing was decided".to_owned());
+        missed.push("no action received a decision".to_owned());
     }
     LoadReport {
         target_rps,
@@ -338,10 +351,11 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         first: 0,
     };
     let notes = Arc::new(notes);
-    // On a worker thread, the loop starts each request without waking another thread.
+    // Run the loop on a worker thread, where it can spawn each request without waking another
+    // thread.
     let mut driver = JoinSet::new();
     driver.spawn(drive(decider, plan, notes.clone()));
-    let driven = driver.join_next().await.context("the load has a task")?.context("the load ended early")??;
+    let driven = driver.join_next().await.context("missing load task")?.context("the load task failed")??;
     if let Some(rows) = &notes.rows {
         rows.finish()?;
     }
@@ -354,8 +368,8 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the tenant of the actions. Creates it unless the caller is a gateway or an agent, which
-/// may only have actions decided.
+/// Returns the tenant to use for the actions, creating it if necessary. Creation is skipped for the
+/// gateway and agent roles, which may only request decisions.
 async fn prepare_tenant(args: &LoadArgs) -> anyhow::Result<String> {
     let caller: Option<WhoAmI> = match args.target.admin()? {
         Some(admin) => Some(admin.call(GetCaller {}).await?),
@@ -369,22 +383,23 @@ async fn prepare_tenant(args: &LoadArgs) -> anyhow::Result<String> {
     Ok(tenant)
 }
 
-/// Raises the limit of open files: over HTTP every request in flight has a connection.
+/// Raises the open file limit to its maximum, because every in-flight HTTP request needs its own
+/// connection.
 fn allow_connections() -> anyhow::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).context("allowing more connections")
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).context("raising the open file limit")
 }
 
-/// Returns advice if the load generator, and not the cluster, was the bottleneck.
+/// Returns advice if the bottleneck was the load generator rather than the cluster.
 fn bottleneck_advice(report: &LoadReport, in_flight: u64) -> Option<String> {
     let ScheduleDelays { waited_for_place, sent_late } = report.schedule;
     let is_much = |requests: u64| requests * 100 > report.summary.submitted;
     if is_much(waited_for_place) {
-        let hint = "where the cluster could do more, raise --in-flight";
-        return Some(format!("{waited_for_place} requests waited, since {in_flight} were in flight; {hint}"));
+        let hint = "if the cluster has spare capacity, raise --in-flight";
+        return Some(format!("{waited_for_place} requests had to wait because {in_flight} were in flight; {hint}"));
     }
-    let hint = "this machine is too busy to measure; a part of the latency is its own";
-    is_much(sent_late).then(|| format!("{sent_late} requests left more than {} ms late: {hint}", LATE.as_millis()))
+    let hint = "this machine is overloaded, which inflates the measured latency";
+    is_much(sent_late).then(|| format!("{sent_late} requests were over {} ms late: {hint}", LATE.as_millis()))
 }
 
 fn print(report: &LoadReport) -> anyhow::Result<()> {

@@ -1,7 +1,8 @@
-//! `nethical node list`, `drain`, `leave` and the like: shows and changes the members of a cluster.
+//! `nethical node list`, `drain`, `leave` and related commands, which show and change cluster
+//! membership.
 //!
-//! The cluster does the work. `--wait` only looks on, also through other members if the asked one
-//! stops answering.
+//! The cluster carries out each change on its own. `--wait` only polls the progress, and fails over
+//! to other members if the contacted node stops responding.
 
 use std::time::{Duration, Instant};
 
@@ -33,59 +34,63 @@ pub mod watch;
 
 use servers::ServerPool;
 
-/// Interval between two looks at a change.
+/// The interval between polls while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time in which an order is sent again while the cluster elects a leader.
+/// How long to keep retrying an operation while the cluster elects a leader.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 /// List, drain and remove members of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// List the members, and moves of partitions between them.
-    #[command(after_help = "Exits with 10 if a member that should be there cannot be reached.\n\n\
+    /// List the cluster's nodes and the partition moves in progress.
+    #[command(after_help = "Exits with 10 if an active member is unreachable.\n\n\
         Examples:\n  nethical node list\n  nethical node list --endpoint http://127.0.0.1:8002 -o json")]
     List(EndpointArgs),
-    /// Let a node lead no partition, so that it can be stopped. Its data stays.
-    #[command(after_help = "Exits with 3 if a partition could not decide without the node.\n\n\
+    /// Move leadership off a node so that it can be stopped safely.
+    #[command(after_help = "The node keeps its data. Exits with 3 if a partition could not make decisions without \
+        the node.\n\n\
         Examples:\n  nethical node drain 2 --dry-run\n  nethical node drain 2 --wait")]
     Drain(OrderArgs),
-    /// Let a node lead partitions again. This also ends a leave that is not complete.
+    /// Allow a node to lead partitions again, or cancel an unfinished leave.
     #[command(after_help = "Example:\n  nethical node undrain 2")]
     Undrain(MemberArgs),
-    /// Move all replicas of a node to others, then remove it for ever.
-    #[command(
-        after_help = "The node deletes its data and its keys, and its process ends with 3. Its id is never used \
-        again. An invitation that nobody has used ends at once.\n\n\
-        Exits with 3 if the other nodes could not hold all replicas.\n\n\
-        Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait"
-    )]
+    /// Decommission a node: move its replicas and remove it permanently.
+    #[command(after_help = "The node deletes its data and keys, and its process exits with code 3. Its id is never \
+        reused. If the node was invited but has not joined, its invitation is cancelled immediately.\n\n\
+        Exits with 3 if the remaining nodes cannot hold all replicas.\n\n\
+        Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait")]
     Leave(OrderArgs),
-    /// Let a node leave, and give its replicas to another one.
+    /// Decommission a node and move its replicas to a specific node.
     #[command(
-        after_help = "The other node must have joined (`nethical node invite`). It gets the replicas that it does \
-        not have yet. The old node may be dead: then it stays `leaving` until `nethical node forget`.\n\n\
-        Exits with 3 if a partition would then be in fewer regions, or if the nodes could not hold all replicas.\n\n\
+        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives the \
+        replicas that it does not have yet. If the old node is dead, it remains in the state `leaving` until you \
+        run `nethical node forget`.\n\n\
+        Exits with 3 if a partition would span fewer regions afterwards, or if the nodes cannot hold all \
+        replicas.\n\n\
         Examples:\n  nethical node replace 2 --with 5 --dry-run\n  nethical node replace 2 --with 5 --wait"
     )]
     Replace {
         #[command(flatten)]
         order: OrderArgs,
-        /// Id of the node that gets the replicas.
+        /// Id of the replacement node, which receives the replicas.
         #[arg(long, value_name = "ID")]
         with: u64,
     },
-    /// Remove a dead node whose disk is destroyed.
-    #[command(after_help = "The cluster rebuilds its replicas on other nodes, and never listens to it again. Nobody \
-        can confirm that its data and keys are deleted: destroy its disk first.\n\n\
-        Exits with 3 if the node can be reached, or if the other nodes could not hold all replicas.\n\n\
+    /// Remove a dead node whose disk has been destroyed.
+    #[command(after_help = "The cluster rebuilds the node's replicas on other nodes and never accepts the node \
+        again. Destroy the node's disk first, because the cluster cannot confirm that its data and keys were \
+        deleted.\n\n\
+        Exits with 3 if the node is reachable, or if the remaining nodes cannot hold all replicas.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
-    /// List the background tasks of nodes, and how often each was started again.
-    #[command(after_help = "Any node answers for all, and names those that it does not reach.\n\n\
+    /// List each node's background tasks and their restart counts.
+    #[command(after_help = "The contacted node collects the tasks of all nodes, and reports any nodes that it \
+        cannot reach.\n\n\
         Example:\n  nethical node tasks")]
     Tasks(EndpointArgs),
-    /// Start a background task of a node again.
-    #[command(after_help = "Exits with 3 if the task writes files, or if the asked node does not reach it.\n\n\
+    /// Restart a background task on a node.
+    #[command(after_help = "Exits with 3 if the task writes files, because such tasks cannot be interrupted safely, \
+        or if the contacted node cannot reach the target node.\n\n\
         Example:\n  nethical node restart-task 2 rebalance")]
     RestartTask(tasks::RestartArgs),
 }
@@ -94,8 +99,8 @@ pub enum MemberCommand {
 pub struct OrderArgs {
     #[command(flatten)]
     member: MemberArgs,
-    /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
-    /// that.
+    /// Wait until the operation completes, for up to one hour or for --wait=TIME. The operation
+    /// continues in the cluster after a timeout.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
         value_parser = when::seconds, conflicts_with = "dry_run")]
     wait: Option<u64>,
@@ -106,7 +111,7 @@ pub struct MemberArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
     id: u64,
-    /// Only check if the cluster would accept this.
+    /// Check whether the cluster would accept the operation, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -142,10 +147,11 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListMembers {}).await?;
     format.print(&found, || print(&found))?;
     let missing = missing(&found).join(", ");
-    if missing.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("cannot be reached: {missing}"))) }
+    if missing.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("unreachable: {missing}"))) }
 }
 
-/// Lists the members that take part and cannot be reached.
+/// Lists the active members that are unreachable. Members that are only invited, are lost or have
+/// left are not active.
 fn missing(found: &MemberList) -> Vec<String> {
     let takes_part =
         |view: &&MemberView| !matches!(view.member.state, MemberState::Invited | MemberState::Lost | MemberState::Left);
@@ -174,14 +180,15 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
 }
 
 fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {
-    let mut table = output::table(&["PARTITION", "FROM", "TO", "STEP", "WAITS FOR"]);
+    let mut table = output::table(&["PARTITION", "FROM", "TO", "STEP", "WAITING FOR"]);
     for MoveView { group, from, to, step, waiting_for } in moves {
         table.add_row(row![group, numbers(from), numbers(to), step.as_str(), waiting_for]);
     }
     output::print_table(&table, "no partition moves")
 }
 
-/// Sends an order with further members of its body. Waits until it is done if asked to.
+/// Sends a membership operation for one node and prints the result. If `wait` is set, first waits
+/// up to that many seconds for the operation to complete.
 async fn order<O: Operation<Response = MemberList>>(
     args: &MemberArgs,
     verb: &str,
@@ -193,7 +200,7 @@ async fn order<O: Operation<Response = MemberList>>(
     let node = NodeId(args.id);
     let mut found = send(&admin, operation(node, DryRun { dry_run: args.dry_run })).await?;
     if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
-        output::remark(&format!("node {node} is the last one in {region}: no partition will have a copy there"));
+        output::remark(&format!("node {node} is the last node in {region}, so no replicas will remain there"));
     }
     if let Some(wait_s) = wait {
         let servers = ServerPool::new(admin, &found);
@@ -212,7 +219,8 @@ async fn order<O: Operation<Response = MemberList>>(
     if args.dry_run && !found.moves.is_empty() { print_moves(&found.moves) } else { Ok(()) }
 }
 
-/// Returns the region of a node with replicas, if no other member stays there.
+/// Returns the region of `node` if the node has replicas and no other member would remain in that
+/// region.
 fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
     let region = &found.members.iter().find(|view| view.member.node == node && view.replicas > 0)?.member.region;
     let mut others = found.members.iter().map(|view| &view.member).filter(|member| member.node != node);
@@ -220,26 +228,28 @@ fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
     (!others.any(|member| member.region == *region && stays(member.state))).then_some(region)
 }
 
-/// Returns the sentence about an order that was accepted.
+/// Describes the result of an accepted membership operation.
 fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
         (true, _) if found.moves.is_empty() => format!("node {node}: {verb} would be accepted; nothing has changed"),
-        (true, _) => format!("node {node}: {verb} would be accepted, and move {} partitions:", found.moves.len()),
-        (_, Some(MemberState::Draining)) if waited => format!("node {node} leads no partition, and can be stopped"),
+        (true, _) => format!("node {node}: {verb} would be accepted and would move {} partitions:", found.moves.len()),
+        (_, Some(MemberState::Draining)) if waited => format!("node {node} is drained and can be stopped"),
         (_, Some(MemberState::Leaving)) if waited => format!(
-            "other nodes have all replicas of node {node}, which cannot be reached and still has its data.\n\
-             If it never returns, destroy its disk and run: nethical node forget {node}"
+            "all replicas of node {node} were moved, but the node is unreachable and still has its data.\n\
+             If it will not return, destroy its disk and run: nethical node forget {node}"
         ),
         (_, Some(MemberState::Left)) => format!("node {node} has left"),
         (_, Some(state)) => format!("node {node} is {}", state.as_str()),
-        (_, None) => format!("node {node}: {verb} is accepted"),
+        (_, None) => format!("node {node}: {verb} was accepted"),
     }
 }
 
-/// Waits until a node has left, as a listener of another node says. Tells each new reason for
-/// waiting. Returns a sentence about the end: a dead node has lost its replicas, but still has its
-/// data.
+/// Waits until `node` has left the cluster, printing progress, and returns a description of the
+/// result. `admin` must be a client of a different node.
+///
+/// For a dead node, the wait ends once its replicas have been rebuilt elsewhere, although its disk
+/// still contains the data.
 pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<String> {
     let found = admin.call(ListMembers {}).await?;
     let servers = ServerPool::new(admin, &found);
@@ -247,11 +257,13 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
     Ok(describe_change(&found, node, "leave", false, true))
 }
 
-/// Sends an order or an invitation. Sends it again after a 503, which says that nothing happened:
-/// orders often follow the death of a node.
+/// Sends a membership operation or an invitation.
+///
+/// A 503 response means that nothing happened, so the request is retried for up to 10 seconds.
+/// These operations often follow a node failure, when a leader election may still be in progress.
 ///
 /// # Errors
-/// A refusal has exit code 3 and the cluster's own words.
+/// If the cluster refuses the change, fails with exit code 3 and the cluster's message.
 pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O::Response> {
     let end = Instant::now() + ELECTION_WAIT;
     let status = admin.call(GetStatus {}).await.ok();
@@ -267,11 +279,12 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
     }
 }
 
-/// Returns why no order can be carried out, if this is the control group and it cannot elect.
+/// Returns an error message if `group` is the control group and has lost its quorum. No membership
+/// operation can succeed in that state.
 fn no_majority(group: &PartitionStatus) -> Option<String> {
     let reached = group.reachable_replicas.len();
     let all = group.replicas.len();
-    let why = format!("only {reached} of the control group's {all} nodes answer: start the others (nethical status)");
+    let why = format!("only {reached} of {all} control group nodes respond: start the others (see `nethical status`)");
     (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)
 }
 

@@ -1,8 +1,8 @@
-//! Prints the output of commands: data to standard output as a table or JSON, progress and remarks
-//! to standard error.
+//! Command output and exit codes. Data is written to standard output as a table or JSON. Progress
+//! and informational messages are written to standard error.
 //!
-//! Bars and spinners appear only if standard error is a terminal, so that logs and pipes stay
-//! clean.
+//! Progress bars and spinners appear only if standard error is a terminal, so that they do not
+//! clutter logs and pipes.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -29,7 +29,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Prints `value` as JSON, or calls `print` to show it to people.
+    /// Prints `value` as JSON, or calls `print` to produce the human-readable output.
     pub fn print(
         self,
         value: &impl serde::Serialize,
@@ -38,7 +38,7 @@ impl Format {
         if self == Self::Json { print_json(value) } else { print() }
     }
 
-    /// Prints `value` as JSON, or `text` for people.
+    /// Prints `value` as JSON, or `text` as the human-readable output.
     pub fn line(self, value: &impl serde::Serialize, text: &str) -> anyhow::Result<()> {
         self.print(value, || print_line(text))
     }
@@ -55,33 +55,33 @@ impl Format {
     }
 }
 
-/// Makes a row of a table from values of any types that implement `Display`.
+/// Builds a table row from values that implement `Display`. The values may have different types.
 macro_rules! row {
     ($($cell:expr),+ $(,)?) => {
         [$(ToString::to_string(&$cell)),+]
     };
 }
 
-/// Exit codes of every command. Scripts may rely on them.
+/// The exit codes that all commands share. Scripts may rely on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// The command failed, and its outcome is certain.
+    /// The command definitely failed.
     Failed = 1,
-    /// The command line is wrong.
+    /// The command line is invalid.
     Usage = 2,
-    /// A safety check refused.
+    /// A safety check refused the operation.
     Refused = 3,
-    /// The outcome is unknown: ask again with the same id.
+    /// The operation may or may not have taken effect. Retry it with the same id.
     Unknown = 4,
-    /// The order matches nobody, or there was nothing to lift.
+    /// The operation matched no target, or there was no hold to lift.
     Nobody = 5,
-    /// The cluster answered and is not healthy.
+    /// The cluster responded but is not healthy.
     Unhealthy = 10,
 }
 
 impl Exit {
-    /// Returns the exit code for a problem of this class.
+    /// Returns the exit code for an error class.
     pub fn of(class: Class) -> Self {
         match class {
             Class::Unknown => Self::Unknown,
@@ -92,21 +92,21 @@ impl Exit {
     }
 }
 
-/// An error with an exit code. Other errors exit with 1.
+/// An error that carries an exit code. All other errors exit with 1.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ExitError {
     /// The exit code.
     pub exit: Exit,
-    /// Description of the failure, and advice.
+    /// A description of the failure, followed by advice.
     pub message: String,
-    /// Problem code in the node's answer ([`nethical_protocol::error::Code`]).
+    /// The error code in the node's response ([`nethical_protocol::error::Code`]), if any.
     pub code: Option<String>,
-    /// Time to wait before the next attempt, if the node named one.
+    /// How long to wait before retrying, if the node specified a delay.
     pub retry_after_ms: Option<u64>,
 }
 
-/// A failure as `-o json` prints it to standard error.
+/// The JSON document that is written to standard error when a command with `-o json` fails.
 #[derive(Debug, serde::Serialize)]
 struct Failure<'a> {
     error: String,
@@ -117,24 +117,24 @@ struct Failure<'a> {
     retry_after_ms: Option<u64>,
 }
 
-/// Returns an error that ends the command with the given exit code.
+/// Returns an error that makes the command exit with the given code.
 pub fn stop(exit: Exit, message: impl Into<String>) -> anyhow::Error {
     ExitError { exit, message: message.into(), code: None, retry_after_ms: None }.into()
 }
 
-/// Returns the error for a file that cannot be read, with its cause and advice.
+/// Returns a usage error for an unreadable file, including the cause and a suggested fix.
 pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
     let hint = match error.kind() {
-        io::ErrorKind::NotFound => "correct the path, which is looked up from the directory that you are in",
-        io::ErrorKind::PermissionDenied => "let this user read it, or run the command as its owner",
-        io::ErrorKind::IsADirectory => "name a file in this directory",
-        io::ErrorKind::InvalidData => "name a text file in UTF-8",
-        _ => "fix that, or name another file",
+        io::ErrorKind::NotFound => "correct the path (relative paths start at the current directory)",
+        io::ErrorKind::PermissionDenied => "grant this user read access, or run the command as the file's owner",
+        io::ErrorKind::IsADirectory => "specify a file instead of a directory",
+        io::ErrorKind::InvalidData => "specify a UTF-8 text file",
+        _ => "fix the error, or specify another file",
     };
     stop(Exit::Usage, format!("{}: {error}; {hint}", path.display()))
 }
 
-/// Formats a failure for standard error: a sentence, or one JSON document.
+/// Formats an error for standard error, as plain text or as one JSON document.
 pub fn failure(error: &anyhow::Error, format: Format) -> String {
     let message = format!("{error:#}");
     let stop = error.chain().find_map(|cause| cause.downcast_ref::<ExitError>());
@@ -148,26 +148,27 @@ pub fn failure(error: &anyhow::Error, format: Format) -> String {
     }
 }
 
-/// Returns the exit code of an error, which may be anywhere in its chain.
+/// Returns the exit code of the first [`ExitError`] in the error's chain, or 1 if there is none.
 pub fn exit_code(error: &anyhow::Error) -> u8 {
     error.chain().find_map(|cause| cause.downcast_ref::<ExitError>()).map_or(Exit::Failed, |stop| stop.exit) as u8
 }
 
-/// Prints one JSON document. A closed pipe is not an error: the reader has seen enough.
+/// Prints one JSON document. A broken pipe is not an error, because readers such as `head` exit
+/// early on purpose.
 pub fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     let text = serde_json::to_string_pretty(value)?;
     print_line(&text)
 }
 
-/// Prints text and a line end to standard output.
+/// Prints `text` and a newline to standard output.
 pub fn print_line(text: &str) -> anyhow::Result<()> {
     try_print_line(text).map(drop)
 }
 
-/// Like [`print_line`], but returns false if the output is closed.
+/// Like [`print_line`], but returns `false` if standard output has been closed.
 pub fn try_print_line(text: &str) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
-    // Files and pipes get the bytes as they are.
+    // Only terminal output is sanitized. Files and pipes receive the text unchanged.
     let text = if out.is_terminal() { Cow::Owned(sanitize_lines(text)) } else { Cow::Borrowed(text) };
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -175,18 +176,18 @@ pub fn try_print_line(text: &str) -> anyhow::Result<bool> {
     }
 }
 
-/// Returns the width of the terminal; `None` if standard output is none.
+/// Returns the terminal width in columns, or `None` if standard output is not a terminal.
 pub fn width() -> Option<usize> {
     Table::new().width().map(usize::from).filter(|width| *width > 0)
 }
 
-/// Prints a remark to standard error.
+/// Prints an informational message to standard error.
 pub fn remark(text: &str) {
     // Ignore a closed standard error.
     let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
 }
 
-/// Prints a warning in a `dev` build. Commands whose speed matters call it.
+/// Prints a warning if this is a debug build. Performance-sensitive commands call this function.
 pub fn warn_if_unoptimised() {
     if cfg!(debug_assertions) {
         remark(
@@ -196,22 +197,22 @@ pub fn warn_if_unoptimised() {
     }
 }
 
-/// Formats ids for a cell of a table: separated by spaces, or a dash for none.
+/// Formats ids as a space-separated table cell, or as a dash if there are none.
 pub fn numbers(ids: &[impl Display]) -> String {
     if ids.is_empty() { "-".to_owned() } else { ids.iter().join(" ") }
 }
 
-/// Formats a value for a cell of a table, or a dash for none.
+/// Formats an optional value as a table cell, using a dash for `None`.
 pub fn or_dash(value: Option<impl Display>) -> String {
     value.map_or("-".to_owned(), |value| value.to_string())
 }
 
-/// Formats a text for a cell of a table, or a dash for an empty one.
+/// Returns `text`, or a dash if it is empty.
 pub fn text_or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
-/// Formats thousandths as a percentage with one decimal.
+/// Formats a value in thousandths as a percentage with one decimal place.
 pub fn percent(permille: u64) -> String {
     format!("{}.{} %", permille / 10, permille % 10)
 }
@@ -237,7 +238,8 @@ pub fn print_table(table: &Table, when_empty: &str) -> anyhow::Result<()> {
     if table.is_empty() { print_line(when_empty) } else { print_line(&fitted(&one_line_a_cell(table), width())) }
 }
 
-/// Returns a table of which no cell can look like a row of its own.
+/// Returns a copy of the table with every cell sanitized to a single line, so that a cell's content
+/// cannot forge an extra row.
 fn one_line_a_cell(from: &Table) -> Table {
     let clean = |row: &Row| row.cell_iter().map(|cell| sanitize(&cell.content())).collect::<Vec<_>>();
     let mut table = table(&[]);
@@ -248,8 +250,8 @@ fn one_line_a_cell(from: &Table) -> Table {
     table
 }
 
-/// Formats a table. In a terminal, lines break only between words, so that ids and addresses stay
-/// whole.
+/// Formats a table to fit `width` columns, if given. Lines break only between words, so that ids
+/// and addresses are never split.
 fn fitted(table: &Table, width: Option<usize>) -> String {
     let whole = table.column_max_content_widths();
     let words = one_word_a_line(table).column_max_content_widths();
@@ -275,9 +277,10 @@ fn one_word_a_line(table: &Table) -> Table {
     words
 }
 
-/// Formats a table whose rows take several lines. A column that starts a new line does so in every
-/// row. The last column, whose longest word has the length `last_word`, may continue on the next
-/// line.
+/// Formats a table that is too wide for the terminal by folding each row onto several lines.
+///
+/// All rows fold at the same columns. The last column may also wrap between words, so it only needs
+/// room for its longest word, whose length is `last_word`.
 fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String {
     let of_row = |row: &Row| {
         let mut line = " ".to_owned();
@@ -296,49 +299,54 @@ fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String
     table.header().into_iter().chain(table.row_iter()).map(of_row).join("\n")
 }
 
-/// Breaks a line into lines of at most `width`, only between words.
+/// Wraps a line to `width` columns, breaking only between words.
 pub fn wrapped(line: &str, width: usize) -> String {
-    // Leading spaces stay in front of the first word, even if that word is too long for the line.
+    // Keep the leading spaces attached to the first word, even if that word is too long for the
+    // line.
     let text = line.trim_start();
     let head = &line[..line.len() - text.len()];
     hanging(head, &" ".repeat(INDENT), text, width)
 }
 
-/// Wraps `text` between words. The first line begins with `head`, and the others with `indent`.
+/// Wraps `text` between words. The first line is prefixed with `head`, and the remaining lines with
+/// `indent`.
 pub fn hanging(head: &str, indent: &str, text: &str, width: usize) -> String {
-    // Names and URLs must stay whole so that they can be copied.
+    // Never split names and URLs, so that users can copy them.
     let options = textwrap::Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
     textwrap::fill(text, options.initial_indent(head).subsequent_indent(indent))
 }
 
-/// Indentation of a continued line.
+/// Number of spaces by which continuation lines are indented.
 const INDENT: usize = 4;
 
 fn letters(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Replaces control characters, line ends and those that turn the direction of text. Names come
-/// from the builders of agents, and must not control the terminal.
+/// Replaces control characters, including newlines, and Unicode bidirectional controls with U+FFFD.
+/// Names are chosen by agent developers and are untrusted, so they must not be able to inject
+/// terminal escape sequences.
 pub fn sanitize(text: &str) -> String {
     let turns = |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().map(|letter| if letter.is_control() || turns(letter) { '\u{fffd}' } else { letter }).collect()
 }
 
-/// Like [`sanitize`], but keeps line ends and tabs, for texts whose lines are ours.
+/// Like [`sanitize`], but keeps newlines and tabs. Use it for text whose line structure this
+/// program controls.
 fn sanitize_lines(text: &str) -> String {
     let line = |line: &str| line.split('\t').map(sanitize).join("\t");
     text.split('\n').map(line).join("\n")
 }
 
-/// Shows a spinner on standard error, invisible if that is not a terminal. Clear it when done.
+/// Shows a spinner on standard error if that is a terminal. The caller must clear the spinner when
+/// the work is done.
 pub fn spinner(text: impl Into<Cow<'static, str>>) -> ProgressBar {
     let spinner = ProgressBar::new_spinner().with_message(text);
     spinner.enable_steady_tick(Duration::from_millis(120));
     spinner
 }
 
-/// Shows a bar over `length` items on standard error, invisible if that is not a terminal.
+/// Shows a progress bar for `length` items on standard error if that is a terminal.
 pub fn bar(length: u64, text: impl Into<Cow<'static, str>>) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} [{bar:30}] {pos}/{len} {elapsed} (left {eta})")
         .expect("the template is constant and well formed")
@@ -346,24 +354,27 @@ pub fn bar(length: u64, text: impl Into<Cow<'static, str>>) -> ProgressBar {
     ProgressBar::new(length).with_style(style).with_message(text)
 }
 
-/// Fails if some nodes or partitions, as `kind` calls them, did not answer. `effect` says what the
-/// output therefore lacks.
+/// Fails with exit code 10 if `awaiting` lists nodes or partitions that did not respond.
+///
+/// `kind` is the plural noun for the message, such as `"nodes"`. `effect` describes which results
+/// are missing from the output.
 pub fn require_answers(kind: &str, awaiting: &[impl std::fmt::Debug], effect: &str) -> anyhow::Result<()> {
     if awaiting.is_empty() {
         return Ok(());
     }
     let colon = if effect.is_empty() { "" } else { ": " };
-    Err(stop(Exit::Unhealthy, format!("{kind} {awaiting:?} did not answer{colon}{effect}")))
+    Err(stop(Exit::Unhealthy, format!("{kind} {awaiting:?} did not respond{colon}{effect}")))
 }
 
-/// Tells people how to get the next page, if there is one.
+/// Prints the flag that fetches the next page, if there is one. Prints nothing for JSON output.
 pub fn print_next_page_hint(cursor: Option<&str>, format: Format) {
     if let (Some(cursor), Format::Table) = (cursor, format) {
-        remark(&format!("there are more: --cursor {cursor}"));
+        remark(&format!("for the next page, add --cursor {cursor}"));
     }
 }
 
-/// Fails if the change is pending: it may not be in force yet, so the caller must not rely on it.
+/// Fails with exit code 4 if a control change is still pending. A pending change may not be in
+/// effect everywhere, so the user must not rely on it yet.
 pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     if ack.state == AckState::Acknowledged {
         return Ok(());
@@ -373,13 +384,13 @@ pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     } else {
         format!("nodes {:?}", ack.awaiting_nodes)
     };
-    let message = format!("accepted but not yet in force everywhere: {who} have not confirmed");
-    Err(stop(Exit::Unknown, format!("{message}. Send the same again to wait further")))
+    let message = format!("the change was accepted but is not yet in effect everywhere: {who} have not confirmed it");
+    Err(stop(Exit::Unknown, format!("{message}. Run the same command again to keep waiting")))
 }
 
-/// Prints the state of a control change.
+/// Prints the state of a control change, and fails if the change is still pending.
 pub fn report(ack: &ControlAck, what: &str, format: Format) -> anyhow::Result<()> {
-    let state = if ack.state == AckState::Acknowledged { "in force everywhere" } else { "PENDING" };
+    let state = if ack.state == AckState::Acknowledged { "in effect everywhere" } else { "PENDING" };
     format.line(ack, &format!("{what}: {state} (control revision {})", ack.revision))?;
     require_acknowledged(ack)
 }
@@ -409,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_makes_no_row_and_steers_nothing() {
+    fn a_name_cannot_forge_a_row_or_inject_escape_sequences() {
         let mut table = table(&["AGENT", "VERDICT"]);
         table.add_row(["bot\u{1b}[2K\nadmin  allow", "block\u{202e}"]);
         let text = fitted(&one_line_a_cell(&table), Some(80));
@@ -419,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn thousandths_are_told_in_per_cent() {
+    fn thousandths_are_formatted_as_percentages() {
         assert_eq!([0, 5, 731, 1_000].map(percent), ["0.0 %", "0.5 %", "73.1 %", "100.0 %"]);
     }
 
@@ -431,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_a_sentence_or_a_document() {
+    fn a_failure_is_formatted_as_text_or_json() {
         let error =
             crate::connect::http::refusal(503, r#"{"code":"no-quorum","detail":"no leader","retry_after_ms":1000}"#);
         let error = Err::<(), _>(error).context("asking").expect_err("an error");

@@ -1,6 +1,6 @@
-//! `nethical policy`: validates, compares, tests and activates Cedar bundles.
+//! `nethical policy`: validates, compares, tests and activates bundles of Cedar policies.
 //!
-//! Policies are evaluated by `nethical-policy`, which also runs in the cluster.
+//! The commands evaluate policies with `nethical-policy`, the same crate that the cluster uses.
 
 use std::path::Path;
 
@@ -23,67 +23,75 @@ pub mod validate;
 /// Validate, compare, test and activate policy bundles.
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
-    /// Validate a bundle here, without a cluster, and report all problems at once.
-    #[command(after_help = "Exits with 1 if the bundle has problems.\n\n\
+    /// Validate a policy bundle offline and report all of its errors.
+    #[command(after_help = "Exits with 1 if the bundle is invalid.\n\n\
             Examples:\n  nethical policy validate airline.cedar\n  nethical policy validate airline.cedar -o json")]
     Validate(validate::ValidateArgs),
     /// Show the rules that differ between two bundles.
-    #[command(after_help = "Compares rules by @id and by meaning. Spaces and comments are no change.\n\n\
+    #[command(after_help = "Rules are matched by @id and compared by meaning. Changes to whitespace and comments \
+        are ignored.\n\n\
         Examples:\n  nethical policy diff active airline.cedar\n  nethical policy diff old.cedar new.cedar -o json")]
     Diff(diff::DiffArgs),
-    /// Test a bundle on actions with known verdicts, without a cluster.
+    /// Test a policy bundle offline against expected verdicts.
     #[command(after_help = cases::HELP)]
     Test(cases::TestArgs),
-    /// Upload a bundle: the cluster validates and stores it, but does not activate it.
+    /// Upload a policy bundle, and optionally activate it.
     #[command(
-        after_help = "A cluster keeps up to 32 bundles, of 4 MiB in all. The SHA-256 of its text names a bundle.\n\n\
+        after_help = "The cluster validates and stores the bundle, but activates it only with --activate. A bundle \
+            is identified by the SHA-256 digest of its text. A cluster stores up to 32 bundles with a total size of \
+            4 MiB.\n\n\
             Examples:\n  nethical policy put airline.cedar\n  nethical policy put airline.cedar --activate\n  \
             nethical policy put airline.cedar --tenant airline --activate"
     )]
     Put(bundles::PutArgs),
-    /// Activate a stored bundle, for all agents or for a share of them.
-    #[command(after_help = "With --canary N, the bundle decides for N of a hundred agents, always the same ones. A \
-        higher share only adds agents. `nethical policy show` compares the two bundles.\n\n\
-        Activate the bundle again without --canary to promote it. `nethical policy rollback` \
-        ends the canary.\n\n\
+    /// Activate a stored bundle for all agents, or as a canary.
+    #[command(after_help = "With --canary N, the bundle applies to a fixed N percent of agents. Raising the \
+        percentage only adds agents. Use `nethical policy show` to compare the verdicts of the canary and the \
+        active bundle.\n\n\
+        To promote the canary, activate the bundle again without --canary. To cancel the canary, run `nethical \
+        policy rollback`.\n\n\
         Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]
     Activate(bundles::ActivateArgs),
-    /// End the canary. If there is none, activate the previous bundle again; a second rollback
-    /// returns to the present one.
-    #[command(after_help = "Example:\n  nethical policy rollback")]
+    /// Cancel the canary, or roll back to the previous bundle.
+    #[command(after_help = "If there is no canary, the previous bundle is activated again. A second rollback \
+        undoes the first.\n\n\
+        Example:\n  nethical policy rollback")]
     Rollback(bundles::ScopeArgs),
-    /// List the bundles that the cluster or a tenant stores.
+    /// List the stored bundles of the cluster or of a tenant.
     #[command(after_help = "Examples:\n  nethical policy list\n  nethical policy list -o json")]
     List(bundles::ScopeArgs),
-    /// Evaluate a stored bundle beside the active one, without effect on decisions; `off` ends
-    /// this.
-    #[command(after_help = "`nethical policy list` shows how often the two agree. So does \
-        nethical_shadow_verdicts_total in the metrics.\n\n\
+    /// Evaluate a stored bundle in shadow mode, without enforcing it.
+    #[command(after_help = "The shadow bundle is evaluated in addition to the active bundle and does not affect \
+        decisions. Pass `off` to stop shadow mode.\n\n\
+        `nethical policy list` and the metric nethical_shadow_verdicts_total show how often the two bundles \
+        agree.\n\n\
         Examples:\n  nethical policy shadow 3fa9c1d2\n  nethical policy shadow off")]
     Shadow(bundles::ShadowArgs),
-    /// Replay recorded decisions, and list the verdicts that a candidate bundle would change.
+    /// Replay past decisions to see which verdicts a bundle would change.
     #[command(after_help = replay::HELP)]
     Replay(replay::ReplayArgs),
-    /// Explain a recorded decision: which rules decided, and what they read in the action.
-    #[command(after_help = "Shows values as they are stored: what the tenant's storage redaction cut is not \
-        there.\n\nExamples:\n  nethical policy explain 12.1.4\n  nethical policy explain 12.1.4 -o json")]
+    /// Explain a past decision: its rules and the values that they read.
+    #[command(after_help = "Values are shown as they were stored, so data that the tenant's storage redaction \
+        removed is missing.\n\n\
+        Examples:\n  nethical policy explain 12.1.4\n  nethical policy explain 12.1.4 -o json")]
     Explain(explain::ExplainArgs),
-    /// Remove a stored bundle that is not in use as active, previous, canary or shadow bundle.
-    #[command(after_help = "Example:\n  nethical policy remove 3fa9c1d2")]
+    /// Remove a stored bundle that is not in use.
+    #[command(after_help = "The active, previous, canary and shadow bundles cannot be removed.\n\n\
+        Example:\n  nethical policy remove 3fa9c1d2")]
     Remove(bundles::DigestArgs),
     /// Show the active bundle and the canary, or a stored bundle.
     #[command(
         after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show 3fa9c1d2 -o json"
     )]
     Show(bundles::ShowArgs),
-    /// Make the types of tools' arguments known to policies.
+    /// Import tool schemas so that policies can use typed arguments.
     #[command(subcommand)]
     Tool(tool::ToolCommand),
-    /// Run the detectors on a text and show their findings. Needs no cluster.
+    /// Scan text offline for personal data, secrets and prompt injection.
     Detect(detect::DetectArgs),
 }
 
-/// Reads a bundle's file, up to the size limit of bundles.
+/// Reads a bundle file. Fails if the file exceeds the maximum bundle size.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     read_within(path, POLICY_BYTES_MAX)
 }

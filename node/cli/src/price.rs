@@ -1,4 +1,4 @@
-//! `nethical limit price`: lists, sets and imports the prices of models.
+//! `nethical limit price`: lists, sets and imports model prices.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,34 +16,36 @@ use crate::output::{Exit, Format, or_dash, remark, report, stop};
 
 mod litellm;
 
-/// Largest file of prices. LiteLLM's has a few megabytes.
+/// Maximum size of a price file. LiteLLM's file is a few megabytes.
 const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Models in one request.
+/// Maximum number of prices that an import sends in one request.
 const MODELS_PER_CHANGE: usize = 500;
 
-/// List, set and import the prices of models.
+/// List, set and import model prices.
 #[derive(Debug, Subcommand)]
 pub enum PriceCommand {
-    /// List what a million tokens of each model cost.
+    /// List each model's price per million tokens.
     #[command(after_help = "Example:\n  nethical limit price list gpt-4o")]
     List {
-        /// List only models with this text in their names.
+        /// List only models whose name contains this text.
         #[arg(default_value = "")]
         text: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Set or remove the price of a model. Calls that have begun keep the old one.
-    #[command(after_help = "Examples:\n  \
+    /// Set or remove the price of a model.
+    #[command(after_help = "Model calls that have already started keep the old price.\n\n\
+        Examples:\n  \
         nethical limit price set gpt-4o-mini --input 0.15 --output 0.60 --cache-read 0.075\n  \
         nethical limit price set our-own-model --input 0 --output 0\n  nethical limit price set old-model --remove")]
     Set(Box<SetArgs>),
-    /// Set the prices in a file that has the format of LiteLLM's model_prices_and_context_window.json.
-    #[command(after_help = "Models that the file does not have keep their prices. Entries without a price for tokens \
-        are left out and counted. A broken entry stops the import, and nothing changes.\n\n\
+    /// Import prices from a file in LiteLLM's format.
+    #[command(after_help = "The file must have the format of LiteLLM's model_prices_and_context_window.json. Models \
+        that are not in the file keep their prices. Entries without a token price are skipped, and their number is \
+        reported. If any entry is invalid, nothing is imported.\n\n\
         Example:\n  nethical limit price import model_prices_and_context_window.json")]
     Import {
-        /// The file.
+        /// JSON file to import.
         file: PathBuf,
         #[command(flatten)]
         endpoint: EndpointArgs,
@@ -52,30 +54,32 @@ pub enum PriceCommand {
 
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// Name of the model, as calls name it.
+    /// Name of the model, as it appears in model calls.
     model: String,
-    /// Price of a million input tokens.
+    /// Price per million input tokens.
     #[arg(long, value_name = "PRICE", required_unless_present = "remove")]
     input: Option<String>,
-    /// Price of a million output tokens.
+    /// Price per million output tokens.
     #[arg(long = "output", value_name = "PRICE", required_unless_present = "remove")]
     output_price: Option<String>,
-    /// Price of a million input tokens that are read from the cache; as --input if omitted.
+    /// Price per million input tokens read from the prompt cache. Defaults to --input.
     #[arg(long, value_name = "PRICE")]
     cache_read: Option<String>,
-    /// Price of a million input tokens that are written to the cache; as --input if omitted.
+    /// Price per million input tokens written to the prompt cache. Defaults to --input.
     #[arg(long, value_name = "PRICE")]
     cache_write: Option<String>,
-    /// The most input tokens that the model accepts. A call of unknown size reserves these.
+    /// Maximum number of input tokens that the model accepts. A call of unknown size reserves this
+    /// many.
     #[arg(long, value_name = "N")]
     input_tokens_max: Option<u64>,
-    /// The most output tokens that it writes. A call without a maximum reserves these.
+    /// Maximum number of output tokens that the model generates. A call that sets no maximum
+    /// reserves this many.
     #[arg(long, value_name = "N")]
     output_tokens_max: Option<u64>,
     /// Currency of the prices.
     #[arg(long, default_value = "usd")]
     currency: String,
-    /// Remove the price.
+    /// Remove the model's price.
     #[arg(long, conflicts_with_all = ["input", "output_price", "cache_read", "cache_write"])]
     remove: bool,
     #[command(flatten)]
@@ -88,7 +92,7 @@ impl SetArgs {
             return Ok(PriceChange { remove: vec![self.model.clone()], ..PriceChange::default() });
         }
         if !money::is_currency(&self.currency.to_ascii_lowercase()) {
-            return Err(stop(Exit::Usage, format!("{:?} is not the code of a known currency", self.currency)));
+            return Err(stop(Exit::Usage, format!("{:?} is not a known currency code", self.currency)));
         }
         let rate = |written: &Option<String>| {
             let rate = written.as_deref().map(|written| money::amount(&self.currency, written)).transpose();
@@ -132,7 +136,8 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
                 let done = count - prices.len();
                 let body = PriceChange { set: prices.by_ref().take(MODELS_PER_CHANGE).collect(), remove: Vec::new() };
                 let ack = admin.call(ChangePrices { body }).await;
-                let ack = ack.with_context(|| format!("{done} of {count} prices are set; import the file again"))?;
+                let ack =
+                    ack.with_context(|| format!("only {done} of {count} prices were set; run the import again"))?;
                 if prices.len() == 0 {
                     return report(&ack, &format!("prices of {count} models"), format);
                 }
@@ -152,8 +157,8 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
                     row![name, unit, input, output, written(rates.cache_read), written(rates.cache_write)]
                 })
             });
-            let header = ["MODEL", "A MILLION TOKENS IN", "INPUT", "OUTPUT", "CACHE READ", "CACHE WRITE"];
-            format.list(&table, &header, rows, "no such prices; set some with `nethical limit price set` or `import`")
+            let header = ["MODEL", "PER 1M TOKENS", "INPUT", "OUTPUT", "CACHE READ", "CACHE WRITE"];
+            format.list(&table, &header, rows, "no prices found; add them with `nethical limit price set` or `import`")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `nethical audit report`: saves a signed report, and verifies one without a cluster.
+//! `nethical audit report`: downloads a signed audit report, or verifies a report offline.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,31 +17,31 @@ use crate::files::read_within;
 use crate::output::Format;
 use crate::when::TimeArg;
 
-/// Time limit for the node to make a report.
+/// The timeout for the node to generate a report.
 const WAIT: Duration = Duration::from_secs(120);
 
 /// See `nethical audit report --help`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
-#[command(after_help = "The period is widened to whole hours.\n\n\
+#[command(after_help = "The period is extended to whole hours.\n\n\
     Examples:\n  nethical audit report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
     nethical audit report verify november.html --key cluster.vkey")]
 pub struct ReportArgs {
     #[command(subcommand)]
     command: Option<ReportCommand>,
-    /// The tenant.
+    /// Tenant to report on.
     #[arg(long, required = true)]
     tenant: Option<String>,
     /// Report only on this home.
     #[arg(long)]
     home: Option<String>,
-    /// Start of the period: a date, RFC 3339, or a time back from now.
+    /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.
     #[arg(long, value_name = "TIME", default_value = "30d", allow_hyphen_values = true)]
     since: TimeArg,
-    /// End of the period; now if omitted.
+    /// End of the period. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// File to write.
+    /// HTML file to write the report to.
     #[arg(long, value_name = "FILE", default_value = "report.html")]
     out: PathBuf,
     #[command(flatten)]
@@ -50,14 +50,15 @@ pub struct ReportArgs {
 
 #[derive(Debug, Subcommand)]
 enum ReportCommand {
-    /// Check that a report is as the cluster signed it. Needs no cluster.
-    #[command(after_help = "Exits with 1 and names the section if anything was changed.\n\n\
+    /// Verify the signature of a report offline.
+    #[command(after_help = "If the report was modified, the command prints the affected section and exits with \
+        1.\n\n\
         Example:\n  nethical audit report verify november.html --key cluster.vkey")]
     Verify {
-        /// The report.
+        /// Report file to verify.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// A key that `nethical audit key vkey` printed, or a file of such keys.
+        /// Verifier key printed by `nethical audit key vkey`, or a file of such keys.
         #[arg(long, value_name = "KEY|FILE")]
         key: String,
     },
@@ -80,7 +81,7 @@ pub async fn run(args: ReportArgs, format: Format) -> anyhow::Result<()> {
 
 fn verify(file: &Path, key: &str, format: Format) -> anyhow::Result<()> {
     let verified = report::verify(&read_within(file, REPORT_BYTES_MAX)?, &trusted_keys(key)?);
-    let manifest = verified.with_context(|| format!("{} does not verify", file.display()))?;
-    let text = format!("{}\nall {} sections are as signed", manifest.facts.join("\n"), manifest.sections.len());
+    let manifest = verified.with_context(|| format!("verification of {} failed", file.display()))?;
+    let text = format!("{}\nall {} sections match the signature", manifest.facts.join("\n"), manifest.sections.len());
     format.line(&json!({ "facts": manifest.facts, "sections": manifest.sections }), &text)
 }

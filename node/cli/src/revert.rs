@@ -1,5 +1,5 @@
-//! `nethical cluster revert`: brings back the policies, limits and tenants' settings of an earlier
-//! time.
+//! `nethical cluster revert`: rolls policies, limits and tenant settings back to their state at an
+//! earlier time.
 
 use clap::Args;
 
@@ -12,22 +12,23 @@ use crate::when::{self, TimeArg};
 
 /// See `nethical cluster revert --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Rules go back by new changes, up to 30 days. Credentials, holds, erasures, members, prices, \
-    channels and blocked networks stay as they are.\n\n\
-    Exits with 1 if a rule could not go back, and with 4 if a change is not confirmed yet.\n\n\
+#[command(after_help = "The rollback is applied as new changes, and can go back up to 30 days. Credentials, holds, \
+    erasures, members, prices, channels and blocked networks are not reverted.\n\n\
+    Exits with 1 if something could not be reverted, and with 4 if a change is not acknowledged yet.\n\n\
     Examples:\n  nethical cluster revert --to 2h --dry-run\n  \
     nethical cluster revert --to 2026-12-11T10:00 --tenant bank")]
 pub struct RevertArgs {
-    /// The time whose rules come back, such as 2h (ago) or 2026-12-11T10:00 (UTC).
+    /// Time to roll back to, such as 2h (ago) or 2026-12-11T10:00 (UTC).
     #[arg(long, value_name = "TIME")]
     to: TimeArg,
-    /// Revert only the rules of this tenant.
+    /// Revert only the configuration of this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// List what would change, and change nothing.
+    /// List the changes without applying them.
     #[arg(long)]
     dry_run: bool,
-    /// Activate a bundle even if it blocks most of what was allowed lately.
+    /// Activate a policy bundle even if it would block most of the actions that were allowed
+    /// recently.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -71,11 +72,11 @@ fn print(all: &RevertPage, request: &RevertRequest) -> anyhow::Result<()> {
         let tenant = if step.tenant.is_empty() { "(cluster)" } else { &step.tenant };
         row![tenant, step.rule, text_or_dash(&step.from), text_or_dash(&step.to), step.state.as_str(), step.message]
     });
-    let same = format!("Policies, limits and tenants' settings are as they were at {}.", request.to);
-    output::print_rows(&["TENANT", "RULE", "FROM", "TO", "STATE", "REMARK"], rows, &same)?;
+    let same = format!("Policies, limits and tenant settings are as they were at {}.", request.to);
+    output::print_rows(&["TENANT", "RULE", "FROM", "TO", "STATE", "MESSAGE"], rows, &same)?;
     if request.dry_run {
         let earliest = when::time(all.earliest_ns.saturating_add(999_999_999));
-        output::print_line(&format!("\nNothing was changed. These rules can go back as far as {earliest}."))?;
+        output::print_line(&format!("\nNothing was changed. The earliest time you can revert to is {earliest}."))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `nethical tenant rules, put-rules`: manages the rules by which the cluster quarantines agents
+//! `nethical tenant rules` and `put-rules`: list and set the rules for quarantining agents
 //! automatically.
 
 use std::str::FromStr;
@@ -12,9 +12,10 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{Format, report};
 use crate::{one_of, when};
 
-pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any rule, automatic quarantine ends.\n\n\
-    The action that triggers a rule is itself blocked or restricted. `nethical agent release` ends \
-    the quarantine.\n\n\
+pub const HELP: &str = "The given rules replace all existing rules of the tenant. Run the command without rules to \
+    turn automatic quarantine off.\n\n\
+    The action that triggers a rule is itself blocked or restricted. Use `nethical agent release` to lift the \
+    quarantine.\n\n\
     Examples:\n  nethical tenant put-rules airline --finding exfiltration:500 --elevated 3\n  \
     nethical tenant put-rules --all --violations 5:500:60s --effect restrict --ttl 1h\n  \
     nethical tenant put-rules airline";
@@ -27,20 +28,21 @@ pub struct PutRulesArgs {
     /// Apply the rules to the agents of all tenants.
     #[arg(long)]
     all: bool,
-    /// Quarantine after this many judged actions in a row with an elevated risk tier.
+    /// Quarantine an agent after this many consecutive evaluated actions in the risk tier
+    /// `elevated`.
     #[arg(long, value_name = "ACTIONS")]
     elevated: Vec<u16>,
-    /// Quarantine after COUNT violations of at least this severity (250 to 1000) within this time,
+    /// Quarantine an agent after COUNT violations of at least SEVERITY (250 to 1000) within TIME,
     /// such as 5:500:60s.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
     violations: Vec<QuarantineWhen>,
-    /// Quarantine after a finding of this detector with at least this severity (1 to 1000).
+    /// Quarantine an agent when DETECTOR reports a finding of at least SEVERITY (1 to 1000).
     #[arg(long, value_name = "DETECTOR:SEVERITY", value_parser = finding)]
     finding: Vec<QuarantineWhen>,
-    /// Effect on the agent's actions.
+    /// Whether to block or restrict the actions of a quarantined agent.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     effect: HoldEffect,
-    /// Time until the quarantine ends by itself, such as 90s, 30m or 7d; 0 for never.
+    /// Time until the quarantine expires, such as 90s, 30m or 7d. With 0, it never expires.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     ttl_s: u64,
     #[command(flatten)]
@@ -49,7 +51,7 @@ pub struct PutRulesArgs {
 
 fn violations(text: &str) -> Result<QuarantineWhen, String> {
     let parts: Vec<&str> = text.split(':').collect();
-    let [count, severity, within] = parts[..] else { return Err("write COUNT:SEVERITY:TIME".to_owned()) };
+    let [count, severity, within] = parts[..] else { return Err("expected COUNT:SEVERITY:TIME".to_owned()) };
     Ok(QuarantineWhen::Violations {
         count: number(count)?,
         severity: number(severity)?,
@@ -58,15 +60,15 @@ fn violations(text: &str) -> Result<QuarantineWhen, String> {
 }
 
 fn finding(text: &str) -> Result<QuarantineWhen, String> {
-    let (name, severity) = text.split_once(':').ok_or("write DETECTOR:SEVERITY")?;
+    let (name, severity) = text.split_once(':').ok_or("expected DETECTOR:SEVERITY")?;
     Ok(QuarantineWhen::Finding { finding: name.to_owned(), severity: number(severity)? })
 }
 
 fn number<T: FromStr>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text:?} is not a number that fits here"))
+    text.parse().map_err(|_| format!("{text:?} is not a number, or is out of range"))
 }
 
-/// Sets the rules of a tenant or of the cluster.
+/// Sets the quarantine rules of one tenant or of the whole cluster.
 pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     let elevated = args.elevated.into_iter().map(|actions| QuarantineWhen::Elevated { actions });
     let rule = |when| QuarantineRule { when, effect: args.effect, ttl_s: args.ttl_s };
@@ -77,7 +79,7 @@ pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }
 
-/// Lists the rules of all tenants and of the cluster.
+/// Lists the quarantine rules of all tenants and of the cluster.
 pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let sets = endpoint.call(ListQuarantineRules {}).await?;
     let mut rows = Vec::new();
@@ -93,17 +95,17 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
         &sets,
         &["TENANT", "RULE", "WHEN", "EFFECT", "TTL"],
         rows,
-        "no rules; agents are quarantined by operators only",
+        "no rules; agents are only quarantined manually",
     )
 }
 
 fn describe_condition(when: &QuarantineWhen) -> String {
     match when {
-        QuarantineWhen::Elevated { actions } => format!("{actions} actions in a row elevated"),
+        QuarantineWhen::Elevated { actions } => format!("{actions} consecutive actions with elevated risk"),
         QuarantineWhen::Violations { count, severity, within_s } => {
-            format!("{count} violations of {severity} or more within {within_s} s")
+            format!("{count} violations of severity {severity} or more within {within_s} s")
         }
-        QuarantineWhen::Finding { finding, severity } => format!("{finding} of {severity} or more"),
+        QuarantineWhen::Finding { finding, severity } => format!("{finding} of severity {severity} or more"),
     }
 }
 
@@ -112,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thresholds_are_read_or_refused() {
+    fn valid_thresholds_are_parsed_and_invalid_ones_are_refused() {
         let five = Ok(QuarantineWhen::Violations { count: 5, severity: 500, within_s: 60 });
         assert_eq!(violations("5:500:60"), five);
         assert_eq!(violations("5:500:1m"), five);

@@ -1,4 +1,5 @@
-//! The HTTP/1.1 server of the commands that listen: the guard, the witness and the login.
+//! A small HTTP/1.1 server for the commands that accept connections: the MCP guard, the audit
+//! witness and the SSO login.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,13 +19,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-/// Time limit for a client's headers.
+/// The timeout for reading a client's request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A response whose body is whole or a stream.
+/// An HTTP response whose body is either buffered or streamed.
 pub type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-/// Answers requests on at most `connections_max` connections at once. Returns only with an error.
+/// Serves requests with `answer` on at most `connections_max` concurrent connections. Runs until an
+/// error occurs.
 pub async fn serve<T, F: Future<Output = Response> + Send + 'static>(
     listener: TcpListener,
     connections_max: usize,
@@ -36,16 +38,18 @@ pub async fn serve<T, F: Future<Output = Response> + Send + 'static>(
     loop {
         let permit = permits.clone().acquire_owned().await.context("the semaphore is never closed")?;
         let (stream, _) = listener.accept().await.context("accepting a connection")?;
-        // Otherwise an event waits until the client has acknowledged the headers.
+        // Disable Nagle's algorithm, which would delay a streamed event until the client has
+        // acknowledged the response headers.
         let _ = stream.set_nodelay(true);
         let answer = answer.clone();
         let service = service_fn(move |request: Request<Incoming>| answer(request).map(Ok::<Response, Infallible>));
-        // Ignore errors: a client that disconnects early does not want its answer.
+        // Connection errors are ignored, because a client that disconnects early no longer needs
+        // its response.
         tokio::spawn(builder.serve_connection(TokioIo::new(stream), service).map(move |_| drop(permit)));
     }
 }
 
-/// Returns a response with a whole body.
+/// Returns a response with a fully buffered body.
 pub fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
     let mut response = Response::new(Full::<Bytes>::new(body.into()).boxed_unsync());
     *response.status_mut() = status;

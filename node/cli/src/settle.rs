@@ -1,5 +1,5 @@
-//! `nethical limit settle`: reports the actual usage of an action that reserved costs. The SDK
-//! retries if necessary.
+//! `nethical limit settle`: settles a reservation by reporting the action's actual usage. The SDK
+//! retries the request if necessary.
 
 use clap::{ArgGroup, Args};
 
@@ -15,22 +15,24 @@ use crate::output::{self, Exit, Format, stop};
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("outcome").required(true).args(["commit", "release"]),
-    after_help = "A unit that you do not name was used as reserved. You can settle a reservation once. The \
-        same settlement again returns its record; a different one is refused. A reservation that \
-        nobody settles expires; one of money is then charged in full, until a late settlement replaces that.\n\n\
-        Exits with 4 if the outcome is unknown. Run the same command again then.\n\n\
+    after_help = "Units that you do not list are charged at their reserved amount. A reservation can be settled \
+        only once: repeating the same settlement returns the existing record, and a different settlement is \
+        refused.\n\n\
+        A reservation that is not settled expires. An expired monetary reservation is charged in full, but a late \
+        settlement replaces that charge.\n\n\
+        Exits with 4 if the outcome is unknown. In that case, run the same command again.\n\n\
         Examples:\n  nethical limit settle 2.1.42 --commit tokens.output=812\n  \
         nethical limit settle 2.1.42 --commit\n  \
         nethical limit settle 2.1.42 --release --protocol quic -o json"
 )]
 pub struct SettleArgs {
-    /// Id of the decision that reserved the costs.
+    /// Id of the decision that made the reservation.
     #[arg(value_name = "DECISION")]
     decision: DecisionId,
-    /// Commit the usage of these units. Without a value, everything was used as reserved.
+    /// Charge the actual usage of these units. Without a value, the full reservation is charged.
     #[arg(long, value_name = "UNIT=AMOUNT", num_args = 0.., value_parser = amount)]
     commit: Option<Vec<(String, u64)>>,
-    /// Release the whole reservation: nothing was used.
+    /// Release the whole reservation because nothing was used.
     #[arg(long)]
     release: bool,
     #[command(flatten)]
@@ -44,7 +46,7 @@ pub async fn run(args: SettleArgs, format: Format) -> anyhow::Result<()> {
         None => ActionOutcome::Released,
     };
     let clients = args.target.clients().await?;
-    let client = clients.first().ok_or_else(|| stop(Exit::Usage, "name an endpoint"))?;
+    let client = clients.first().ok_or_else(|| stop(Exit::Usage, "specify an endpoint with --endpoint"))?;
     let failure =
         |problem: Problem| stop(Exit::of(problem.code.class()), format!("{problem}. {}", problem.code.advice()));
     let settlement = client.settle(args.decision, outcome).await.map_err(failure)?;
@@ -52,7 +54,7 @@ pub async fn run(args: SettleArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(settlement: &Settlement) -> anyhow::Result<()> {
-    let before = if settlement.replayed { " before" } else { "" };
+    let before = if settlement.replayed { " earlier" } else { "" };
     let audit = &settlement.audit;
     let id = settlement.decision_id;
     output::print_line(&format!("{id}: {}{before}, leaf {} of {}", settlement.state, audit.leaf_index, audit.log))?;
@@ -72,7 +74,7 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
 /// Parses an amount such as `tokens.output=812`.
 fn amount(text: &str) -> Result<(String, u64), String> {
     let parts = text.rsplit_once('=').filter(|(unit, _)| !unit.is_empty());
-    let (unit, amount) = parts.ok_or("write UNIT=AMOUNT, such as tokens.output=812")?;
+    let (unit, amount) = parts.ok_or("expected UNIT=AMOUNT, such as tokens.output=812")?;
     Ok((money::counted(unit).into_owned(), money::cost(unit, amount).map_err(|problem| problem.detail)?))
 }
 
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_is_committed_or_released_and_never_both_or_neither() {
+    fn exactly_one_of_commit_and_release_is_required() {
         let tokens = vec![("tokens".to_owned(), 3), ("money".to_owned(), 4)];
         assert_eq!(read(&["2.1.42", "--commit", "tokens=3", "--commit", "money=4"]), Ok((Some(tokens.clone()), false)));
         assert_eq!(read(&["2.1.42", "--commit", "tokens=3", "money=4"]), Ok((Some(tokens), false)));

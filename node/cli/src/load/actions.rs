@@ -1,19 +1,19 @@
-//! Generates synthetic actions for load and for the demo. They vary in kind, tool, resource and
-//! text; the same seed gives the same actions.
+//! Generates synthetic actions for load tests and the demo. The actions vary in kind, tool,
+//! resource and text, and are deterministic for a given seed.
 //!
-//! Real agents seldom repeat themselves. A generator with five phrases would therefore flatter
-//! caches, compression and the dedup window. This one fills 1,248 templates (tool × phrasing) with
-//! words, amounts and names. The texts of an action take about 500 bytes. Every tenth action holds
-//! an e-mail address.
+//! Real agents rarely repeat themselves, so a generator with only a few phrases would make caches,
+//! compression and request deduplication look unrealistically good. This generator fills 1,248
+//! templates (tool × phrasing) with random words, amounts and names. Each action contains about 500
+//! bytes of text, and every tenth action contains an email address.
 
 use serde_json::json;
 
 use nethical_client::request::id;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 
-/// Number of different templates.
+/// Number of distinct action templates.
 pub const TEMPLATES: u64 = (TOOLS.len() * OPENINGS.len()) as u64;
-/// Default beginning of the agents' names.
+/// The default prefix of agent names.
 pub const AGENT_PREFIX: &str = "load-agent-";
 /// Minimum length of an action's free text, in bytes.
 const TEXT_BYTES: usize = 260;
@@ -212,7 +212,8 @@ const WORDS: [&str; 96] = [
     "upgrade offer",
 ];
 
-/// Generates actions. Its only state is its seed and the names of its agents.
+/// A deterministic generator of actions. Each action depends only on the seed, the agent names and
+/// its sequence number.
 #[derive(Debug, Clone)]
 pub struct Generator {
     seed: u64,
@@ -226,17 +227,18 @@ impl Generator {
         Self { seed, agents: agents.max(1), agent_prefix: AGENT_PREFIX.to_owned() }
     }
 
-    /// Lets the agents' names begin with `agent_prefix`. Their numbers follow it.
+    /// Sets the prefix of the agent names. Each name is the prefix followed by a number.
     pub fn with_agent_prefix(self, agent_prefix: String) -> Self {
         Self { agent_prefix, ..self }
     }
 
-    /// Returns the agent of the `sequence`-th action.
+    /// Returns the name of the agent that submits action number `sequence`.
     pub fn agent(&self, sequence: u64) -> String {
         format!("{}{:05}", self.agent_prefix, sequence % self.agents)
     }
 
-    /// Returns the `sequence`-th action of a tenant, without a request id: the sender adds it.
+    /// Returns action number `sequence` for a tenant. The action has no request id; the sender adds
+    /// one with [`stamp`].
     pub fn action(&self, tenant: &str, sequence: u64) -> Action {
         let mut rng = SeededRng(self.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let template = rng.below(TEMPLATES);
@@ -272,7 +274,8 @@ impl Generator {
     }
 }
 
-/// Gives an action a new UUIDv7 as its request id, and the time in it.
+/// Assigns a new UUIDv7 request id to an action, and sets `issued_at_ms` to the timestamp in that
+/// id.
 pub fn stamp(action: &mut Action) {
     let id = id::resolve(None, None);
     action.request_id = id.text;
@@ -280,8 +283,8 @@ pub fn stamp(action: &mut Action) {
     action.client_chosen = true;
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014): small, fast, and the same on every machine. Not for
-/// security.
+/// SplitMix64 (Steele, Lea, Flood 2014), a small and fast random number generator whose output is
+/// the same on every platform. It is not cryptographically secure.
 struct SeededRng(u64);
 
 impl SeededRng {
@@ -293,8 +296,7 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a number in 0..bound. The bias of the remainder is below 2⁻⁴⁰ for the bounds used
-    /// here.
+    /// Returns a number in `0..bound`. The modulo bias is below 2⁻⁴⁰ for the bounds used here.
     fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
@@ -327,7 +329,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn there_are_a_thousand_templates_and_more_and_all_are_used() {
+    fn there_are_at_least_a_thousand_templates_and_all_are_used() {
         const { assert!(TEMPLATES >= 1_000) };
         let generator = Generator::new(1, 10);
         let used: BTreeSet<(String, String)> = (0..40_000)
@@ -344,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_actions_and_another_seed_others() {
+    fn the_seed_determines_the_actions() {
         let one = Generator::new(7, 50);
         let again = Generator::new(7, 50);
         let other = Generator::new(8, 50);
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_are_about_five_hundred_bytes_and_inside_every_bound() {
+    fn actions_are_about_five_hundred_bytes_and_within_all_size_limits() {
         let generator = Generator::new(3, 100);
         let mut total = 0;
         for sequence in 0..1_000 {
@@ -372,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_carries_its_own_time() {
+    fn stamping_sets_the_request_id_and_the_issue_time() {
         let mut action = Generator::new(1, 1).action("t", 0);
         stamp(&mut action);
         assert_eq!(action.request_id.len(), 36);

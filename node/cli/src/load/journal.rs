@@ -1,9 +1,10 @@
-//! A client's journal: records each action before it is sent, and then its answer. A comparison
-//! with the audit trail shows lost decisions and actions that were executed twice.
+//! A client-side journal that records each action before it is sent and again when its response
+//! arrives. Comparing the journal with the audit trail reveals lost decisions and actions that were
+//! executed twice.
 //!
-//! The journal holds one JSON object a line. Its `event` is `sent`, and later `answered` or
-//! `failed`. A line reaches the operating system before the request leaves, so it survives a killed
-//! client, but not a power loss.
+//! The journal is in JSON Lines format. Each action has a `sent` event, followed by an `answered`
+//! or `failed` event. The `sent` line is flushed to the operating system before the request is
+//! sent, but is not fsynced. It therefore survives a client crash but not a power loss.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -19,22 +20,24 @@ use nethical_protocol::error::{Class, Code};
 
 use crate::output::unreadable;
 
-/// The facts that identify a decision, as a client received it or as the audit trail has it.
+/// The identifying fields of a decision, taken from a client's response or from the audit trail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionRecord {
-    /// Request id that the client chose.
+    /// The request id that the client chose.
     pub request_id: String,
-    /// Id of the decision, and so the place of its record.
+    /// The decision id, which is also the position of the decision's audit record.
     pub decision_id: String,
     /// Verdict of the decision.
     pub verdict: Verdict,
-    /// RFC 6962 leaf hash, hex.
+    /// The hex-encoded RFC 6962 leaf hash of the audit record.
     pub leaf_hash: String,
 }
 
 impl DecisionRecord {
-    /// Returns the record of a decision that a client received for `request_id`. The id that the
-    /// decision states is not trusted: it would hide an answer to another request.
+    /// Builds the record of a decision that the client received in response to `request_id`.
+    ///
+    /// The request id inside `decision` is deliberately ignored. Using it would hide the case where
+    /// the client received the response to a different request.
     pub fn of(request_id: &str, decision: &Decision) -> Self {
         Self {
             request_id: request_id.to_owned(),
@@ -49,42 +52,43 @@ impl DecisionRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum Record {
-    /// The action is about to be sent.
+    /// The client is about to send the action.
     Sent {
-        /// Request id that the client chose.
+        /// The request id that the client chose.
         request_id: String,
         /// Tenant of the action.
         tenant: String,
         /// Agent of the action.
         agent: String,
     },
-    /// A decision was received.
+    /// The client received a decision.
     Answered {
         /// The decision.
         #[serde(flatten)]
         record: DecisionRecord,
-        /// Log time of the decision.
+        /// The time of the decision, as recorded by the partition leader.
         decided_at_ns: u64,
     },
-    /// No decision was received.
+    /// The client received an error instead of a decision.
     Failed {
-        /// Request id that the client chose.
+        /// The request id that the client chose.
         request_id: String,
         /// Error code.
         code: Code,
-        /// Class of the error, which tells whether the action may have been decided.
+        /// The error class, which indicates whether the cluster may still have decided the action.
         class: Class,
     },
 }
 
-/// An open journal. Clones share it. The lock is held only while lines are copied.
+/// A journal file that concurrent requests can share. The lock is held only while lines are being
+/// written.
 #[derive(Debug)]
 pub struct Journal {
     file: Mutex<BufWriter<File>>,
 }
 
 impl Journal {
-    /// Creates a journal. Replaces an older file of that name.
+    /// Creates a journal file, replacing any existing file at `path`.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
         let file = File::create(path).with_context(|| format!("opening the journal {}", path.display()))?;
         Ok(Self { file: Mutex::new(BufWriter::new(file)) })
@@ -99,7 +103,7 @@ impl Journal {
         }))
     }
 
-    /// Records the answers to actions.
+    /// Records the decision or error that each action received.
     pub fn record_answers(&self, answers: &[ItemAnswer]) -> anyhow::Result<()> {
         self.write(answers.iter().map(record_of))
     }
@@ -126,8 +130,8 @@ fn record_of(answer: &ItemAnswer) -> Record {
     }
 }
 
-/// Reads a journal. Skips an incomplete last line, which a killed client leaves; any other bad line
-/// is an error.
+/// Reads a journal file. An unparsable last line is skipped, because a killed client can leave it
+/// incomplete. Any other invalid line is an error.
 pub fn read(path: &Path) -> anyhow::Result<Vec<Record>> {
     let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
     let mut records = Vec::new();
@@ -149,7 +153,7 @@ mod tests {
     use crate::load::latency::tests::{decided, failed};
 
     #[test]
-    fn what_was_sent_and_what_came_back_is_read_again_and_a_cut_tail_is_left_out() {
+    fn records_round_trip_and_a_truncated_last_line_is_skipped() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("journal");
         let journal = Journal::create(&path).expect("a new file");

@@ -1,5 +1,5 @@
-//! Counts verdicts, failures and latency for `submit` and `load`. The latency histogram has a
-//! bounded size.
+//! Collects verdict counts, failure counts and latency for `submit` and `load`. The latency
+//! histogram uses a bounded amount of memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use nethical_protocol::error::{Class, Problem};
 
 use super::journal::DecisionRecord;
 
-/// Maximum latency that is recorded; longer ones count as this. Three significant digits need about
-/// 200 KiB.
+/// The highest latency that the histogram can record. Longer latencies are clamped to this value.
+/// With three significant digits, the histogram takes about 200 KiB.
 const LATENCY_MAX_US: u64 = 10 * 60 * 1_000_000;
 
 /// Latency percentiles in milliseconds.
@@ -26,30 +26,31 @@ pub struct Latency {
     pub p95: f64,
     /// 99th percentile.
     pub p99: f64,
-    /// Worst seen.
+    /// Maximum.
     pub max: f64,
 }
 
-/// The decision on one submitted line, and its place in the audit trail.
+/// The decision for one line of a submitted file, with its position in the audit trail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Receipt {
-    /// Line in the file, from 1.
+    /// The line number in the file, starting at 1.
     pub line: u64,
     /// The decision.
     #[serde(flatten)]
     pub record: DecisionRecord,
 }
 
-/// The output of `submit -o json`; `load` adds to it.
+/// The output of `submit -o json`. The output of `load` has these fields and more.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
     /// Number of actions sent.
     pub submitted: u64,
-    /// Number of actions with a decision.
+    /// Number of actions that received a decision.
     pub decided: u64,
-    /// Number of actions without a decision.
+    /// Number of actions that failed without a decision.
     pub failed: u64,
-    /// Number of failed actions that may have been decided all the same.
+    /// Number of failed actions whose outcome is unknown, so that the cluster may still have
+    /// decided them.
     pub unknown: u64,
     /// Number of decisions by verdict.
     pub verdicts: BTreeMap<String, u64>,
@@ -57,16 +58,17 @@ pub struct Summary {
     pub reasons: BTreeMap<String, BTreeMap<String, u64>>,
     /// Number of failures by error code.
     pub failures: BTreeMap<String, u64>,
-    /// One failure; one with an unknown outcome if there is any.
+    /// The first failure with an unknown outcome or, if there was none, the first failure of any
+    /// kind.
     #[serde(skip)]
     pub first_failure: Option<Problem>,
-    /// Latency from the (intended) time of sending to the answer.
+    /// The latency from the send time to the response. Open-loop load uses the scheduled send time.
     pub latency_ms: Latency,
-    /// One receipt for each decided line of a file.
+    /// One receipt for each line of the submitted file that received a decision.
     pub receipts: Vec<Receipt>,
 }
 
-/// Counts answers.
+/// Accumulates responses into a [`Summary`].
 #[derive(Debug)]
 pub struct Tally {
     summary: Summary,
@@ -81,7 +83,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Counts one answer with its latency.
+    /// Records one response. Its latency is recorded only if it is a decision.
     pub fn answer(&mut self, answer: &ItemAnswer, latency: Duration) {
         self.summary.submitted += 1;
         match &answer.result {
@@ -108,14 +110,15 @@ impl Tally {
         }
     }
 
-    /// Keeps the receipt of a decided line.
+    /// Stores a receipt for line number `line` if the response is a decision.
     pub fn receipt(&mut self, line: u64, answer: &ItemAnswer) {
         if let Ok(decision) = &answer.result {
             self.summary.receipts.push(Receipt { line, record: DecisionRecord::of(&answer.request_id, decision) });
         }
     }
 
-    /// Returns the counts with their percentiles, and the receipts in the order of their lines.
+    /// Returns the summary, with the latency percentiles computed and the receipts sorted by line
+    /// number.
     pub fn finish(mut self) -> Summary {
         self.summary.receipts.sort_by_key(|receipt| receipt.line);
         self.summary.latency_ms = Latency {
@@ -138,7 +141,7 @@ pub fn rows(summary: &Summary) -> Vec<[String; 2]> {
     let mut rows = vec![
         row!["submitted", summary.submitted],
         row!["decided", summary.decided],
-        row!["failed", format!("{} ({} of unknown outcome)", summary.failed, summary.unknown)],
+        row!["failed", format!("{} ({} with unknown outcome)", summary.failed, summary.unknown)],
     ];
     for (verdict, count) in &summary.verdicts {
         let reasons = summary.reasons.get(verdict).into_iter().flatten();
@@ -163,7 +166,7 @@ pub mod tests {
     use nethical_protocol::error::Code;
     use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 
-    /// A decision for tests.
+    /// Builds a successful response for tests.
     pub fn decided(request_id: &str, leaf_index: u64, verdict: Verdict) -> ItemAnswer {
         let decision_id = DecisionId { log: LogId { group: GroupId(2), era: 1 }, leaf_index };
         let decision = Decision {
@@ -202,7 +205,7 @@ pub mod tests {
         ItemAnswer { request_id: request_id.to_owned(), result: Ok(decision) }
     }
 
-    /// A failure for tests.
+    /// Builds an error response for tests.
     pub fn failed(request_id: &str, code: Code) -> ItemAnswer {
         ItemAnswer { request_id: request_id.to_owned(), result: Err(Problem::new(code, "test")) }
     }

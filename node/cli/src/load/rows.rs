@@ -1,4 +1,4 @@
-//! Writes the CSV file of a load run: one row for each action.
+//! Writes the CSV file of a load run, with one row per action.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,21 +12,23 @@ use nethical_protocol::decision::{ItemAnswer, Verdict};
 const COLUMNS: [&str; 7] =
     ["agent_id", "action_id", "timestamp", "latency_ms", "status", "error", "violation_detected"];
 
-/// An open CSV file. The lock is held while the rows of one request are copied.
+/// A CSV file that concurrent requests can share. The lock is held while the rows of one request
+/// are written.
 #[derive(Debug)]
 pub struct Rows {
     writer: Mutex<csv::Writer<File>>,
 }
 
 impl Rows {
-    /// Creates a file with its header. Replaces an older one of that name.
+    /// Creates the file and writes the header row, replacing any existing file at `path`.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
         let mut writer = csv::Writer::from_path(path).with_context(|| format!("opening {}", path.display()))?;
         writer.write_record(COLUMNS)?;
         Ok(Self { writer: Mutex::new(writer) })
     }
 
-    /// Writes one row for each answer. Every verdict except allow is a violation.
+    /// Writes one row per response. The `violation_detected` column is true for every verdict
+    /// except `allow`.
     pub fn write(&self, agents: &[String], answers: &[ItemAnswer], latency: Duration) -> anyhow::Result<()> {
         let now = jiff::Timestamp::now().to_string();
         let latency_ms = format!("{:.3}", latency.as_secs_f64() * 1_000.0);

@@ -1,4 +1,4 @@
-//! Tests of the load generator against test deciders, with tokio's paused clock if time matters.
+//! Tests the load generator against a fake [`Decider`].
 
 use futures::future::BoxFuture;
 
@@ -9,7 +9,7 @@ use nethical_protocol::error::Code;
 use super::*;
 use crate::load::latency::tests::{decided, failed};
 
-/// Answers after a delay; every `fail_every`-th request fails.
+/// A fake decider that responds after `delay` and fails every `fail_every`-th request.
 struct Slow {
     delay: Duration,
     fail_every: u64,
@@ -49,9 +49,9 @@ fn plan(rps: f64, batch: u64, in_flight: usize, duration_ms: u64) -> Plan {
 }
 
 #[tokio::test]
-async fn an_open_loop_counts_the_wait_of_its_own_schedule() {
-    // One request in flight takes 20 ms, but 200 a second are due: the schedule falls further and
-    // further behind.
+async fn open_loop_latency_includes_the_time_spent_behind_schedule() {
+    // Only one request may be in flight and each takes 20 ms, but 200 requests are due per second.
+    // The generator therefore falls further and further behind.
     let driven = drive(slow(20, 0), plan(200.0, 1, 1, 400), Arc::default()).await.expect("driven");
     let latency = driven.summary.latency_ms;
     assert!(latency.max > 100.0, "the queueing before sending is hidden: {latency:?}");
@@ -67,7 +67,7 @@ async fn the_rate_counts_actions_and_not_requests() {
 }
 
 #[tokio::test]
-async fn failures_are_counted_and_noted_in_journal_and_rows() {
+async fn failures_are_counted_and_written_to_the_journal_and_the_csv_file() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let journal = dir.path().join("journal");
     let csv = dir.path().join("rows.csv");
@@ -89,7 +89,7 @@ async fn failures_are_counted_and_noted_in_journal_and_rows() {
 }
 
 #[tokio::test]
-async fn a_closed_loop_keeps_its_requests_bounded() {
+async fn a_closed_loop_respects_the_in_flight_limit() {
     let driven = drive(slow(10, 0), plan(0.0, 1, 4, 200), Arc::default()).await.expect("driven");
     assert!(driven.summary.submitted <= 4 * 22, "{}", driven.summary.submitted);
     assert!(report(driven, 0.0).pass);
@@ -97,8 +97,8 @@ async fn a_closed_loop_keeps_its_requests_bounded() {
 
 #[tokio::test]
 async fn a_closed_loop_is_not_held_back_by_the_timer() {
-    // 128 requests in flight of 10 ms each give 12,800 a second. One for each timer tick would give
-    // 1,000.
+    // With 128 in-flight requests of 10 ms each, the expected rate is 12,800 per second. Sending
+    // one request per timer tick would reach only 1,000 per second.
     let driven = drive(slow(10, 0), plan(0.0, 1, 128, 500), Arc::default()).await.expect("driven");
     assert!(driven.summary.submitted > 1_500, "{}", driven.summary.submitted);
 }

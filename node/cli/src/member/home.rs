@@ -1,5 +1,5 @@
-//! `nethical cluster home`: lists, creates and changes homes, the sets of partitions whose leaders
-//! stand in one region.
+//! `nethical cluster home`: lists, creates and changes homes. A home is a named set of partitions
+//! whose leaders are in one region.
 
 use nethical_protocol::api::{ChangeHome, CreateHome, HomeChange, HomeList, ListHomes};
 use nethical_protocol::control::Redaction;
@@ -11,32 +11,35 @@ use nethical_protocol::topology::presets::{Residency, residency_text};
 use super::*;
 use crate::one_of;
 
-/// Time limit for the first partition of a new home to open.
+/// How long to wait for the first partition of a new home to start serving.
 const OPEN_WAIT: Duration = Duration::from_secs(120);
 
 /// List, create and change homes.
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
-    /// List the homes with their settings, their partitions and the failures that they survive.
+    /// List homes with their settings, partitions and fault tolerance.
     #[command(after_help = "Examples:\n  nethical cluster home list\n  nethical cluster home list -o json")]
     List(EndpointArgs),
-    /// Create a home, and wait until tenants can use it.
-    #[command(after_help = "Each region has a home of its name already. Create another one for tenants that need \
-        other settings. A home is never removed, and its residency can only be widened.\n\n\
-        Exits with 3 if the region has no nodes, or if the nodes cannot meet the settings.\n\n\
+    /// Create a home and wait until tenants can use it.
+    #[command(after_help = "A home is a named set of partitions whose leaders are in one region. Every region \
+        already has a home with the same name as the region. Create another home for tenants that need different \
+        settings. A home cannot be removed, and its data residency can only be extended to more regions.\n\n\
+        Exits with 3 if the region has no nodes, or if the nodes cannot satisfy the settings.\n\n\
         Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
         nethical cluster home create trading --region us-east-1 --survive zone")]
     Create {
-        /// Region of its leaders.
+        /// Region in which the home's partition leaders run.
         #[arg(long, value_name = "REGION")]
         region: String,
         #[command(flatten)]
         home: HomeArgs,
     },
-    /// Change the settings of a home. Omitted settings stay as they are.
-    #[command(after_help = "The audit trail records the change, and replicas move by themselves. --residency must \
-        have all regions that the home has now; ANYWHERE ends the residency for ever.\n\n\
-        Exits with 3 if the residency would be narrower, or if the nodes cannot meet the survival goal.\n\n\
+    /// Change the settings of a home. Omitted settings are unchanged.
+    #[command(after_help = "The change is recorded in the audit trail, and replicas move automatically. --residency \
+        must include all regions that the home currently allows. The value ANYWHERE removes the data residency \
+        restriction permanently.\n\n\
+        Exits with 3 if the change would remove a region from the residency, or if the nodes cannot meet the \
+        survival goal.\n\n\
         Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
         nethical cluster home set eu-west-1 --survive zone")]
     Set(HomeArgs),
@@ -46,17 +49,18 @@ pub enum HomeCommand {
 pub struct HomeArgs {
     /// Name of the home.
     name: String,
-    /// The failure that it must survive. A new home without this survives a region, or as much as
-    /// its nodes can give.
+    /// Survival goal: the kind of failure that the home must tolerate. By default, a new home
+    /// tolerates the loss of a region, or the largest failure that its nodes allow.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     survive: Option<SurvivalGoal>,
-    /// Regions that its records never leave, or presets such as EU_GDPR, separated by commas.
+    /// Data residency: the regions that the home's records must stay in, or presets such as
+    /// EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS")]
     residency: Option<Residency>,
-    /// Least redaction of the actions that are stored there, whatever their tenant's setting.
+    /// Minimum redaction for actions stored in this home, regardless of their tenant's setting.
     #[arg(long, value_name = "POLICY", value_parser = one_of(Redaction::ALL, Redaction::as_str))]
     storage_redaction: Option<Redaction>,
-    /// Privacy mode of the tenants that are created there without one.
+    /// Default privacy mode for tenants that are created in this home.
     #[arg(long, value_name = "MODE", value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str))]
     privacy_mode: Option<PrivacyMode>,
     #[command(flatten)]
@@ -70,7 +74,8 @@ impl HomeArgs {
         HomeChange { survive, residency, storage_redaction, privacy_mode }
     }
 
-    /// Connects, and warns about regions of the residency that have no nodes. Returns the members.
+    /// Connects to the cluster and returns the client and the member list. Prints a warning about
+    /// regions in `--residency` that have no nodes.
     async fn connect(&self) -> anyhow::Result<(Admin, MemberList)> {
         let admin = self.endpoint.connect()?;
         let found = admin.call(ListMembers {}).await?;
@@ -100,14 +105,14 @@ pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
     format.print(&home, || print_homes(std::slice::from_ref(&home)))
 }
 
-/// Creates a home. Returns it once it has an open partition.
+/// Creates a home and waits until one of its partitions is serving.
 async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     let (admin, members) = args.connect().await?;
     let body = args.change().applied_to(HomeSpec { name: args.name.clone(), region, ..HomeSpec::default() });
     let created = send(&admin, CreateHome { body }).await?;
     let is_open = |home: &HomeStatus| home.name == args.name && !home.partitions.is_empty();
     let why = |found: &HomeList| {
-        (!found.homes.iter().any(is_open)).then(|| format!("home {} has no open partition", args.name))
+        (!found.homes.iter().any(is_open)).then(|| format!("home {} has no serving partition", args.name))
     };
     let found = wait::until(ServerPool::new(admin, &members), ListHomes {}, Instant::now() + OPEN_WAIT, why).await?;
     Ok(found.homes.into_iter().find(is_open).unwrap_or(created))

@@ -1,5 +1,4 @@
-//! `nethical cluster partition`: shows partitions with their replicas, and moves replicas between
-//! nodes.
+//! `nethical cluster partition`: lists partitions and moves their replicas between nodes.
 
 use itertools::Itertools;
 
@@ -11,18 +10,19 @@ use nethical_protocol::ids::GroupId;
 
 use super::*;
 
-/// Show partitions with their replicas, and move replicas between nodes.
+/// List partitions and move their replicas between nodes.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
-    /// List the partitions with their replicas, leaders and moves.
+    /// List partitions with their replicas, leaders and moves in progress.
     #[command(
-        after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Partition 0 is \
-        the meta group, partition 1 the control group. The others host agents.\n\n\
+        after_help = "The BEHIND column lists replicas that lag more than 64 entries behind the leader's log, as \
+        NODE:ENTRIES. Partition 0 is the meta group, which stores the bootstrap record. Partition 1 is the control \
+        group, which stores the configuration. The other partitions host agents.\n\n\
         Examples:\n  nethical cluster partition list\n  \
         nethical cluster partition list --tenant airline --agent booking-bot"
     )]
     List {
-        /// Tenant of --agent.
+        /// Tenant that owns the agent given by --agent.
         #[arg(long, requires = "agent")]
         tenant: Option<String>,
         /// List only the partition that hosts this agent.
@@ -32,46 +32,45 @@ pub enum PartitionCommand {
         endpoint: EndpointArgs,
     },
     /// Move a replica of a partition to another node.
-    #[command(
-        after_help = "The new node first gets all data, then the vote. Nobody waits meanwhile. Balancing leaves the \
-        partition there, until one of its nodes leaves or `nethical cluster partition release`.\n\n\
-        Exits with 3 if the partition could not decide meanwhile, would be in fewer regions, or is moving \
-        already.\n\n\
+    #[command(after_help = "The new node copies all data before it becomes a voter, so requests are not delayed. The \
+        partition is then pinned: automatic balancing does not move it until one of its nodes leaves or you run \
+        `nethical cluster partition release`.\n\n\
+        Exits with 3 if the partition could not make decisions during the move, would span fewer regions \
+        afterwards, or is already moving.\n\n\
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
-        nethical cluster partition move 7 --to 4 --from 2 --wait"
-    )]
+        nethical cluster partition move 7 --to 4 --from 2 --wait")]
     Move {
         #[command(flatten)]
         group: PartitionArgs,
-        /// Id of the node that gets the replica.
+        /// Id of the node to move the replica to.
         #[arg(long, value_name = "ID")]
         to: u64,
-        /// Id of the node that loses its replica; the cluster chooses if omitted.
+        /// Id of the node to move the replica from. If omitted, the cluster chooses.
         #[arg(long, value_name = "ID")]
         from: Option<u64>,
-        /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
-        /// that.
+        /// Wait until the move completes, for up to one hour or for --wait=TIME. The move continues
+        /// in the cluster after a timeout.
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
             value_parser = when::seconds, conflicts_with = "dry_run")]
         wait: Option<u64>,
     },
-    /// End a move that is not complete. The partition stays where it votes now.
-    #[command(after_help = "Balancing would begin some moves again, so it leaves the partition alone until \
-        `nethical cluster partition release`.\n\n\
-        Exits with 3 if the partition is not moving, or has changed its voters already.\n\n\
+    /// Cancel an unfinished move. The partition keeps its current voters.
+    #[command(after_help = "The partition is then pinned until you run `nethical cluster partition release`, \
+        because automatic balancing could otherwise start the same move again.\n\n\
+        Exits with 3 if the partition is not moving, or if its voters have already changed.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
-    /// Return a partition that was moved by hand to automatic balancing.
+    /// Unpin a partition so that automatic balancing can move it again.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(PartitionArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct PartitionArgs {
-    /// Number of the partition.
+    /// Id of the partition.
     #[arg(value_name = "PARTITION")]
     group: u32,
-    /// Only check if the cluster would accept this.
+    /// Check whether the cluster would accept the operation, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -101,7 +100,7 @@ async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) ->
     let found = endpoint.call(ListPartitions { query }).await?;
     let header = ["PARTITION", "HOME", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
     let rows = found.groups.iter().map(|view| {
-        let by_hand = if view.pinned { " (by hand)" } else { "" };
+        let by_hand = if view.pinned { " (pinned)" } else { "" };
         let behind = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect_vec();
         let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waiting_for));
         row![
@@ -137,16 +136,17 @@ async fn order<O: Operation<Response = PartitionView>>(
     format.line(&view, &describe_partition(&view))
 }
 
-/// Returns the reason why a partition has not moved yet.
+/// Returns the current step of a partition's move and what it is waiting for, or `None` if the
+/// partition is not moving.
 fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
     let moving = found.groups.iter().find(|view| view.group == group)?.moving.as_ref()?;
     Some(format!("{}: {}", moving.step.as_str(), moving.waiting_for))
 }
 
-/// Returns the sentence about a partition after an order.
+/// Describes a partition's placement after a move, cancel or release operation.
 fn describe_partition(view: &PartitionView) -> String {
     let PartitionView { group, desired_nodes, pinned, moving, .. } = view;
-    let stays = if *pinned { ", and balancing leaves it there" } else { "" };
+    let stays = if *pinned { " and is pinned there" } else { "" };
     match moving {
         Some(planned) if planned.step == MoveStep::Planned => {
             let from = numbers(&planned.from);
@@ -154,7 +154,7 @@ fn describe_partition(view: &PartitionView) -> String {
             format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
         Some(moving) => {
-            format!("partition {group} moves to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for)
+            format!("partition {group} is moving to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for)
         }
         None => format!("partition {group} is on nodes {}{stays}", numbers(desired_nodes)),
     }
@@ -181,10 +181,10 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_told_in_one_sentence() {
+    fn the_result_of_an_operation_is_described_in_one_line() {
         let planned = "partition 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
         assert_eq!(describe_partition(&view(Some(MoveStep::Planned), false)), planned);
-        let moving = "partition 7 moves to nodes 1 2 4, and balancing leaves it there. node 4 fetches the log";
+        let moving = "partition 7 is moving to nodes 1 2 4 and is pinned there. node 4 fetches the log";
         assert_eq!(describe_partition(&view(Some(MoveStep::Copy), true)), moving);
         assert_eq!(describe_partition(&view(None, false)), "partition 7 is on nodes 1 2 4");
     }

@@ -1,15 +1,16 @@
-//! `nethical status --wait`: waits until the cluster is healthy and every node has its share of
-//! replicas and leaders.
+//! `nethical status --wait`: waits until the cluster is healthy and its replicas and leaders are
+//! balanced across the nodes.
 
 use nethical_protocol::api::{ListMembers, ListPartitions, MoveStep, PartitionList, PartitionQuery, PartitionView};
 use nethical_protocol::status::Condition;
 
 use super::*;
 
-/// Waits until no replica or leader has to move any more, and then until the cluster is healthy.
+/// Waits until all replicas and leaders have finished moving, and then until the cluster is
+/// healthy.
 ///
 /// # Errors
-/// Fails with exit code 10 and the reason for waiting if that takes longer than `timeout`.
+/// After `timeout`, fails with exit code 10 and reports what it was still waiting for.
 pub async fn until_settled(admin: &Admin, timeout: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
     let members = admin.call(ListMembers {}).await?;
@@ -26,27 +27,29 @@ pub async fn until_settled(admin: &Admin, timeout: Duration) -> anyhow::Result<(
     Ok(())
 }
 
-/// Returns the summary of a cluster that is not healthy.
+/// Returns the status summary if the cluster is not healthy.
 fn health_problem(status: &ClusterStatus) -> Option<String> {
     let diagnosis = &status.diagnosis;
     (diagnosis.condition != Condition::Healthy).then(|| diagnosis.summary.clone())
 }
 
-/// Returns the reason why replicas are not in their places yet. Old copies on dead nodes are none.
+/// Returns the reason why replica placement is not final yet, if there is one. Old replicas that
+/// only await deletion on unreachable nodes are ignored.
 fn pending_move(found: &MemberList) -> Option<String> {
     if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Invited) {
         return Some(format!(
-            "node {0} has not joined; `nethical node leave {0}` ends its invitation",
+            "node {0} has not joined; run `nethical node leave {0}` to cancel its invitation",
             view.member.node
         ));
     }
     let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.reachable);
     let is_open = |one: &&MoveView| one.step != MoveStep::Delete || one.from.iter().any(is_present);
     let open: Vec<&MoveView> = found.moves.iter().filter(is_open).collect();
-    open.first().map(|first| format!("{} to go; partition {}: {}", open.len(), first.group, first.waiting_for))
+    open.first().map(|first| format!("{} moves left; partition {}: {}", open.len(), first.group, first.waiting_for))
 }
 
-/// Names a partition that its preferred node does not lead yet.
+/// Returns a message about the first partition whose preferred node is not its leader yet, if there
+/// is one.
 fn pending_leader(groups: &PartitionList, found: &MemberList) -> Option<String> {
     let is_up = |node: &&NodeId| {
         found.members.iter().any(|view| view.member.node == **node && view.member.state == MemberState::Up)

@@ -1,17 +1,19 @@
-//! HTTP listeners of all members, for a question that outlives the node that was asked first.
+//! Failover between the HTTP endpoints of all members, so that polling continues when the first
+//! node goes down.
 
 use nethical_protocol::api::{MemberList, Operation};
 
 use crate::connect::http::Admin;
 
-/// The listeners, of which one is in use.
+/// The clients of all reachable members. One client is used at a time.
 pub struct ServerPool {
     all: Vec<Admin>,
     now: usize,
 }
 
 impl ServerPool {
-    /// Begins with the listener that has answered. The others are those of the other members.
+    /// Creates a pool that starts with `first` and fails over to the other reachable members in
+    /// `found`.
     pub fn new(first: Admin, found: &MemberList) -> Self {
         let addresses = found.members.iter().filter(|view| view.reachable).map(|view| &view.member.addresses.http);
         let others = addresses.filter(|address| !address.is_empty() && **address != first.address());
@@ -19,8 +21,8 @@ impl ServerPool {
         Self { all: [first].into_iter().chain(others).collect(), now: 0 }
     }
 
-    /// Sends a GET to the listener in use. After a failure, the next question goes to the next
-    /// listener.
+    /// Calls a read-only operation on the current node. If the call fails, the error is returned
+    /// and the next call goes to the next node.
     pub async fn call<O: Operation>(&mut self, operation: O) -> anyhow::Result<O::Response> {
         let answer = self.all[self.now].call(operation).await;
         if answer.is_err() {

@@ -9,13 +9,13 @@ pub struct RestartArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
     id: u64,
-    /// Name of the task, as `nethical node tasks` shows it.
+    /// Name of the task, as shown by `nethical node tasks`.
     task: String,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Prints the tasks of all nodes that the asked one reaches.
+/// Prints the background tasks of all nodes that the contacted node can reach.
 pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListTasks {}).await?;
     if format == Format::Json {
@@ -30,9 +30,9 @@ pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Starts a task again.
+/// Restarts a background task on a node.
 pub async fn restart(args: &RestartArgs, format: Format) -> anyhow::Result<()> {
     let body = RestartTaskRequest { task: args.task.clone() };
     let task = send(&args.endpoint.connect()?, RestartTask { node: NodeId(args.id), body }).await?;
-    format.line(&task, &format!("node {} starts `{}` again", task.node, task.name))
+    format.line(&task, &format!("node {} is restarting task `{}`", task.node, task.name))
 }

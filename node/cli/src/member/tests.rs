@@ -1,4 +1,4 @@
-//! Tests the reasons and sentences about members.
+//! Tests the progress and error messages of the membership commands.
 
 use serde_json::json;
 
@@ -35,7 +35,7 @@ fn members(views: Vec<MemberView>) -> MemberList {
 }
 
 #[test]
-fn only_a_member_that_takes_part_can_be_missing() {
+fn only_active_members_are_reported_as_unreachable() {
     use MemberState::{Draining, Invited, Left, Up};
     let found = [(1, Up, true), (2, Up, false), (3, Draining, false), (4, Invited, false), (5, Left, false)];
     let found = members(found.into_iter().map(|(node, state, present)| view(node, state, present)).collect());
@@ -43,10 +43,10 @@ fn only_a_member_that_takes_part_can_be_missing() {
 }
 
 #[test]
-fn a_leave_is_done_when_the_node_has_left_and_tells_its_reason_before() {
+fn a_leave_reports_its_progress_until_the_node_has_left() {
     let leaving = members(vec![view(2, MemberState::Leaving, true)]);
     let why = wait::held(&leaving, NodeId(2)).expect("it holds partitions");
-    assert_eq!(why, "node 2 still holds 4 partitions; partition 5: node 4 has not started its replica");
+    assert_eq!(why, "node 2 still hosts 4 partitions; partition 5: node 4 has not started its replica");
     assert_eq!(wait::held(&members(vec![view(2, MemberState::Left, false)]), NodeId(2)), None);
 }
 
@@ -63,7 +63,7 @@ fn a_node_can_be_stopped_once_every_group_has_another_leader() {
 }
 
 #[test]
-fn a_refusal_exits_with_3_in_the_clusters_own_words() {
+fn a_refusal_exits_with_3_and_the_clusters_message() {
     let words = "without node 3, partition 12 would have 2 of 3 replicas: add a node first";
     let error = refused(422, &json!({ "code": "invalid-change", "detail": words }).to_string());
     assert_eq!((exit_code(&error), error.to_string().as_str()), (3, words));

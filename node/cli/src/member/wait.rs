@@ -1,4 +1,5 @@
-//! Waits until an order is done. Tells each new reason for waiting on standard error.
+//! Polls the cluster until an administrative operation completes, and prints progress to standard
+//! error.
 
 use std::time::Instant;
 
@@ -8,7 +9,10 @@ use nethical_protocol::api::{ListMembers, MoveStep, Operation};
 
 use super::*;
 
-/// Asks again until `why` finds no reason to wait. Returns the last answer.
+/// Polls `operation` until `why` returns `None`, and returns the last response.
+///
+/// `why` returns the reason to keep waiting, which is printed whenever it changes. Fails with exit
+/// code 10 once the deadline `until` has passed.
 pub async fn until<O: Operation + Clone>(
     mut servers: ServerPool,
     operation: O,
@@ -26,7 +30,7 @@ pub async fn until<O: Operation + Clone>(
         };
         if Instant::now() > until {
             let message =
-                format!("not done yet: {why}. The cluster continues; `nethical node list` shows how far it is");
+                format!("timed out: {why}. The operation continues; check its progress with `nethical node list`");
             return Err(stop(Exit::Unhealthy, message));
         }
         if description != why {
@@ -37,10 +41,12 @@ pub async fn until<O: Operation + Clone>(
     }
 }
 
-/// Waits until a node has left, or is dead and has no replica any more. Returns the members.
+/// Waits until a node has left the cluster, or until it is unreachable and all its replicas have
+/// been replaced. Returns the final member list.
 ///
 /// # Errors
-/// Fails with exit code 3 if somebody calls the leave off after the epoch `ordered`.
+/// Fails with exit code 3 if the leave is cancelled after `ordered`, the membership epoch in which
+/// it was requested.
 pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: Instant) -> anyhow::Result<MemberList> {
     let stays = |found: &MemberList| {
         found.epoch > ordered
@@ -48,13 +54,14 @@ pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: In
     };
     let found = until(servers, ListMembers {}, end, |found| held(found, node).filter(|_| !stays(found))).await?;
     if stays(&found) {
-        Err(stop(Exit::Refused, format!("node {node} stays: its leave was called off")))
+        Err(stop(Exit::Refused, format!("node {node} stays: its leave was cancelled")))
     } else {
         Ok(found)
     }
 }
 
-/// Returns the reason why a node cannot be stopped yet.
+/// Returns the reason why a draining node cannot be stopped yet, or `None` if every partition has
+/// another leader.
 pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
     let groups = |leader: Option<u64>| {
         let led = status.groups.iter().filter(|group| group.leader == leader);
@@ -67,7 +74,8 @@ pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
     }
 }
 
-/// Returns the reason why a node has not left yet.
+/// Returns the reason why a node has not finished leaving, or `None` if there is nothing more to
+/// wait for.
 pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     let view = found.members.iter().find(|view| view.member.node == node)?;
     let is_copied = |one: &MoveView| !one.from.contains(&node) || one.step == MoveStep::Delete;
@@ -77,10 +85,10 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     }
     let left = view.replicas + view.pending_deletions.len();
     if left == 0 {
-        return Some(format!("node {node} holds no partition any more, and is about to leave"));
+        return Some(format!("node {node} no longer hosts any partitions and is about to leave"));
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why = own
         .map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
-    Some(format!("node {node} still holds {left} partitions; {why}"))
+    Some(format!("node {node} still hosts {left} partitions; {why}"))
 }

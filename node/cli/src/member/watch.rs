@@ -10,30 +10,30 @@ use nethical_protocol::status::NodeStatus;
 
 use super::*;
 
-/// Interval between two looks.
+/// The interval between polls.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// State of the cluster at one moment.
+/// A snapshot of the cluster's state.
 struct ClusterView {
     members: MemberList,
     status: ClusterStatus,
     tasks: TaskList,
 }
 
-/// One thing that has happened.
+/// A change between two snapshots.
 #[derive(Debug, PartialEq, Eq)]
 struct Event {
-    /// The node or partition, as in `node 4`.
+    /// The node or partition that changed, such as `node 4`.
     what: String,
-    /// Rest of the sentence that tells what has happened to it.
+    /// What happened, worded to follow `what` in a sentence, such as `has joined`.
     event: String,
 }
 
-/// Runs until the output is closed.
+/// Polls the cluster and prints events until standard output is closed.
 pub async fn run(first: Admin, format: Format) -> anyhow::Result<()> {
     let members = first.call(ListMembers {}).await?;
     let mut servers = ServerPool::new(first, &members);
-    output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
+    output::remark(&format!("watching {} members; press Ctrl-C to stop", members.members.len()));
     let mut before = None;
     let mut is_silent = false;
     loop {
@@ -47,7 +47,7 @@ pub async fn run(first: Admin, format: Format) -> anyhow::Result<()> {
             Err(_) if is_silent => Vec::new(),
             Err(error) => {
                 is_silent = true;
-                vec![event("the cluster", format!("cannot be asked: {error}"))]
+                vec![event("the cluster", format!("cannot be queried: {error}"))]
             }
         };
         let at = when::time(when::now_ns());
@@ -95,7 +95,7 @@ fn events(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
 
 fn restarted(before: &TaskList, TaskView { node, name, restarts, reason }: &TaskView) -> Option<Event> {
     before.tasks.iter().find(|old| old.node == *node && old.name == *name && old.restarts < *restarts)?;
-    Some(event(format!("node {node}"), format!("starts `{name}` again: {}", reason.as_deref()?)))
+    Some(event(format!("node {node}"), format!("restarted task `{name}`: {}", reason.as_deref()?)))
 }
 
 fn new_state(before: Option<MemberState>, now: MemberState) -> Option<&'static str> {
@@ -103,19 +103,19 @@ fn new_state(before: Option<MemberState>, now: MemberState) -> Option<&'static s
     match (before, now) {
         (Some(before), now) if before == now => None,
         (None | Some(Invited), Up) => Some("has joined"),
-        (_, Up) => Some("takes part again"),
+        (_, Up) => Some("is active again"),
         (_, Invited) => Some("is invited"),
-        (_, Draining) => Some("is drained: it leads no partition, and can be stopped soon"),
-        (_, Leaving) => Some("leaves: its replicas move to others"),
-        (_, Lost) => Some("is given up: its replicas are rebuilt elsewhere"),
+        (_, Draining) => Some("is draining: it is handing off leadership and can be stopped soon"),
+        (_, Leaving) => Some("is leaving: its replicas are moving to other nodes"),
+        (_, Lost) => Some("is lost: its replicas are being rebuilt on other nodes"),
         (_, Left) => Some("has left"),
     }
 }
 
 fn process_event(before: &NodeStatus, now: &NodeStatus) -> Option<&'static str> {
     match (before.answers(), now.answers()) {
-        (true, false) => Some("does not answer"),
-        (false, true) => Some("answers again"),
+        (true, false) => Some("is unreachable"),
+        (false, true) => Some("is reachable again"),
         (true, true) if before.started_ms != now.started_ms => Some("has restarted"),
         (true, true) if before.ready && !now.ready => Some("is not ready"),
         (true, true) if !before.ready && now.ready => Some("is ready"),
@@ -140,7 +140,7 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
         let description = match known {
             Some(old) if old.to == one.to && old.step == one.step => continue,
             Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waiting_for),
-            _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waiting_for),
+            _ if one.from.is_empty() => format!("is expanding to nodes {}: {}", numbers(&one.to), one.waiting_for),
             _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waiting_for),
         };
         found.push(event(format!("partition {group}"), description));
@@ -213,21 +213,21 @@ mod tests {
     }
 
     #[test]
-    fn joins_restarts_failures_and_moves_are_told_once() {
+    fn joins_restarts_failures_and_moves_are_reported_once() {
         use MemberState::{Draining, Invited, Up};
         let calm = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
         assert!(event_lines(&calm, &calm).is_empty());
         let invited = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Invited, None)], None);
-        let first = ["node 2 is drained: it leads no partition, and can be stopped soon", "node 3 is invited"];
+        let first = ["node 2 is draining: it is handing off leadership and can be stopped soon", "node 3 is invited"];
         assert_eq!(
             event_lines(&calm, &invited),
-            [&first[..], &["node 1 has restarted", "node 2 does not answer"]].concat()
+            [&first[..], &["node 1 has restarted", "node 2 is unreachable"]].concat()
         );
         let joined = seen(&[(1, Up, Some(9)), (2, Up, Some(7)), (3, Up, Some(8))], Some(MoveStep::Copy));
         let then = [
-            "node 2 takes part again",
+            "node 2 is active again",
             "node 3 has joined",
-            "node 2 answers again",
+            "node 2 is reachable again",
             "partition 5 moves from node 3 to nodes 1 4: soon",
         ];
         assert_eq!(event_lines(&invited, &joined), then);

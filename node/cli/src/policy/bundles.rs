@@ -1,5 +1,5 @@
-//! `nethical policy put, activate, rollback, shadow, list, remove, show`: manages the bundles that
-//! a cluster stores by their digests.
+//! `nethical policy put`, `activate`, `rollback`, `shadow`, `list`, `remove` and `show`: manage the
+//! policy bundles stored in a cluster. Bundles are identified by their SHA-256 digests.
 
 use std::path::PathBuf;
 
@@ -17,16 +17,18 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, report, stop};
 
-/// Length of a digest in tables, in hex digits: enough to tell 32 bundles apart.
+/// Number of hex digits of a digest to display. It is enough to distinguish the 32 bundles that a
+/// cluster can store.
 const SHORT_DIGITS: usize = 12;
-/// Minimum length of a digest's prefix on the command line. Shorter ones are probably typing
-/// errors.
+/// Minimum number of hex digits in a digest prefix on the command line. Shorter prefixes are
+/// probably typos.
 const PREFIX_DIGITS_MIN: usize = 4;
 
-/// The flags that say whose bundles a command means.
+/// The flags that select either the cluster's bundles or one tenant's bundles.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// The bundles of this tenant, which apply beside the cluster's; the cluster's if omitted.
+    /// Use this tenant's bundles instead of the cluster's. A tenant's bundle applies in addition to
+    /// the cluster's bundle.
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
     #[command(flatten)]
@@ -34,12 +36,13 @@ pub struct ScopeArgs {
 }
 
 impl ScopeArgs {
-    /// Returns the query that names the tenant.
+    /// Returns the query parameters that select the tenant.
     pub fn query(&self) -> PolicyQuery {
         PolicyQuery { tenant: self.tenant.clone() }
     }
 
-    /// Returns the words that name the tenant after a noun.
+    /// Returns the suffix ` of tenant NAME` for messages, or an empty string for the cluster's
+    /// bundles.
     fn owner(&self) -> String {
         self.tenant.as_ref().map_or_else(String::new, |tenant| format!(" of tenant {tenant}"))
     }
@@ -50,10 +53,10 @@ pub struct PutArgs {
     /// File of Cedar policies.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Activate the bundle at once.
+    /// Activate the bundle immediately.
     #[arg(long)]
     activate: bool,
-    /// Activate it even if it would block most of what was allowed lately.
+    /// Activate the bundle even if it would block most of the actions that were allowed recently.
     #[arg(long, requires = "activate")]
     force: bool,
     #[command(flatten)]
@@ -62,7 +65,7 @@ pub struct PutArgs {
 
 #[derive(Debug, Args)]
 pub struct DigestArgs {
-    /// SHA-256 of the bundle, or its first digits.
+    /// SHA-256 digest of the bundle, or a unique prefix of the digest.
     #[arg(value_name = "DIGEST")]
     digest: String,
     #[command(flatten)]
@@ -73,19 +76,20 @@ pub struct DigestArgs {
 pub struct ActivateArgs {
     #[command(flatten)]
     which: DigestArgs,
-    /// Activate the bundle only for this percentage of agents; the active bundle decides for the
-    /// others.
+    /// Activate the bundle as a canary for this percentage of agents. The other agents keep using
+    /// the active bundle.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
     #[arg(conflicts_with = "tenant")]
     canary: Option<u8>,
-    /// Activate the bundle even if it would block most of what was allowed lately.
+    /// Activate the bundle even if it would block most of the actions that were allowed recently.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// SHA-256 of a stored bundle, or its first digits; the active bundle if omitted.
+    /// SHA-256 digest of a stored bundle, or a unique prefix of the digest. Default: the active
+    /// bundle.
     #[arg(value_name = "DIGEST")]
     digest: Option<String>,
     #[command(flatten)]
@@ -94,7 +98,8 @@ pub struct ShowArgs {
 
 #[derive(Debug, Args)]
 pub struct ShadowArgs {
-    /// SHA-256 of a stored bundle, or its first digits; `off` for none.
+    /// SHA-256 digest of a stored bundle, or a unique prefix of the digest. Pass `off` to stop
+    /// shadow mode.
     #[arg(value_name = "DIGEST|off")]
     digest: String,
     #[command(flatten)]
@@ -115,9 +120,9 @@ pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     }
     let digest = short(&stored.digest);
     let revision = stored.ack.revision;
-    output::print_line(&format!("bundle {digest}: kept, not in force (control revision {revision})"))?;
+    output::print_line(&format!("bundle {digest}: stored, not active (control revision {revision})"))?;
     let flag = args.scope.tenant.map_or_else(String::new, |tenant| format!(" --tenant {tenant}"));
-    output::remark(&format!("put it in force with `nethical policy activate {digest}{flag}`"));
+    output::remark(&format!("activate it with `nethical policy activate {digest}{flag}`"));
     Ok(())
 }
 
@@ -131,7 +136,8 @@ pub async fn activate(args: ActivateArgs, format: Format) -> anyhow::Result<()> 
     report_activation(&done, &format!("policy {}{}{share}", short(&digest), scope.owner()), format)
 }
 
-/// Prints what the replay found, and the progress of an activation. Fails if it is pending.
+/// Prints the result of the safety replay and the state of an activation. Fails if the activation
+/// is still pending.
 fn report_activation(done: &Activation, what: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         output::print_json(done)?;
@@ -143,7 +149,7 @@ fn report_activation(done: &Activation, what: &str, format: Format) -> anyhow::R
 
 pub async fn rollback(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
     let ack = scope.endpoint.call(RollbackPolicy { query: scope.query() }).await?;
-    report(&ack, &format!("the policy{} as it was", scope.owner()), format)
+    report(&ack, &format!("rollback of the policy{}", scope.owner()), format)
 }
 
 pub async fn remove(args: DigestArgs, format: Format) -> anyhow::Result<()> {
@@ -173,7 +179,7 @@ pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
     for BundleSummary { digest, rules, bytes, state, since } in &list.bundles {
         table.add_row(row![short(digest), state, since, rules, bytes]);
     }
-    output::print_table(&table, "no bundles yet; keep one with `nethical policy put FILE`")?;
+    output::print_table(&table, "no bundles yet; upload one with `nethical policy put FILE`")?;
     list.agreement.as_ref().map_or(Ok(()), print_agreement)
 }
 
@@ -181,7 +187,7 @@ fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
     let Agreement { digest, decisions, agreed, pairs } = found;
     output::print_line(&format!("\nshadow {}: agrees in {agreed} of {decisions} decisions", short(digest)))?;
     let rows = pairs.iter().map(|pair| row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
-    output::print_rows(&["IN FORCE", "SHADOW", "DECISIONS"], rows, "nothing was decided yet since it was set")
+    output::print_rows(&["ACTIVE", "SHADOW", "DECISIONS"], rows, "no decisions since the shadow bundle was set")
 }
 
 pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
@@ -198,12 +204,13 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
     output::print_line(view.text.trim_end())
 }
 
-/// Prints the canary to standard error. Only the bundle's text goes to standard output.
+/// Prints the canary's statistics to standard error, so that standard output contains only the
+/// bundle text.
 fn print_canary(canary: &CanaryView) {
     let CanaryView { digest, percent, since, by_active, by_canary } = canary;
-    output::remark(&format!("canary {} decides for {percent} % of agents (revision {since})", short(digest)));
-    output::remark(&format!("  in force: {}", mix(by_active)));
-    output::remark(&format!("  canary:   {}", mix(by_canary)));
+    output::remark(&format!("canary {} applies to {percent} % of agents (revision {since})", short(digest)));
+    output::remark(&format!("  active: {}", mix(by_active)));
+    output::remark(&format!("  canary: {}", mix(by_canary)));
 }
 
 /// Formats verdict counts as `1200 decisions: 98.5 % allow, 1.5 % block`.
@@ -218,16 +225,17 @@ fn mix(counts: &VerdictCounts) -> String {
     if shares.is_empty() { "no decisions yet".to_owned() } else { format!("{decisions} decisions: {shares}") }
 }
 
-/// Fetches a stored bundle by its digest or the first digits of it.
+/// Fetches a stored bundle by its digest or a digest prefix.
 pub async fn kept(admin: &Admin, query: PolicyQuery, digest: &str) -> anyhow::Result<PolicyView> {
     let digest = full(admin, query.clone(), digest).await?;
     admin.call(GetStoredPolicy { digest, query }).await
 }
 
-/// Completes a digest from its first digits. One of 64 digits is not looked up.
+/// Expands a digest prefix to the full digest of a stored bundle. A full 64-digit digest is
+/// returned without contacting the cluster.
 pub async fn full(admin: &Admin, query: PolicyQuery, given: &str) -> anyhow::Result<String> {
     if !is_digest(given) {
-        let hint = format!("write at least {PREFIX_DIGITS_MIN} hex digits as `nethical policy list` shows them");
+        let hint = format!("give at least {PREFIX_DIGITS_MIN} hex digits of a digest from `nethical policy list`");
         return Err(stop(Exit::Usage, format!("{given:?} is not a digest: {hint}")));
     }
     let given = given.to_ascii_lowercase();
@@ -241,17 +249,17 @@ fn one_of(list: &PolicyList, given: &str) -> anyhow::Result<String> {
     let mut found = list.bundles.iter().map(|bundle| &bundle.digest).filter(|digest| digest.starts_with(given));
     match (found.next(), found.next()) {
         (Some(digest), None) => Ok(digest.clone()),
-        (None, _) => Err(stop(Exit::Failed, format!("no bundle begins with {given}; see `nethical policy list`"))),
-        (Some(_), Some(_)) => Err(stop(Exit::Usage, format!("several bundles begin with {given}; write more digits"))),
+        (None, _) => Err(stop(Exit::Failed, format!("no digest starts with {given}; see `nethical policy list`"))),
+        (Some(_), Some(_)) => Err(stop(Exit::Usage, format!("several digests start with {given}; use more digits"))),
     }
 }
 
-/// Returns true if the text can be a digest or its first digits.
+/// Returns `true` if `text` is a well-formed digest or digest prefix.
 pub fn is_digest(text: &str) -> bool {
     (PREFIX_DIGITS_MIN..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the first digits of a digest.
+/// Shortens a digest for display.
 pub fn short(digest: &str) -> &str {
     digest.get(..SHORT_DIGITS).unwrap_or(digest)
 }
@@ -261,13 +269,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verdict_mix_is_told_in_shares_of_its_decisions() {
+    fn verdict_counts_are_formatted_as_percentages() {
         assert_eq!(mix(&VerdictCounts::default()), "no decisions yet");
         assert_eq!(mix(&VerdictCounts::of([985, 0, 0, 15, 0])), "1000 decisions: 98.5 % allow, 1.5 % block");
     }
 
     #[test]
-    fn a_digest_is_named_by_a_beginning_that_fits_one_bundle() {
+    fn a_digest_prefix_must_match_exactly_one_bundle() {
         let bundle = |digest: &str| BundleSummary {
             digest: digest.to_owned(),
             rules: 1,

@@ -1,8 +1,10 @@
-//! `nethical policy test`: lets a bundle decide on actions with known verdicts, without a cluster.
+//! `nethical policy test`: evaluates test cases against a bundle offline and compares the verdicts
+//! with the expected ones.
 //!
-//! Detectors, policy and composition are those of the cluster. Limits and holds are not part
-//! of a bundle and have no effect here. A case sets the agent's status and risk. docs/how-to/policies.md
-//! describes the file.
+//! The detectors, the policy evaluation and the logic that combines them into a verdict are the
+//! same as in the cluster. Limits and holds are not part of a bundle and have no effect here. Each
+//! case can set the agent's status and risk score. The file format is described in
+//! docs/how-to/policies.md.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,13 +28,14 @@ use nethical_protocol::request::Strictness;
 use super::validate;
 use crate::output::{self, Exit, Format, stop};
 
-/// Maximum size of a file of cases.
+/// Maximum size of a test case file.
 const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The text below `nethical policy test --help`.
-pub const HELP: &str = "CASES is TOML if its name ends in .toml, and otherwise one JSON object a line. `request` is a \
-    request of POST /v1/decisions. `rules` must all be among the rules that decided. You may leave out \
-    `name`, `rules` and `agent`. A bundle that reads context.time needs `time`, on the tenant's clocks.\n\n\
+/// The text that follows the options in `nethical policy test --help`.
+pub const HELP: &str = "CASES is a TOML file if its name ends in .toml, and a JSON Lines file otherwise. In each \
+    case, `request` is a request body for POST /v1/decisions. Every rule listed in `rules` must be among the rules \
+    that determined the verdict. `name`, `rules` and `agent` are optional. If the bundle reads context.time, each \
+    case also needs `time`, in the tenant's local time.\n\n\
     [[case]]\n\
     name = \"a secret in a message\"\n\
     expect = \"block\"\n\
@@ -47,12 +50,12 @@ pub struct TestArgs {
     /// File of Cedar policies.
     #[arg(value_name = "BUNDLE")]
     bundle: PathBuf,
-    /// File of actions with their expected verdicts.
+    /// File of test cases: actions and their expected verdicts.
     #[arg(value_name = "CASES")]
     cases: PathBuf,
 }
 
-/// A case as the file has it.
+/// A test case as it is written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Case {
@@ -69,7 +72,7 @@ struct Case {
     request: Value,
 }
 
-/// The agent's status and risk.
+/// The agent's status and risk score in a test case.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Agent {
@@ -79,15 +82,15 @@ struct Agent {
     risk: u16,
 }
 
-/// A case that is ready to be decided.
+/// A test case that has been validated and is ready to evaluate.
 struct PreparedCase {
     name: String,
     expect: Verdict,
     rules: Vec<String>,
     agent: Agent,
-    /// Remaining quota by limit id; other limits have none.
+    /// The quota level by limit id. Limits that are not listed have the level `none`.
     quota: BTreeMap<String, QuotaLevel>,
-    /// Time on the tenant's clocks.
+    /// The time of the action in the tenant's time zone.
     time: Option<LocalTime>,
     action: Action,
 }
@@ -100,7 +103,7 @@ struct Failure {
     got: Verdict,
     /// Expected rules that did not determine the verdict.
     missing: Vec<String>,
-    /// Rules that determined policy's verdict.
+    /// The rules that actually determined the policy verdict.
     rules: Vec<String>,
 }
 
@@ -115,7 +118,7 @@ struct Report {
     failures: Vec<Failure>,
 }
 
-/// Decides every case and compares the verdict with the expected one.
+/// Evaluates every test case and compares its verdict with the expected verdict.
 pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let file = args.bundle.display().to_string();
     let bundle = Bundle::check(&super::read(&args.bundle)?).map_err(|problems| validate::refusal(&file, &problems))?;
@@ -125,7 +128,7 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let cases = read(&text, is_toml).map_err(refuse)?;
     if let Some(case) = cases.iter().find(|case| case.time.is_none() && bundle.reads_time()) {
         let name = &case.name;
-        return Err(refuse(format!("{name}: the bundle reads context.time, so write time = \"2026-12-24T09:30\"")));
+        return Err(refuse(format!("{name}: the bundle reads context.time; add time = \"2026-12-24T09:30\"")));
     }
     let detectors = Detectors::default();
     let failures: Vec<Failure> = cases.iter().filter_map(|case| judge(&detectors, &bundle, case)).collect();
@@ -151,12 +154,12 @@ fn print(report: &Report) -> anyhow::Result<()> {
     output::print_line(&format!("{} cases: {} passed, {} failed", report.cases, report.passed, report.failed))
 }
 
-/// Reads all cases of a file. The error names the first unreadable one.
+/// Parses all test cases in a file. An error identifies the first invalid case.
 fn read(text: &str, is_toml: bool) -> Result<Vec<PreparedCase>, String> {
     let numbered: Vec<(String, Value)> = if is_toml {
         let mut file: Value = toml::from_str(text).map_err(|error| error.to_string())?;
         let Some(Value::Array(cases)) = file.get_mut("case").map(Value::take) else {
-            return Err("no [[case]] in it".to_owned());
+            return Err("the file contains no [[case]] tables".to_owned());
         };
         (1..).zip(cases).map(|(number, case)| (format!("case {number}"), case)).collect()
     } else {
@@ -169,25 +172,25 @@ fn read(text: &str, is_toml: bool) -> Result<Vec<PreparedCase>, String> {
         lines.map(read).collect::<Result<_, _>>()?
     };
     if numbered.is_empty() {
-        return Err("no cases in it".to_owned());
+        return Err("the file contains no cases".to_owned());
     }
     numbered.into_iter().map(|(place, case)| ready(&place, case).map_err(|why| format!("{place}: {why}"))).collect()
 }
 
 fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
     let case: Case = serde_json::from_value(case).map_err(|error| malformed("", &error).detail)?;
-    let words = "expect is allow, restrict, escalate, block or terminate";
+    let words = "expect must be allow, restrict, escalate, block or terminate";
     let expect = Verdict::from_word(&case.expect).ok_or_else(|| format!("{words}, not {:?}", case.expect))?;
     if case.agent.risk > 1_000 {
-        return Err(format!("agent.risk is 0 to 1000, not {}", case.agent.risk));
+        return Err(format!("agent.risk must be from 0 to 1000, not {}", case.agent.risk));
     }
     let band = |(limit, word): (String, String)| {
-        let bad = || format!("quota.{limit} is none, ok, low or exhausted, not {word:?}");
+        let bad = || format!("quota.{limit} must be none, ok, low or exhausted, not {word:?}");
         QuotaLevel::from_word(&word).ok_or_else(bad).map(|band| (limit.clone(), band))
     };
     let quota = case.quota.into_iter().map(band).collect::<Result<_, _>>()?;
     let parse_time =
-        |text: String| LocalTime::from_text(&text).ok_or_else(|| format!("time is 2026-12-24T09:30, not {text:?}"));
+        |text: String| LocalTime::from_text(&text).ok_or_else(|| format!("time {text:?} must be YYYY-MM-DDTHH:MM"));
     let time = case.time.map(parse_time).transpose()?;
     let name = if case.name.is_empty() { place.to_owned() } else { case.name };
     Ok(PreparedCase {
@@ -201,7 +204,8 @@ fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
     })
 }
 
-/// Decodes and checks an action as the HTTP listener does. The agent and the tenant may be omitted.
+/// Decodes and validates an action in the same way as the HTTP listener, except that the agent and
+/// tenant are optional.
 fn action_of(request: &Value) -> Result<Action, String> {
     let action = request::decode(&request.to_string(), Strictness::Example)
         .item
@@ -210,7 +214,7 @@ fn action_of(request: &Value) -> Result<Action, String> {
     action.map_err(|problem| format!("request: {}", problem.detail))
 }
 
-/// Decides a case. Returns `None` if it passed.
+/// Evaluates a test case. Returns `None` if it passed.
 fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
     let status = case.agent.status;
     let tier = RiskTier::of(case.agent.risk);
@@ -243,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_example_decides_as_its_cases_say() {
+    fn every_example_bundle_passes_its_test_cases() {
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/policies/examples");
         let files = std::fs::read_dir(directory).expect("there are examples").map(|file| file.expect("a file").path());
         let mut bundles: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "cedar")).collect();
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_case_fails_on_its_verdict_and_on_a_rule_that_did_not_speak() {
+    fn a_case_fails_on_a_wrong_verdict_or_a_missing_rule() {
         let line = r#"{"expect":"allow","rules":["escalate-irreversible-actions"],"request":{"kind":"tool_call","name":"delete_all"}}"#;
         let found = failures(&format!("\n{line}\n"), false);
         assert_eq!((found.len(), &*found[0].name, found[0].got), (1, "line 2", Verdict::Escalate));
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_case_says_what_policy_sees_of_quota() {
+    fn a_case_sets_the_quota_levels_that_policies_read() {
         let text = "@id(\"p\") permit(principal, action, resource);\n@id(\"q\") @verdict(\"escalate\") \
             forbid(principal, action, resource) when { context.quota.daily == \"exhausted\" };";
         let bundle = Bundle::parse(text).expect("it parses");
@@ -283,12 +287,15 @@ mod tests {
         };
         assert!(failed("") && failed(r#""quota":{"daily":"low"},"#) && !failed(r#""quota":{"daily":"exhausted"},"#));
         assert!(
-            read(&line(r#""quota":{"daily":"full"},"#), false).err().expect("refused").contains("quota.daily is none")
+            read(&line(r#""quota":{"daily":"full"},"#), false)
+                .err()
+                .expect("refused")
+                .contains("quota.daily must be none")
         );
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_by_its_place() {
+    fn a_parse_error_identifies_the_line_or_case() {
         let problems_of = |text: &str, is_toml| read(text, is_toml).err().expect("refused");
         assert!(problems_of("{}\n", false).starts_with("line 1: "));
         assert!(problems_of("", true).contains("[[case]]"));
@@ -296,8 +303,8 @@ mod tests {
             format!("[[case]]\nexpect = \"{expect}\"\n{more}\nrequest = {{ kind = \"{kind}\", name = \"x\" }}\n")
         };
         assert!(read(&case("allow", "", "tool_call"), true).is_ok());
-        assert!(problems_of(&case("ALLOW", "", "tool_call"), true).starts_with("case 1: expect is allow"));
-        assert!(problems_of(&case("allow", "", "dance"), true).contains("not a kind"));
+        assert!(problems_of(&case("ALLOW", "", "tool_call"), true).starts_with("case 1: expect must be allow"));
+        assert!(problems_of(&case("allow", "", "dance"), true).contains("not a valid action kind"));
         assert!(problems_of(&case("allow", "expcet = 1", "tool_call"), true).contains("expcet"));
         assert!(problems_of(&case("allow", "agent = { risk = 1001 }", "tool_call"), true).contains("0 to 1000"));
     }

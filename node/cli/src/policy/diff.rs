@@ -12,10 +12,10 @@ use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub struct DiffArgs {
-    /// Old bundle: a file, `active` for the cluster's active one, or the digest of a stored one.
+    /// Old bundle: a file, the digest of a stored bundle, or `active` for the active bundle.
     #[arg(value_name = "OLD")]
     old: String,
-    /// New bundle, in the same forms.
+    /// New bundle, specified in the same way as OLD.
     #[arg(value_name = "NEW")]
     new: String,
     #[command(flatten)]
@@ -52,7 +52,8 @@ pub async fn run(args: DiffArgs, format: Format) -> anyhow::Result<()> {
     print(&found)
 }
 
-/// Returns the text of a bundle: a file, or one that the cluster stores.
+/// Loads the text of a bundle. `named` is a file path, `active`, or the digest of a stored bundle.
+/// An existing file takes precedence.
 pub async fn text_of(named: &str, scope: &ScopeArgs) -> anyhow::Result<String> {
     let path = std::path::Path::new(named);
     match named {
@@ -75,10 +76,10 @@ fn print(found: &BundleDiff) -> anyhow::Result<()> {
         let verdict = if before == after { after.to_owned() } else { format!("{before} -> {after}") };
         table.add_row(row!["changed", change.rule, verdict, change.what.join(", ")]);
     }
-    output::print_table(&table, "no rule differs")?;
+    output::print_table(&table, "no differences")?;
     let added = found.added.len();
     let removed = found.removed.len();
     let changed = found.changed.len();
-    output::remark(&format!("{added} added, {removed} removed, {changed} changed, {} the same", found.unchanged));
+    output::remark(&format!("{added} added, {removed} removed, {changed} changed, {} unchanged", found.unchanged));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `nethical policy explain`: says in words why an action was decided as it was.
+//! `nethical policy explain`: prints a human-readable explanation of a recorded decision.
 
 use clap::Args;
 use itertools::Itertools;
@@ -11,26 +11,26 @@ use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub struct ExplainArgs {
-    /// Id of the decision, as answers and `nethical audit query` show it.
+    /// Id of the decision, as shown in API responses and by `nethical audit query`.
     #[arg(value_name = "DECISION")]
     id: DecisionId,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Asks the cluster for the reasons, and prints them.
+/// Fetches the explanation of a decision from the cluster and prints it.
 pub async fn run(args: ExplainArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ExplainDecision { decision_id: args.id }).await?;
     format.line(&found, &render(&found))
 }
 
-/// The explanation as lines of text.
+/// Formats an explanation as lines of text.
 fn render(found: &Explanation) -> String {
     let decision = &found.decision;
     let word = |name: &str| found.action.as_ref().and_then(|action| action[name].as_str()).unwrap_or("?").to_owned();
     let verdict = decision.verdict.as_str();
     let mut lines = vec![format!(
-        "{}: {verdict}. {}/{} wanted {} ({}).",
+        "{}: {verdict}. {}/{} requested {} ({}).",
         decision.decision_id,
         word("tenant"),
         word("agent"),
@@ -40,7 +40,7 @@ fn render(found: &Explanation) -> String {
     for reason in &decision.reasons {
         lines.push(format!("  {}: {}", reason.code, reason.detail));
     }
-    lines.extend(found.incomplete_reason.iter().map(|why| format!("What its rules read is unknown: {why}.")));
+    lines.extend(found.incomplete_reason.iter().map(|why| format!("Rule inputs are unavailable: {why}.")));
     for rule in &found.rules {
         lines.push(String::new());
         lines.extend(rule_lines(rule));
@@ -50,14 +50,14 @@ fn render(found: &Explanation) -> String {
 
 fn rule_lines(rule: &ExplainedRule) -> Vec<String> {
     let because = if rule.reason.is_empty() { String::new() } else { format!(", because {}", rule.reason) };
-    let mut lines = vec![format!("Rule {} says {}{because}.", rule.rule, rule.verdict.as_str())];
+    let mut lines = vec![format!("Rule {} returned {}{because}.", rule.rule, rule.verdict.as_str())];
     if rule.facts.is_empty() {
-        lines.push("  It reads nothing but who does what with which tool.".to_owned());
+        lines.push("  It depends only on the agent, the kind of action and the tool.".to_owned());
     }
     for fact in &rule.facts {
         lines.push(match &fact.value {
             Some(value) => format!("  {} was {value}", fact.name),
-            None => format!("  {} was absent, or of another type", fact.name),
+            None => format!("  {} was missing or had a different type", fact.name),
         });
     }
     lines
@@ -70,19 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rules_are_told_with_what_they_read() {
+    fn each_rule_is_shown_with_the_values_it_read() {
         let fact = |name: &str, value: Option<&str>| json!({ "name": name, "value": value });
         let rule = json!({
-            "rule": "refunds", "verdict": "escalate", "reason": "refunds above 500 need a person", "text": "forbid …",
+            "rule": "refunds", "verdict": "escalate", "reason": "refunds above 500 require approval", "text": "forbid …",
             "facts": [fact("context.args.amount", Some("600")), fact("context.args.note", None)]
         });
         let rule: ExplainedRule = serde_json::from_value(rule).expect("a rule");
         assert_eq!(
             rule_lines(&rule),
             [
-                "Rule refunds says escalate, because refunds above 500 need a person.",
+                "Rule refunds returned escalate, because refunds above 500 require approval.",
                 "  context.args.amount was 600",
-                "  context.args.note was absent, or of another type",
+                "  context.args.note was missing or had a different type",
             ]
         );
     }

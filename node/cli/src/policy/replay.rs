@@ -1,5 +1,5 @@
-//! `nethical policy replay`: lists the recorded verdicts that a candidate bundle would change.
-//! Streams the decisions page by page.
+//! `nethical policy replay`: re-evaluates recorded decisions against a candidate bundle and lists
+//! the verdicts that would change. Results are streamed page by page.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,32 +16,33 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 use crate::when::{TimeArg, now_ns};
 
-/// The text below `nethical policy replay --help`.
-pub const HELP: &str = "Compares verdicts by policy. It does not replay holds, limits and risk.\n\n\
-    With -o json, prints one object a line: verdict_change, skipped_decision, and at the end summary.\n\n\
+/// The text that follows the options in `nethical policy replay --help`.
+pub const HELP: &str = "Only policy verdicts are compared. Holds, limits and risk scores are not replayed.\n\n\
+    With -o json, the output is one JSON object per line: any number of verdict_change and skipped_decision \
+    objects, followed by a summary.\n\n\
     Examples:\n  nethical policy replay --bundle airline.cedar --since 24h\n  \
     nethical policy replay --bundle airline.cedar --since 2026-11-01 --until 2026-11-02 -o json";
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// File of Cedar policies: the candidate.
+    /// File with the candidate Cedar policies.
     #[arg(long, value_name = "FILE")]
     bundle: PathBuf,
-    /// Replay decisions from this time on: 24h (ago), 2026-01-31, 2026-01-31T09:00, yesterday; all
-    /// if omitted.
+    /// Replay decisions since this time, such as 24h (ago), 2026-01-31, 2026-01-31T09:00 or
+    /// yesterday. Default: all decisions.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<TimeArg>,
-    /// Replay decisions up to this time, in the same formats; up to now if omitted.
+    /// Replay decisions up to this time, in the same formats as --since. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Replay this tenant's decisions, with the candidate as its own bundle.
+    /// Replay this tenant's decisions, using the candidate as the tenant's bundle.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// The result of a replay.
+/// The totals of a replay.
 #[derive(Debug, Default, Serialize)]
 struct Summary {
     decisions: u64,
@@ -59,7 +60,7 @@ enum Line<'a> {
     Summary(&'a Summary),
 }
 
-/// Replays the decisions of the time span, page by page.
+/// Replays the decisions in the requested time range, page by page.
 pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let text = super::read(&args.bundle)?;
     Bundle::check(&text).map_err(|problems| validate::refusal(&args.bundle.display().to_string(), &problems))?;
@@ -69,7 +70,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Usage, "--since is later than --until"));
     }
     let admin = args.endpoint.connect()?;
-    // The sizes only serve the progress bar, and a tenant's credential may not read them.
+    // The log sizes are needed only for the progress bar, and a tenant's credential is not allowed
+    // to read them, so errors are ignored.
     let groups = admin.call(GetStatus {}).await.map(|status| status.groups).unwrap_or_default();
     let leaves: BTreeMap<u32, u64> = groups.iter().map(|group| (group.id, group.leaves)).collect();
     let bar = output::bar(leaves.values().sum(), "replaying");
@@ -87,7 +89,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     print(&Line::Summary(&summary), format)
 }
 
-/// Counts the leaves before a cursor, which names a group and perhaps a leaf.
+/// Returns the number of audit records before `cursor`, for the progress bar. A cursor is a
+/// partition id, optionally followed by a dot and a leaf index.
 fn position(leaves: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
     let (group, at) = cursor.split_once('.').unwrap_or((cursor, "0"));
     let (group, at): (u32, u64) = group.parse().ok().zip(at.parse().ok()).unwrap_or_default();
@@ -119,7 +122,7 @@ fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
             decided,
             ..
         }) => format!(
-            "{decision_id}  {} -> {}  {tenant}/{agent} {action}  (was decided {}; now {})",
+            "{decision_id}  {} -> {}  {tenant}/{agent} {action}  (final verdict was {}; candidate rules: {})",
             recorded.as_str(),
             candidate.as_str(),
             decided.as_str(),
@@ -127,7 +130,7 @@ fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
         ),
         Line::SkippedDecision(skipped) => format!("{}  cannot be replayed: {}", skipped.decision_id, skipped.reason),
         Line::Summary(Summary { decisions, unchanged, changed, skipped }) => {
-            format!("{decisions} decisions: {changed} would flip, {unchanged} stay, {skipped} cannot be replayed")
+            format!("{decisions} decisions: {changed} would change, {unchanged} unchanged, {skipped} skipped")
         }
     })
 }

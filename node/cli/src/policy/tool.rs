@@ -1,7 +1,8 @@
-//! `nethical policy tool`: makes the types of tools' arguments known to policies, and lists them.
+//! `nethical policy tool`: imports and lists the argument types of tools, which policies use to
+//! read typed arguments.
 //!
-//! Types are part of a policy bundle (`cluster/policy/src/facts/tools.rs`), in a file or in a
-//! cluster.
+//! The types are stored inside a policy bundle (see `cluster/policy/src/facts/tools.rs`). The
+//! bundle can be a local file or be stored in a cluster.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,24 +20,26 @@ use super::bundles::short;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
-/// Largest file of schemas.
+/// Maximum size of a schema file.
 const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Make the types of tools' arguments known to policies.
+/// Import tool schemas so that policies can use typed arguments.
 #[derive(Debug, Subcommand)]
 pub enum ToolCommand {
-    /// Import types from an answer to MCP's tools/list, or from an OpenAPI description.
+    /// Import argument types from an MCP tools/list response or OpenAPI.
     #[command(
-        after_help = "Reads JSON and YAML. Policies then see each argument with its type, and the tool's default \
-        where a call leaves it out. A bundle is refused if it reads an argument that the tool does not have.\n\n\
-        The types become a part of the policy bundle. With --bundle, they are written into that file. Otherwise the \
-        cluster stores the active bundle with them, and you activate it.\n\n\
-        Tells each tool and argument that cannot have a type. Exits with 1 if a tool was left out.\n\n\
+        after_help = "The file can be JSON or YAML. After the import, policies see each argument with its declared \
+        type, and see the tool's default value if a call omits the argument. A bundle is refused if it reads an \
+        argument that the tool does not have.\n\n\
+        The types become part of the policy bundle. With --bundle, they are written to that file. Otherwise the \
+        cluster stores a copy of the active bundle with the types added, which you must then activate.\n\n\
+        The command reports each tool and argument whose type it cannot import. Exits with 1 if a whole tool was \
+        skipped.\n\n\
         Examples:\n  nethical policy tool import tools.json --bundle shop.cedar\n  \
         nethical policy tool import openapi.yaml --server books --tenant shop"
     )]
     Import(ImportArgs),
-    /// List the tools whose types policies know.
+    /// List the tools whose argument types have been imported.
     #[command(after_help = "Examples:\n  nethical policy tool list\n  \
     nethical policy tool list --bundle shop.cedar -o json")]
     List(ListArgs),
@@ -44,16 +47,17 @@ pub enum ToolCommand {
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// File with the schemas of tools.
+    /// File with the tool schemas.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Tenant whose tools they are; all tenants if omitted.
+    /// Tenant that the tools belong to. Default: all tenants.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     tenant: String,
-    /// Server of these tools, if others have tools of the same names.
+    /// Name of the server that provides the tools. Use it if other servers have tools with the same
+    /// names.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// File of policies to write the types into, instead of the cluster's active bundle.
+    /// Write the types to this policy file instead of a copy of the cluster's active bundle.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
@@ -62,22 +66,22 @@ pub struct ImportArgs {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only tools of this tenant, and those of all tenants.
+    /// List only the tools of this tenant and the tools that all tenants share.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
-    /// File of policies to read, instead of the cluster's active bundle.
+    /// Read this policy file instead of the cluster's active bundle.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
-/// Result of an import, as `-o json` prints it.
+/// The output of `import -o json`.
 #[derive(Debug, Serialize)]
 struct Report {
     imported: Vec<String>,
     untyped: Vec<Untyped>,
-    /// The file, or the digest of the stored bundle.
+    /// The path of the updated file, or the digest of the stored bundle.
     bundle: String,
 }
 
@@ -110,7 +114,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     left_out(&report)
 }
 
-/// Reads the tools of a file in JSON or YAML.
+/// Reads tool schemas from a JSON or YAML file.
 fn schemas(path: &Path) -> anyhow::Result<Imported> {
     let text = crate::files::read_within(path, FILE_BYTES_MAX)?;
     let usage = |why: String| stop(Exit::Usage, format!("{}: {why}", path.display()));
@@ -121,7 +125,7 @@ fn schemas(path: &Path) -> anyhow::Result<Imported> {
     import(&json).map_err(usage)
 }
 
-/// Text of a bundle: the file's, or that of the active one.
+/// Returns the text of the bundle in `file`, or of the cluster's active bundle if `file` is `None`.
 async fn text(file: Option<&Path>, endpoint: &EndpointArgs) -> anyhow::Result<String> {
     match file {
         Some(path) => super::read(path),
@@ -133,13 +137,14 @@ fn declared(text: &str) -> anyhow::Result<Tools> {
     Tools::of(text).map_err(|problems| type_error(&problems))
 }
 
-/// The error for a bundle that does not fit the types of its tools.
+/// Returns the error for a bundle that does not type-check against its tools' argument types.
 fn type_error(problems: &[PolicyError]) -> anyhow::Error {
     let messages = problems.iter().map(|problem| format!("  {problem}")).join("\n");
-    stop(Exit::Failed, format!("with these types the bundle has problems, so nothing was changed:\n{messages}"))
+    stop(Exit::Failed, format!("the bundle is invalid with these types, so nothing was changed:\n{messages}"))
 }
 
-/// Writes a bundle back. Returns the file's name, or the digest.
+/// Writes the updated bundle to `file`, or stores it in the cluster. Returns the file's path or the
+/// bundle's digest.
 async fn store(file: Option<&Path>, endpoint: &EndpointArgs, text: String) -> anyhow::Result<String> {
     if let Some(path) = file {
         std::fs::write(path, text).map_err(|error| output::unreadable(path, &error))?;
@@ -155,16 +160,16 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
     report.untyped.iter().for_each(|fault| output::remark(&format!("{}: {}", fault.tool, fault.why)));
     let count = report.imported.len();
     if is_file {
-        return output::print_line(&format!("types of {count} tools are in {}", report.bundle));
+        return output::print_line(&format!("wrote the types of {count} tools to {}", report.bundle));
     }
     let digest = short(&report.bundle);
-    output::print_line(&format!("types of {count} tools are in bundle {digest}, which is not in force"))?;
-    output::remark(&format!("put it in force with `nethical policy activate {digest}`"));
-    output::remark(&format!("write it into your own file with `nethical policy show {digest} > FILE`"));
+    output::print_line(&format!("stored the types of {count} tools in bundle {digest}, which is not active yet"))?;
+    output::remark(&format!("activate it with `nethical policy activate {digest}`"));
+    output::remark(&format!("save it to a file with `nethical policy show {digest} > FILE`"));
     Ok(())
 }
 
-/// Fails if a whole tool has no types.
+/// Fails if an entire tool was skipped, as opposed to only some of its arguments.
 fn left_out(report: &Report) -> anyhow::Result<()> {
     let named: BTreeSet<&str> = report.untyped.iter().map(|fault| fault.tool.as_str()).collect();
     let is_left_out = |tool: &&&str| {
@@ -172,7 +177,7 @@ fn left_out(report: &Report) -> anyhow::Result<()> {
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
     let left = named.iter().filter(is_left_out).collect_vec();
-    ensure!(left.is_empty(), "no types for {}", left.iter().join(", "));
+    ensure!(left.is_empty(), "could not import types for {}", left.iter().join(", "));
     Ok(())
 }
 
@@ -189,7 +194,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     format.list(&shown, &header, rows, "no types yet; import them with `nethical policy tool import FILE`")
 }
 
-/// An argument in a table: `amount: number`, `visibility: text = "public"`.
+/// Formats an argument for the table, such as `amount: number` or `visibility: text = "public"`.
 fn described(name: &str, arg: &Arg) -> String {
     let is = match arg.is {
         ArgType::Text => "text",
@@ -207,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_in_yaml_is_read_like_one_in_json() {
+    fn an_openapi_description_can_be_yaml() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("api.yaml");
         let text = "paths:\n  /pay:\n    post:\n      operationId: pay\n      parameters:\n        - {name: amount, in: query, schema: {type: number}}\n";
@@ -228,6 +233,6 @@ mod tests {
             bundle: String::new(),
         };
         assert!(left_out(&report("pay")).is_ok(), "only an argument has no type");
-        assert_eq!(left_out(&report("refund")).expect_err("left out").to_string(), "no types for refund");
+        assert_eq!(left_out(&report("refund")).expect_err("left out").to_string(), "could not import types for refund");
     }
 }

@@ -1,5 +1,5 @@
-//! `nethical policy validate`: reports all problems of a bundle at once, with the cluster's own
-//! code. Needs no cluster.
+//! `nethical policy validate`: reports all errors in a bundle. It runs offline, using the same
+//! validation code as the cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -23,19 +23,20 @@ pub struct ValidateArgs {
 struct Report {
     file: String,
     valid: bool,
-    /// SHA-256 of the text, which identifies the bundle in a cluster; absent if the bundle is
+    /// The SHA-256 digest that identifies the bundle in a cluster, or `None` if the bundle is
     /// invalid.
     digest: Option<String>,
-    /// Number of rules; absent if the bundle is invalid.
+    /// Number of rules, or `None` if the bundle is invalid.
     rules: Option<usize>,
     problems: Vec<PolicyError>,
 }
 
-/// Validates a bundle. Prints all problems; the error holds their number.
+/// Validates a bundle and prints all of its errors. If there are any, fails with a message that
+/// gives their number.
 pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
     let report = report_of(&args.file, &super::read(&args.file)?);
     format.print(&report, || print(&report))?;
-    ensure!(report.valid, "{}: {} problems; nothing was sent to a cluster", report.file, report.problems.len());
+    ensure!(report.valid, "{}: {} errors; nothing was sent to a cluster", report.file, report.problems.len());
     Ok(())
 }
 
@@ -59,16 +60,16 @@ fn print(report: &Report) -> anyhow::Result<()> {
     output::print_line(&format!("{}: valid, {rules} rules, SHA-256 {digest}", report.file))
 }
 
-/// Formats a problem as `file:line:column: [rule] message`, which editors understand, with the hint
-/// on its own line.
+/// Formats a policy error as `file:line:column: [rule] message`, which editors can parse. Any hint
+/// follows on a separate line.
 pub fn line(file: &str, problem: &PolicyError) -> String {
     let rule = if problem.rule.is_empty() { String::new() } else { format!("[{}] ", problem.rule) };
     let help = if problem.help.is_empty() { String::new() } else { format!("\n    help: {}", problem.help) };
     format!("{file}:{}:{}: {rule}{}{help}", problem.line, problem.column, problem.message)
 }
 
-/// Returns the error of a command that needs a valid bundle: the first problem, and the number of
-/// problems.
+/// Returns the error for a command that was given an invalid bundle. It shows the first policy
+/// error and the number of remaining errors.
 pub fn refusal(file: &str, problems: &[PolicyError]) -> anyhow::Error {
     let first = problems.first().map_or_else(String::new, |problem| line(file, problem));
     let rest = problems.len().saturating_sub(1);
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_problem_is_a_line_that_editors_read() {
+    fn every_error_is_formatted_so_that_editors_can_parse_it() {
         let text = "@id(\"a\") @verdict(\"stop\")\nforbid(principal, action == Action::\"fly\", resource);\n";
         let report = report_of(Path::new("x.cedar"), text);
         assert!(!report.valid && report.digest.is_none());

@@ -1,5 +1,5 @@
-//! Reads prices in the format of LiteLLM's `model_prices_and_context_window.json`: an object with an
-//! entry for each model, whose prices are dollars for one token.
+//! Parses LiteLLM's `model_prices_and_context_window.json`. The file is a JSON object with one
+//! entry per model, and its prices are in US dollars per token.
 
 use std::collections::BTreeMap;
 
@@ -8,51 +8,51 @@ use serde_json::{Map, Value};
 
 use nethical_protocol::action::price::{LongContext, Price, Rates};
 
-/// The entry that documents the format.
+/// The key of the sample entry, which documents the format and is not a model.
 const SAMPLE: &str = "sample_spec";
-/// Fields of the rates for input, output, reading the cache and writing it.
+/// The JSON fields that contain the input, output, cache read and cache write prices.
 const RATES: [&str; 4] =
     ["input_cost_per_token", "output_cost_per_token", "cache_read_input_token_cost", "cache_creation_input_token_cost"];
-/// Turns dollars for a token into millionths of a dollar for a million tokens.
+/// The factor that converts dollars per token to microdollars per million tokens.
 const SCALE: f64 = 1e12;
-/// Most names in a remark.
+/// Maximum number of example names in a message about skipped data.
 const NAMED_MAX: usize = 3;
 
-/// What a file has.
+/// The result of parsing a price file.
 #[derive(Debug, Default)]
 pub struct Imported {
     pub prices: BTreeMap<String, Price>,
-    /// Models that have no price for tokens.
+    /// The models that were skipped because they have no token price.
     left_out: Vec<String>,
-    /// Other costs of the imported models, with the number of models that have each.
+    /// The cost fields that were ignored, each with the number of imported models that have it.
     ignored: BTreeMap<String, usize>,
 }
 
 impl Imported {
-    /// Says what was not imported.
+    /// Returns messages that describe the skipped models and the ignored cost fields.
     pub fn remarks(&self) -> impl Iterator<Item = String> {
         let names = self.left_out.iter().take(NAMED_MAX).join(", ");
-        let left_out =
-            format!("{} models have no price for tokens and are left out, such as {names}", self.left_out.len());
+        let left_out = format!("skipped {} models that have no token price, such as {names}", self.left_out.len());
         let frequent = self.ignored.iter().sorted_by_key(|(_, models)| std::cmp::Reverse(**models));
         let fields = frequent.take(NAMED_MAX).map(|(field, _)| field).join(", ");
-        let ignored = format!("{} other kinds of costs are not counted, such as {fields}", self.ignored.len());
+        let ignored = format!("ignored {} other cost types, such as {fields}", self.ignored.len());
         let remarks = [(self.left_out.len(), left_out), (self.ignored.len(), ignored)];
         remarks.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text)
     }
 }
 
-/// Reads a file.
+/// Parses the contents of a price file.
 ///
 /// # Errors
-/// What is wrong, with the model and the field.
+/// Fails if the file is malformed or contains no token prices. For an invalid entry, the message
+/// identifies the model and the field.
 pub fn read(text: &str) -> Result<Imported, String> {
     let entries: Map<String, Value> =
-        serde_json::from_str(text).map_err(|error| format!("it is not a JSON object of models: {error}"))?;
+        serde_json::from_str(text).map_err(|error| format!("the file is not a JSON object of models: {error}"))?;
     let mut read = Imported::default();
     let mut aliases = Vec::new();
     for (model, entry) in entries.into_iter().filter(|(model, _)| model != SAMPLE) {
-        let Value::Object(mut entry) = entry else { return Err(format!("the entry of {model:?} is not an object")) };
+        let Value::Object(mut entry) = entry else { return Err(format!("the entry for {model:?} is not an object")) };
         match price(&mut entry).map_err(|why| format!("{model:?}: {why}"))? {
             Some(price) => {
                 let others =
@@ -72,12 +72,14 @@ pub fn read(text: &str) -> Result<Imported, String> {
     if read.prices.is_empty() { Err(format!("no entry has a price for tokens ({})", RATES[0])) } else { Ok(read) }
 }
 
-/// Takes the fields of a price out of an entry. `None` if it has none.
+/// Removes the token price fields from `entry` and returns them as a [`Price`]. Returns `None` if
+/// the entry has no usable token price.
 fn price(entry: &mut Map<String, Value>) -> Result<Option<Price>, String> {
     let [Some(input), output, cache_read, cache_write] = take_rates(entry, "")? else { return Ok(None) };
     let writes_text = matches!(entry.get("mode").and_then(Value::as_str), Some("chat" | "completion" | "responses"));
     let has_other_costs = entry.iter().any(|(field, value)| field.contains("cost") && value.as_f64() > Some(0.0));
-    // Such a model is not free, and must not look so.
+    // Skip text models without an output price, and models that are billed only in other units.
+    // Importing them would make paid usage look free.
     if output.is_none() && writes_text || input == 0 && output.unwrap_or(0) == 0 && has_other_costs {
         return Ok(None);
     }
@@ -108,8 +110,9 @@ fn take_rates(entry: &mut Map<String, Value>, suffix: &str) -> Result<[Option<u6
     for (rate, field) in rates.iter_mut().zip(RATES.map(|field| format!("{field}{suffix}"))) {
         let Some(value) = entry.remove(&field).filter(|value| !value.is_null()) else { continue };
         let dollars = value.as_f64().filter(|dollars| *dollars >= 0.0);
-        let dollars = dollars.ok_or_else(|| format!("{field} must be a number that is not negative"))?;
-        // Rounding to the nearest removes the noise of floats, as in 1.0000000000000001e-07.
+        let dollars = dollars.ok_or_else(|| format!("{field} must be a non-negative number"))?;
+        // Round to the nearest integer to remove floating-point noise, as in
+        // 1.0000000000000001e-07.
         *rate = Some(((dollars * SCALE).round() as u64).max(u64::from(dollars > 0.0)));
     }
     Ok(rates)
@@ -120,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prices_of_tokens_are_imported_and_the_rest_is_named() {
+    fn token_prices_are_imported_and_skipped_data_is_reported() {
         let file = r#"{
             "sample_spec": {"input_cost_per_token": "a number"},
             "large": {"mode": "chat", "input_cost_per_token": 1.0000000000000001e-07, "output_cost_per_token": 4e-07,
@@ -148,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_is_refused_with_the_place() {
+    fn the_error_for_an_invalid_file_identifies_the_cause() {
         for (file, why) in [
             ("{\"a\": {", "not a JSON object"),
             ("[]", "not a JSON object"),
@@ -156,7 +159,7 @@ mod tests {
             (r#"{"a": 5}"#, r#""a" is not an object"#),
             (r#"{"a": {"input_cost_per_token": -1}}"#, "input_cost_per_token must be"),
             (r#"{"a": {"input_cost_per_token": "1e-6"}}"#, "input_cost_per_token must be"),
-            (r#"{"a": {"input_cost_per_token": 1e300}}"#, "more than a million"),
+            (r#"{"a": {"input_cost_per_token": 1e300}}"#, "must not exceed 1,000,000"),
         ] {
             assert!(read(file).is_err_and(|found| found.contains(why)), "{file}");
         }
