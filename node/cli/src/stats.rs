@@ -1,5 +1,5 @@
-//! `nethical stats`: counts decisions, refusals, approvals and spending. Its subcommands show
-//! service levels, alarms and the quality of risk scorers.
+//! `nethical stats`: counts decisions, blocked actions, approvals and spending. Its subcommands
+//! show service levels, alarms and the accuracy of risk scorers.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,9 @@ pub mod sla;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
-    Exits with 10 if a partition's entries are missing, and with 3 if an export with --epsilon is denied.\n\n\
+    after_help = "The period is extended to whole hours. The BLOCKED column counts the verdicts block and \
+    terminate.\n\n\
+    Exits with 10 if the records of a partition are missing, and with 3 if an export with --epsilon is denied.\n\n\
     Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort blocked\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
@@ -35,37 +36,37 @@ pub mod sla;
 pub struct StatsArgs {
     #[command(subcommand)]
     command: Option<StatsCommand>,
-    /// Count only this tenant.
+    /// Count only decisions for this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// Count only this agent.
+    /// Count only decisions for this agent.
     #[arg(long)]
     agent: Option<String>,
-    /// Count only this tool or model.
+    /// Count only decisions for this tool or model.
     #[arg(long)]
     tool: Option<String>,
-    /// Count only this verdict.
+    /// Count only decisions with this verdict.
     #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
     verdict: Option<Verdict>,
-    /// Count only this home.
+    /// Count only decisions in this home.
     #[arg(long)]
     home: Option<String>,
-    /// Start of the period: a date, RFC 3339, or a time back from now.
+    /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.
     #[arg(long, value_name = "TIME", default_value = "7d", allow_hyphen_values = true)]
     since: TimeArg,
-    /// End of the period; now if omitted.
+    /// End of the period. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Show one row for each combination of these.
+    /// Group the counts by these dimensions, separated by commas.
     #[arg(long, value_delimiter = ',', value_parser = one_of(StatsBy::ALL, StatsBy::as_str))]
     by: Vec<StatsBy>,
-    /// Show one row for each hour or day, in UTC.
+    /// Show one row per hour or per day, in UTC.
     #[arg(long, value_parser = one_of(StatsStep::ALL, StatsStep::as_str))]
     step: Option<StatsStep>,
-    /// Show the rows with the most of this first.
+    /// Sort the rows by this column, highest first.
     #[arg(long, value_parser = one_of(StatsSort::ALL, StatsSort::as_str))]
     sort: Option<StatsSort>,
-    /// Most rows, up to 1,000; 50 if omitted.
+    /// Maximum number of rows, up to 1,000. Default: 50.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -77,12 +78,12 @@ pub struct StatsArgs {
 /// The subcommands of `nethical stats`.
 #[derive(Debug, Subcommand)]
 enum StatsCommand {
-    /// Show availability and latency against each tenant's service level.
+    /// Show availability and latency against each tenant's SLO targets.
     Sla(sla::SlaArgs),
-    /// List alarms about unusual behaviour across many of a tenant's agents.
+    /// List alarms about suspicious patterns across a tenant's agents.
     #[command(after_help = alarm::HELP)]
     Alarms(TenantArgs),
-    /// Compare alternative risk scorers with the active rules.
+    /// Compare alternative risk scorers with the rule-based risk score.
     #[command(after_help = risk::HELP)]
     Scorers(TenantArgs),
 }
@@ -112,19 +113,19 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     let view = endpoint.call(GetStats { query }).await?;
     format.print(&view, || print(&view))?;
     if !view.withheld.is_empty() {
-        remark(&format!("left out, because they require --epsilon: {}", view.withheld.join(", ")));
+        remark(&format!("omitted because they require --epsilon: {}", view.withheld.join(", ")));
     }
     for home in &view.remote_homes {
         remark(&format!(
-            "home {0} is counted by its own nodes: --home {0} --endpoint {1}",
+            "home {0} is not included; query its nodes with --home {0} --endpoint {1}",
             home.home,
             home.endpoints.join(",")
         ));
     }
-    output::require_answers("partitions", &view.missing_partitions, "their entries are missing")
+    output::require_answers("partitions", &view.missing_partitions, "their records are missing")
 }
 
-/// The headings and values of the properties that a row has.
+/// Returns the column heading and value of each dimension that the row is grouped by.
 fn labels(row: &StatsRow) -> Vec<(&'static str, String)> {
     let verdict = row.verdict.map(|verdict| verdict.as_str().to_owned());
     let all = [
@@ -174,7 +175,7 @@ fn print(view: &StatsView) -> anyhow::Result<()> {
         "from {} to {}{}",
         view.from,
         view.to,
-        if view.more { "; there are more rows than --limit" } else { "" }
+        if view.more { "; raise --limit to see more rows" } else { "" }
     ));
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! `nethical submit`: sends the actions in a JSON Lines file, in file order for each agent, and
-//! reports the decisions.
+//! `nethical submit`: submits the actions in a JSON Lines file and reports the decisions. Each
+//! agent's actions are sent in file order.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -23,44 +23,45 @@ use crate::load::actions::stamp;
 use crate::load::latency::{self, Summary, Tally};
 use crate::output::{self, Exit, Format, stop};
 
-/// Maximum number of lines of a file; each takes about 1 KiB of memory.
+/// Maximum number of actions in a file. Each action takes about 1 KiB of memory.
 const LINES_MAX: usize = 2_000_000;
 
 /// See `nethical submit --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "A line is a request of POST /v1/decisions: {\"tenant\": \"airline\", \"agent_id\": \"a-1\", \
-    \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. It may \
-    also have context, cost, cohort, region, resource_type, resource_id, approval, critical and \
-    receipt. A line without a request_id gets one.\n\n\
-    Exits with 1 if lines failed, and with 4 if the outcome of some is unknown. A denial is not a \
-    failure.\n\n\
+#[command(after_help = "Each line is a request body for POST /v1/decisions, such as {\"tenant\": \"airline\", \
+    \"agent_id\": \"a-1\", \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. \
+    The fields context, cost, cohort, region, resource_type, resource_id, approval, critical and receipt are \
+    optional. A request_id is generated for lines that have none.\n\n\
+    Exits with 1 if any line failed, and with 4 if the outcome of any line is unknown. A denied action does not \
+    count as a failure.\n\n\
     Examples:\n  nethical submit actions.jsonl\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
     nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json\n  \
     nethical submit wire.jsonl --approval 3.1.42")]
 pub struct SubmitArgs {
-    /// JSON Lines file with one action a line.
+    /// JSON Lines file with one action per line.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     target: TargetArgs,
-    /// Maximum number of requests in flight; those of one agent are sent one after another.
+    /// Maximum number of in-flight requests. The requests of any one agent are sent sequentially.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     in_flight: u64,
-    /// Claim this approval. The file must then hold only the approved action.
+    /// Submit the action with this approval id. The file must contain only the approved action.
     #[arg(long, value_name = "ID")]
     approval: Option<String>,
-    /// Create all missing tenants of the file. Without this flag, a cluster with an admin token
-    /// creates none; another cluster creates those whose name is not close to that of an existing
-    /// tenant.
+    /// Create every tenant in the file that does not exist yet. Without this flag, missing tenants
+    /// are created only if the cluster has no admin token and their names do not look like typos of
+    /// existing tenants.
     #[arg(long)]
     create_tenants: bool,
 }
 
-/// An action with its line number, from 1.
+/// An action and its line number, starting at 1.
 type Numbered = (u64, Action);
 
-/// Reads the file. A bad line stops the command before anything is sent.
+/// Reads and validates the whole file, so that an invalid line stops the command before anything is
+/// sent.
 fn read(path: &Path) -> anyhow::Result<Vec<Numbered>> {
     let usage = |what: String| stop(Exit::Usage, what);
     let file = std::fs::File::open(path).map_err(|error| output::unreadable(path, &error))?;
@@ -74,13 +75,14 @@ fn read(path: &Path) -> anyhow::Result<Vec<Numbered>> {
         let action = from_line(&line).and_then(checked).map_err(|problem| usage(format!("{}: {problem}", place())))?;
         actions.push((index as u64 + 1, action));
         if actions.len() > LINES_MAX {
-            return Err(usage(format!("{} has more than {LINES_MAX} actions; split it", path.display())));
+            return Err(usage(format!("{} has more than {LINES_MAX} actions; split the file", path.display())));
         }
     }
     Ok(actions)
 }
 
-/// Checks an action's bounds. An action without an id is marked, and gets an id when it is sent.
+/// Validates an action against the size limits. An action without a request id is marked by
+/// clearing `client_chosen`, and gets its final id when it is sent.
 fn checked(mut action: Action) -> Result<Action, Problem> {
     let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
     let id = id::resolve(Some(action.request_id), stated_ms);
@@ -90,17 +92,18 @@ fn checked(mut action: Action) -> Result<Action, Problem> {
     request::check(&action).map(|()| action)
 }
 
-/// Adds the approval to the only action.
+/// Attaches an approval id to the action. Fails unless `actions` contains exactly one action.
 fn claim(actions: &mut [Numbered], approval: &str) -> anyhow::Result<()> {
     let [(_, action)] = actions else {
-        let detail = format!("an approval is for one action; the file has {}", actions.len());
+        let detail = format!("--approval requires exactly one action, but the file has {}", actions.len());
         return Err(stop(Exit::Usage, detail));
     };
     action.approval = approval.to_owned();
     action.check_bounds().map_err(|problem| stop(Exit::Usage, problem.to_string()))
 }
 
-/// Distributes the actions over lanes. All actions of an agent stay in one lane, in order.
+/// Splits the actions into lanes, which are sent concurrently. All actions of one agent go to the
+/// same lane, in file order.
 fn split_into_lanes(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> {
     let mut lane_of: BTreeMap<(String, String), usize> = BTreeMap::new();
     let mut dealt = vec![Vec::new(); lanes];
@@ -112,7 +115,7 @@ fn split_into_lanes(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> 
     dealt
 }
 
-/// Sends one lane, batch by batch.
+/// Sends the actions of one lane sequentially, in batches.
 async fn send_lane(decider: &dyn Decider, lane: Vec<Numbered>, batch: usize, tally: &Mutex<Tally>, bar: &ProgressBar) {
     let mut rest = lane.into_iter();
     loop {
@@ -120,8 +123,8 @@ async fn send_lane(decider: &dyn Decider, lane: Vec<Numbered>, batch: usize, tal
         if actions.is_empty() {
             return;
         }
-        // Set the id's time when the action is sent. In a long file, older ids would otherwise fall
-        // out of the cluster's dedup window.
+        // Generate request ids just before sending, because they contain a timestamp. In a long
+        // file, ids generated at the start could be too old for the cluster's deduplication window.
         actions.iter_mut().filter(|action| !action.client_chosen).for_each(stamp);
         let started = Instant::now();
         let answers = decider.decide(actions).await;
@@ -152,7 +155,7 @@ pub async fn send_all(
         tasks.spawn(async move { send_lane(&*decider, lane, batch, &tally, &bar).await });
     }
     while let Some(done) = tasks.join_next().await {
-        done.context("a lane of the submission ended early")?;
+        done.context("a submission task failed")?;
     }
     bar.finish_and_clear();
     Ok(std::mem::take(&mut *tally.lock()).finish())
@@ -162,7 +165,7 @@ pub async fn send_all(
 pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     let mut actions = read(&args.file)?;
     if actions.is_empty() {
-        let hint = "a line is one action; `nethical submit --help` shows one";
+        let hint = "write one action per line (see `nethical submit --help`)";
         return Err(stop(Exit::Usage, format!("{} has no actions: {hint}", args.file.display())));
     }
     if let Some(approval) = &args.approval {
@@ -179,15 +182,16 @@ pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     verdict_of(&summary)
 }
 
-/// Succeeds if every action was decided.
+/// Succeeds if every action received a decision. Otherwise fails with exit code 4 if any outcome is
+/// unknown, or else with exit code 1.
 pub fn verdict_of(summary: &Summary) -> anyhow::Result<()> {
     let first = summary.first_failure.as_ref();
     let hint = first.map_or_else(String::new, |problem| format!("{problem}. {}", problem.code.advice()));
     match (summary.unknown, summary.failed) {
         (0, 0) => Ok(()),
-        (0, failed) => Err(stop(Exit::Failed, format!("{failed} actions were not decided. The first: {hint}"))),
+        (0, failed) => Err(stop(Exit::Failed, format!("{failed} actions got no decision. First error: {hint}"))),
         (unknown, _) => {
-            Err(stop(Exit::Unknown, format!("the outcome of {unknown} actions is unknown. The first: {hint}")))
+            Err(stop(Exit::Unknown, format!("the outcome of {unknown} actions is unknown. First error: {hint}")))
         }
     }
 }
@@ -200,7 +204,7 @@ mod tests {
     use crate::load::latency::tests::decided;
     use futures::future::BoxFuture;
 
-    /// Answers every action, and records the order of the requests.
+    /// A fake decider that allows every action and records the order of the requests.
     #[derive(Default)]
     struct Recorder(Mutex<Vec<(String, String)>>);
 
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_line_is_named_before_anything_is_sent() {
+    fn an_invalid_line_is_reported_before_anything_is_sent() {
         let (_dir, path) =
             file("{\"tenant\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n{\"tenant\":\"t\"}\n");
         let error = read(&path).expect_err("line 2 is not an action").to_string();

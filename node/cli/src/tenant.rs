@@ -18,21 +18,22 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, report, stop};
 use crate::{one_of, when};
 
-/// Create, list and delete tenants, and set their rules for automatic quarantine.
+/// Create, list and delete tenants, and set their quarantine rules.
 #[derive(Debug, Subcommand)]
 pub enum TenantCommand {
-    /// Create a tenant, or change its settings. Omitted settings stay as they are.
-    #[command(
-        after_help = "--placement single puts all agents into one partition. Every limit is exact, and the tenant \
-            has the throughput of one partition. --placement spread uses all partitions of its homes. They \
-            share limits that span them (docs/concepts/shared-limits.md).\n\n\
-            --home and --agent-home say where agents get their verdicts, and where their records stay \
-            (docs/concepts/regions.md).\n\n\
-            --storage-redaction cuts personal data out of actions before they are stored in the audit \
-            trail. What was stored before stays.\n\n\
-            --detectors-off hides findings from policy and risk. Redaction still uses all detectors.\n\n\
-            --model-blending enforce lets a model's score change the risk in the gray zone. shadow only \
-            measures it.\n\n\
+    /// Create a tenant or change its settings.
+    #[command(after_help = "Settings that you omit are unchanged.\n\n\
+            --placement single puts all agents in one partition. All limits are then exact, but the tenant's \
+            throughput is limited to that partition. --placement spread uses all partitions of the tenant's homes, \
+            and limits that span partitions are shared between them (see docs/concepts/shared-limits.md).\n\n\
+            --home and --agent-home control data residency: where an agent's actions are decided and where its \
+            records are stored (see docs/concepts/regions.md).\n\n\
+            --storage-redaction removes personal data from actions before they are stored in the audit trail. \
+            Existing records are not changed.\n\n\
+            --detectors-off hides the findings of the listed detectors from policies and risk scoring. Redaction \
+            still uses all detectors.\n\n\
+            --model-blending enforce lets a score from the caller's model adjust an action's risk score when the \
+            rule-based score is in the gray zone (400 to 600). With shadow, the effect is only measured.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
             nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
             nethical tenant put bank --placement single --storage-redaction standard\n  \
@@ -43,26 +44,28 @@ pub enum TenantCommand {
             nethical tenant put bank --placement single --tier-ages hot=1d,warm=forever\n  \
             nethical tenant put airline --detectors-off ip,phone\n  nethical tenant put airline --detectors-off ''\n  \
             nethical tenant put airline --model-blending shadow\n  \
-            nethical tenant put airline --timezone Europe/Berlin"
-    )]
+            nethical tenant put airline --timezone Europe/Berlin")]
     Put(PutArgs),
-    /// Delete a tenant: stop its agents, revoke its credentials and erase all of its records.
+    /// Delete a tenant, revoke its credentials and erase its records.
     #[command(
-        after_help = "Refused while a legal hold stands. Asks you to type the name, unless --yes is given. Exits with \
-            10 while keys of its records may be on some disk; the same command, or `nethical audit erasures`, \
-            shows the progress. The name is never given again.\n\n\
+        after_help = "All agents of the tenant are stopped, and its name can never be reused. The command asks you \
+            to type the tenant's name, unless you pass --yes. It is refused while a legal hold is active.\n\n\
+            Exits with 10 if encryption keys for the tenant's records may still exist on some disk. To check the \
+            progress, run the same command again or run `nethical audit erasures`.\n\n\
             Example:\n  nethical tenant delete airline --reason 'contract ended'"
     )]
     Delete {
         /// Name of the tenant.
         tenant: String,
-        /// Delete it without asking for the name again.
+        /// Skip the confirmation prompt.
         #[arg(long)]
         yes: bool,
-        /// Reason, for the record. It is stored unencrypted, so name no person in it.
+        /// Reason to record for the deletion. It is stored unencrypted, so do not include personal
+        /// data.
         #[arg(long, default_value = "")]
         reason: String,
-        /// Time to wait until every key of its records is destroyed, such as 60 or 2m.
+        /// How long to wait for all encryption keys of the tenant's records to be destroyed, such
+        /// as 60 or 2m.
         #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
         wait: u64,
         #[command(flatten)]
@@ -71,7 +74,7 @@ pub enum TenantCommand {
     /// List all tenants.
     #[command(after_help = "Example:\n  nethical tenant list -o json")]
     List(EndpointArgs),
-    /// Set the rules for automatic quarantine; without any rule it is off.
+    /// Set or clear the rules for automatic quarantine.
     #[command(after_help = rules::HELP)]
     PutRules(rules::PutRulesArgs),
     /// List the rules for automatic quarantine.
@@ -83,49 +86,54 @@ pub enum TenantCommand {
 pub struct PutArgs {
     /// Name of the tenant.
     tenant: String,
-    /// Placement of the tenant's agents: over all partitions or in one. Fixed at creation.
+    /// Whether the tenant's agents are spread across partitions or kept in a single partition.
+    /// Cannot be changed later.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     placement: Placement,
-    /// Home of the tenant's agents; that of the asked node's region if omitted. Fixed at creation.
+    /// Default home of the tenant's agents. If omitted, the home in the contacted node's region is
+    /// used. Cannot be changed later.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
-    /// Another home for agents whose names fit a pattern, in which * stands for any text; may be
-    /// repeated. The first that fits counts.
+    /// Assign agents whose names match PATTERN to a different home; `*` matches any text. May be
+    /// repeated; the first match applies.
     #[arg(long = "agent-home", value_name = "PATTERN=HOME", value_parser = agent_home)]
     agent_homes: Option<Vec<AgentHome>>,
-    /// Personal data to cut out of actions before they are stored in the audit trail.
+    /// Personal data (PII) to redact from actions before they are stored in the audit trail.
     #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
     storage_redaction: Option<Redaction>,
-    /// Detectors to ignore for this tenant, separated by commas; '' for none.
+    /// Detectors to ignore for this tenant, separated by commas. Pass '' to enable all detectors.
     #[arg(long, value_name = "NAMES")]
     detectors_off: Option<String>,
-    /// Promised service level: percentage of answers that are decisions, then the 95th and 99th
-    /// percentile of latency in milliseconds.
+    /// SLO targets: the percentage of requests that must receive a decision, followed by the p95
+    /// and p99 latency in milliseconds.
     #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
-    /// Use of risk scores that callers' models provide, in the gray zone.
+    /// How to use risk scores from callers' own models when the rule-based score is in the gray
+    /// zone (400 to 600).
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
     model_blending: Option<ModelBlending>,
-    /// Mode of `nethical stats`: exact, or with noise that is charged to a limit in
-    /// epsilon_micros.
+    /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Noisy
+    /// queries are charged to a limit with the unit epsilon_micros.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,
-    /// Retention time of bodies by class: routine, notable, administrative; 1h to 100y, or forever.
+    /// How long to retain the content of audit records, by class (routine, notable or
+    /// administrative). AGE is 1h to 100y, or forever.
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
     retention: Option<RetentionSpec>,
-    /// Index the words of bodies, so that `audit query --text` finds entries by them.
+    /// Build a full-text index of audit records, so that `nethical audit query --text` can search
+    /// them.
     #[arg(long, value_parser = one_of([false, true], |is_on| if is_on { "on" } else { "off" }), value_name = "SETTING")]
     text_search: Option<bool>,
-    /// Maximum age of records in a tier before they move to the next one: hot, warm; 1h to 100y, or
-    /// forever. With warm=forever, bodies never leave the nodes' disks.
+    /// Age at which audit records move from a storage tier (hot or warm) to the next tier. AGE is
+    /// 1h to 100y, or forever. With warm=forever, record contents never leave the nodes' disks.
     #[arg(long, value_parser = tier_ages, value_name = "TIER=AGE,…")]
     tier_ages: Option<TierAges>,
-    /// Time zone of the tenant's clocks by its IANA name, such as Europe/Berlin. Policies see the
-    /// time there. A new tenant has UTC.
+    /// IANA time zone of the tenant, such as Europe/Berlin. Policies see the local time in this
+    /// zone. New tenants default to UTC.
     #[arg(long = "timezone", value_name = "ZONE")]
     time_zone: Option<String>,
-    /// Other names of tools, such as wire=pay_invoice,post=send_mail. They replace all earlier
-    /// ones; without a value, none is left.
+    /// Aliases for tool names, such as wire=pay_invoice,post=send_mail. The list replaces all
+    /// existing aliases. Pass the flag without a value to remove them all.
     #[arg(long, value_name = "ALIAS=TOOL", num_args = 0..=1, value_delimiter = ',', value_parser = alias)]
     tool_aliases: Option<Vec<(String, String)>>,
     #[command(flatten)]
@@ -133,12 +141,12 @@ pub struct PutArgs {
 }
 
 fn agent_home(text: &str) -> Result<AgentHome, &'static str> {
-    let (agents, home) = text.rsplit_once('=').ok_or("write PATTERN=HOME, as in 'us-*=us-east-1'")?;
+    let (agents, home) = text.rsplit_once('=').ok_or("expected PATTERN=HOME, such as 'us-*=us-east-1'")?;
     Ok(AgentHome { agents: agents.to_owned(), home: home.to_owned() })
 }
 
 fn alias(text: &str) -> Result<(String, String), &'static str> {
-    let (alias, tool) = text.split_once('=').ok_or("write ALIAS=TOOL, as in wire=pay_invoice")?;
+    let (alias, tool) = text.split_once('=').ok_or("expected ALIAS=TOOL, such as wire=pay_invoice")?;
     Ok((alias.to_owned(), tool.to_owned()))
 }
 
@@ -184,15 +192,15 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     report(&ack, &format!("tenant {}", args.tenant), format)
 }
 
-/// Asks a person to type the tenant's name. Nothing brings a deleted tenant back.
+/// Prompts the user to type the tenant's name, because deleting a tenant cannot be undone.
 fn confirm(tenant: &str) -> anyhow::Result<()> {
     let mut typed = String::new();
-    output::remark(&format!("This deletes tenant {tenant} and all of its records for ever. Type its name to go on:"));
+    output::remark(&format!("This permanently deletes tenant {tenant} and its records. Type its name to confirm:"));
     std::io::stdin().read_line(&mut typed)?;
     if typed.trim_end_matches(['\r', '\n']) == tenant {
         return Ok(());
     }
-    Err(stop(Exit::Refused, "that is not the tenant's name, so nothing was deleted; --yes skips the question"))
+    Err(stop(Exit::Refused, "the name did not match, so nothing was deleted; use --yes to skip this prompt"))
 }
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
@@ -221,7 +229,7 @@ fn retention(text: &str) -> Result<RetentionSpec, String> {
             ("routine", age) => spec.routine = Some(age),
             ("notable", age) => spec.notable = Some(age),
             ("administrative", age) => spec.administrative = Some(age),
-            (class, _) => return Err(format!("{class:?} is none of routine, notable, administrative")),
+            (class, _) => return Err(format!("{class:?} is not one of routine, notable, administrative")),
         }
     }
     Ok(spec)
@@ -234,19 +242,20 @@ fn tier_ages(text: &str) -> Result<TierAges, String> {
         match named? {
             ("hot", age) => ages.hot = Some(age),
             ("warm", age) => ages.warm = Some(age),
-            (tier, _) => return Err(format!("{tier:?} is none of hot, warm")),
+            (tier, _) => return Err(format!("{tier:?} is not one of hot, warm")),
         }
     }
     ages.check().map_err(|problem| problem.detail)?;
     Ok(ages)
 }
 
-/// Parses names with ages, separated by commas.
+/// Parses a comma-separated list of `NAME=AGE` pairs. `of` is the placeholder for `NAME` in error
+/// messages.
 fn named_ages<'a>(text: &'a str, of: &'a str) -> impl Iterator<Item = Result<(&'a str, Age), String>> {
     text.split(',').map(move |part| {
-        let (name, age) = part.split_once('=').ok_or_else(|| format!("{part:?} is no {of}=AGE"))?;
+        let (name, age) = part.split_once('=').ok_or_else(|| format!("expected {of}=AGE, got {part:?}"))?;
         let read = || {
-            when::seconds(age).map(Age::seconds).map_err(|error| format!("{age:?} is not an age: {error}, or forever"))
+            when::seconds(age).map(Age::seconds).map_err(|error| format!("invalid age {age:?}: {error}, or forever"))
         };
         Ok((name, if age == "forever" { Age::FOREVER } else { read()? }))
     })

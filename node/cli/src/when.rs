@@ -1,6 +1,7 @@
-//! Parses times and durations as people type them, for flags of commands.
+//! Parses human-readable times and durations in command-line flags.
 //!
-//! A date or time without a zone is UTC, as in all output of Nethical.
+//! A date or time without a time zone is interpreted as UTC, which is also the zone of all Nethical
+//! output.
 
 use std::str::FromStr;
 
@@ -9,24 +10,24 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 use nethical_protocol::time::absolute;
 
 const MOMENTS: &str =
-    "write 7d or 90m (ago), 2026-12-11, 2026-12-11T10:00, 2026-12-11T10:00:00Z, now, today or yesterday";
-const LENGTHS: &str = "write 90s, 30m, 12h, 7d, 2w or 1y; a number alone is seconds";
+    "use a time like 7d or 90m (ago), 2026-12-11, 2026-12-11T10:00, 2026-12-11T10:00:00Z, now, today or yesterday";
+const LENGTHS: &str = "expected a duration such as 90s, 30m, 12h, 7d, 2w or 1y (the default unit is seconds)";
 const SECOND_NS: u64 = 1_000_000_000;
 const DAY_NS: u64 = 86_400 * SECOND_NS;
-/// Days of a year, the same as in `protocol::retention::Age`.
+/// Number of days in the duration `1y`. It matches `protocol::retention::Age`.
 const YEAR_DAYS: i64 = 366;
-/// Smallest number that counts as nanoseconds since 1970. Smaller ones are probably meant as
-/// seconds or milliseconds.
+/// The smallest non-zero number that is accepted as nanoseconds since the Unix epoch. Smaller
+/// numbers are refused because they were probably meant as seconds or milliseconds.
 const TYPED_NS_MIN: u64 = 10_000_000_000_000_000;
 
-/// A point in time that a person typed.
+/// A point in time given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeArg {
-    /// The text as typed.
+    /// The original text.
     pub text: String,
-    /// Nanoseconds since 1970.
+    /// The time in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// True if the same text means another time later.
+    /// Whether the text is relative to the current time, such as `7d` or `today`.
     pub moves: bool,
 }
 
@@ -39,7 +40,7 @@ impl FromStr for TimeArg {
             && (1..TYPED_NS_MIN).contains(&number)
         {
             return Err(format!(
-                "a number alone is nanoseconds since 1970, and {number} is too small for one; {MOMENTS}"
+                "a plain number means nanoseconds since 1970, and {number} is too small for that; {MOMENTS}"
             ));
         }
         if let Some(at_ns) = absolute(text) {
@@ -59,7 +60,8 @@ impl FromStr for TimeArg {
     }
 }
 
-/// Parses a duration in whole seconds, for flags.
+/// Parses a duration such as `90s` or `7d` into whole seconds. A number without a unit is in
+/// seconds.
 pub fn seconds(text: &str) -> Result<u64, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
@@ -68,17 +70,18 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     if length_ns % SECOND_NS == 0 { Ok(length_ns / SECOND_NS) } else { Err(format!("whole seconds only; {LENGTHS}")) }
 }
 
-/// Returns [`seconds`] with a lower and an upper bound.
+/// Returns a parser like [`seconds`] that accepts only durations from `least` to `most` seconds,
+/// inclusive.
 pub fn seconds_within(least: u64, most: u64) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
         let length = seconds(text)?;
         let is_within = (least..=most).contains(&length);
-        if is_within { Ok(length) } else { Err(format!("{length} s is not within {least} to {most} s")) }
+        if is_within { Ok(length) } else { Err(format!("must be from {least} to {most} s, but is {length} s")) }
     }
 }
 
-/// Parses `7d` or `1h 30m` into nanoseconds, negative with `ago`. Months are refused, because their
-/// length varies.
+/// Parses a duration such as `7d` or `1h 30m` into nanoseconds. The suffix `ago` makes the result
+/// negative. Months are refused because their length varies.
 fn span_ns(text: &str) -> Option<i64> {
     let span: Span = text.parse().ok()?;
     let years_as_days = Span::new().try_days(i64::from(span.get_years()) * YEAR_DAYS).ok()?;
@@ -86,12 +89,12 @@ fn span_ns(text: &str) -> Option<i64> {
     i64::try_from(of(years_as_days)?.checked_add(of(span.try_years(0).ok()?)?)?.as_nanos()).ok()
 }
 
-/// Reads this machine's clock.
+/// Returns the system time in nanoseconds since the Unix epoch.
 pub fn now_ns() -> u64 {
     u64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(u64::MAX)
 }
 
-/// Formats a log time for people.
+/// Formats nanoseconds since the Unix epoch as a UTC timestamp in whole seconds.
 pub fn time(at_ns: u64) -> String {
     let at = jiff::Timestamp::from_nanosecond(i128::from(at_ns)).unwrap_or_default();
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
@@ -106,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_absolute_or_counted_back_from_now() {
+    fn a_time_is_absolute_or_relative_to_now() {
         for (text, seconds) in [
             ("2026-12-11", 1_796_947_200),
             ("2026-12-11T10:00", 1_796_983_200),
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_refused_with_the_forms() {
+    fn the_error_for_an_invalid_time_lists_the_accepted_formats() {
         for text in [
             "",
             "noon",
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_have_units_and_a_number_alone_is_seconds() {
+    fn durations_have_units_and_default_to_seconds() {
         for (text, length) in [
             ("90", 90),
             ("90s", 90),

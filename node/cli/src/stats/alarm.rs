@@ -1,4 +1,5 @@
-//! `nethical stats alarms`: shows unusual behaviour across many of a tenant's agents.
+//! `nethical stats alarms`: lists alarms about suspicious patterns across many of a tenant's
+//! agents.
 
 use nethical_protocol::api::{AlarmQuery, AlarmView, ListAlarms};
 
@@ -6,18 +7,18 @@ use crate::connect::endpoint::TenantArgs;
 use crate::output::{self, Format};
 use crate::when::time;
 
-/// The text below the command's help.
-pub const HELP: &str = "Asks every node. Alarms advise, and change no verdict. Nodes remember them until they \
-    restart.\n\n\
-    Exits with 10 if a node did not answer. Alarms that only it raised are missing.\n\n\
+/// The text that follows the options in `nethical stats alarms --help`.
+pub const HELP: &str = "Queries every node. Alarms are advisory and never change a verdict. A node loses its alarms \
+    when it restarts.\n\n\
+    Exits with 10 if a node did not respond. Alarms that only that node raised are missing from the list.\n\n\
     Examples:\n  nethical stats alarms\n  nethical stats alarms --tenant airline -o json";
 
 /// Runs the command.
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
-    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "SOME OF THEM", "WHY"];
+    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "EXAMPLES", "WHY"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
-    output::require_answers("nodes", &found.missing_nodes, "what they noticed is missing")
+    output::require_answers("nodes", &found.missing_nodes, "their alarms are missing")
 }
 
 fn row(view: &AlarmView) -> [String; 9] {

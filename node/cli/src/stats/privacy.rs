@@ -10,24 +10,24 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::fixed_point;
 use crate::output::{self, Exit, Format, remark, stop};
 
-/// The flags of `nethical stats` for differential privacy.
+/// The differential privacy flags of `nethical stats`.
 #[derive(Debug, Args)]
 pub struct PrivacyArgs {
-    /// Add noise for differential privacy, and charge this ε to the tenant's privacy budget. A
-    /// higher value gives less noise.
+    /// Add differential privacy noise, and charge this ε to the tenant's privacy budget. A higher
+    /// value adds less noise.
     #[arg(long, value_parser = micros)]
     epsilon: Option<u64>,
-    /// With --epsilon: a tool, model, rule or region to count separately; may be repeated.
+    /// With --epsilon: a tool, model, rule or region to count separately. May be repeated.
     #[arg(long = "group", value_name = "NAME", requires = "epsilon")]
     groups: Vec<String>,
-    /// With --epsilon: the maximum contribution of one agent to all counts; 10 if omitted.
+    /// With --epsilon: the maximum that one agent contributes to all counts together. Default: 10.
     #[arg(long, value_name = "N", requires = "epsilon")]
     per_agent: Option<u32>,
-    /// With --epsilon: a UUIDv7 or ULID under which a repeat is free and gives the same counts. The
-    /// period must have ended.
+    /// With --epsilon: an idempotency key (UUIDv7 or ULID). Repeating the query with the same key
+    /// returns the same counts and uses no more privacy budget. The period must be in the past.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     request_id: Option<String>,
-    /// With --epsilon: the approval to use, if a policy escalated the export.
+    /// With --epsilon: the approval id to use if a policy requires approval for the export.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     approval: Option<DecisionId>,
 }
@@ -84,15 +84,16 @@ fn print(view: &NoisyStats, heading: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Formats micros of epsilon: 500_000 → `0.5`.
+/// Formats an epsilon given in millionths. For example, 500_000 becomes `0.5`.
 fn epsilon(micros: u64) -> String {
     let text = format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Parses epsilon into micros without a float: `0.5` → 500_000.
+/// Parses an epsilon into millionths without floating-point rounding. For example, `0.5` becomes
+/// 500_000.
 fn micros(text: &str) -> Result<u64, &'static str> {
-    fixed_point(text, 6).ok_or("write ε with up to six digits behind the point, such as 0.5")
+    fixed_point(text, 6).ok_or("expected a number with up to six decimal places, such as 0.5")
 }
 
 #[cfg(test)]
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn epsilon_is_read_and_told_without_rounding() {
+    fn epsilon_is_parsed_and_formatted_without_rounding() {
         for (text, read, expected) in [
             ("0.5", 500_000, "0.5"),
             ("1", 1_000_000, "1"),

@@ -1,31 +1,30 @@
-//! `nethical stats scorers`: compares alternative risk scorers with the rules, by the counts
-//! of all nodes.
+//! `nethical stats scorers`: compares alternative risk scorers with the rule-based risk score,
+//! using counts from all nodes.
 
 use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 
 use crate::connect::endpoint::TenantArgs;
 use crate::output::{self, Format, percent};
 
-/// The text below the command's help.
-pub const HELP: &str = "Compares three scorers with the rules: 'heuristic' is our own. 'client' is the score \
-    that callers put into the context (model_score or features.ml_score). 'blended' combines \
-    that score with the rules' in the gray zone.\n\n\
-    A score of 700 or more counts as a denial. Policy's block or terminate counts as the \
-    truth. Each node counts since its process started. These scores take no part in \
-    decisions.\n\n\
-    Exits with 10 if a node did not answer. What it counted is missing.\n\n\
+/// The text that follows the options in `nethical stats scorers --help`.
+pub const HELP: &str = "Compares three scorers with the rule-based risk score. 'heuristic' is built into Nethical. \
+    'client' is the score that callers send in the action's context (model_score or features.ml_score). 'blended' \
+    combines the client score with the rule-based score when the latter is in the gray zone (400 to 600).\n\n\
+    A score of 700 or more is treated as a predicted denial, and a policy verdict of block or terminate is the \
+    ground truth. Each node's counts reset when it restarts. The comparison does not affect decisions.\n\n\
+    Exits with 10 if a node did not respond. The counts of that node are missing.\n\n\
     Examples:\n  nethical stats scorers\n  nethical stats scorers --tenant airline -o json";
 
 /// Runs the command.
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
     format.print(&found, || print(&found))?;
-    output::require_answers("nodes", &found.missing_nodes, "what they counted is missing")
+    output::require_answers("nodes", &found.missing_nodes, "their counts are missing")
 }
 
 fn print(report: &ScoreReport) -> anyhow::Result<()> {
     let header = ["SCORER", "SAMPLES", "AGREES", "GRAY", "TP/FP/FN/TN", "RULES", "ECE", "GATE"];
-    output::print_rows(&header, report.scorers.iter().map(row), "nothing was counted")?;
+    output::print_rows(&header, report.scorers.iter().map(row), "no samples yet")?;
     report.scorers.iter().filter(|scorer| scorer.samples > 0).try_for_each(print_scorer)
 }
 
@@ -35,7 +34,7 @@ fn print_scorer(of: &ScorerView) -> anyhow::Result<()> {
         let predicted = percent(bin.predicted_permille);
         let observed = percent(bin.observed_permille);
         let from = bin.from;
-        output::print_line(&format!("  score {from}+: {} samples, mean {predicted}, refused {observed}", bin.samples))?;
+        output::print_line(&format!("  score {from}+: {} samples, mean {predicted}, blocked {observed}", bin.samples))?;
     }
     of.promotion.checks.iter().try_for_each(|check| {
         let mark = if check.passed { "pass" } else { "FAIL" };

@@ -1,5 +1,5 @@
-//! `nethical stats sla`: compares availability and latency with each tenant's service level, by
-//! the answers of all nodes.
+//! `nethical stats sla`: compares each tenant's availability and latency with its service level
+//! objective (SLO), using measurements from all nodes.
 
 use clap::Args;
 use itertools::Itertools;
@@ -13,15 +13,15 @@ use crate::output::{self, Exit, Format, or_dash, stop};
 
 /// See `nethical stats sla --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Compares availability over 30 days, and latency over the last hour, with what the tenant was \
-    promised. `nethical tenant put --sla` sets the promise. Each node counts since its process \
-    started.\n\n\
-    Exits with 10 if a promise is broken.\n\n\
+#[command(after_help = "Compares availability over the last 30 days, and latency over the last hour, with the \
+    tenant's SLO targets. Set the targets with `nethical tenant put --sla`. Each node's measurements reset when it \
+    restarts.\n\n\
+    Exits with 10 if an SLO is breached.\n\n\
     Examples:\n  nethical stats sla\n  nethical stats sla airline\n  nethical stats sla airline --here -o json")]
 pub struct SlaArgs {
-    /// Show only this tenant, with its windows; all tenants if omitted.
+    /// Show only this tenant, with details for each time window. Default: all tenants.
     tenant: Option<String>,
-    /// Count only the answers of the node that is asked.
+    /// Count only the requests served by the contacted node.
     #[arg(long)]
     here: bool,
     #[command(flatten)]
@@ -37,16 +37,16 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
     }
     if !list.missing_nodes.is_empty() {
         output::remark(&format!(
-            "nodes {:?} did not answer: what their listeners answered is missing here",
+            "nodes {:?} did not respond: the requests that they served are not counted",
             list.missing_nodes
         ));
     }
     let broken =
         list.tenants.iter().filter(|view| view.status == SlaStatus::Breached).map(|view| &view.tenant).join(", ");
-    if broken.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("broken for {broken}"))) }
+    if broken.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("SLO breached for {broken}"))) }
 }
 
-/// Fetches all pages and joins them.
+/// Fetches all pages and merges them.
 async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
     let admin = args.endpoint.connect()?;
     let scope = if args.here { SlaScope::Node } else { SlaScope::All };
@@ -69,7 +69,7 @@ async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
 }
 
 fn print(list: &SlaList) -> anyhow::Result<()> {
-    let header = ["TENANT", "STATUS", "AVAILABLE", "PROMISED", "BUDGET USED", "BURN 1H", "BURN 5M", "P95", "P99"];
+    let header = ["TENANT", "STATUS", "AVAILABLE", "TARGET", "BUDGET USED", "BURN 1H", "BURN 5M", "P95", "P99"];
     let rows = list.tenants.iter().map(|view| {
         let hour = view.windows.get(1);
         let month = view.windows.get(2);
@@ -85,7 +85,7 @@ fn print(list: &SlaList) -> anyhow::Result<()> {
             of(hour.and_then(|window| window.p99_us), view.targets.p99_ms)
         ]
     });
-    output::print_rows(&header, rows, "no tenant was answered yet")
+    output::print_rows(&header, rows, "no requests have been served yet")
 }
 
 fn print_windows(view: &SlaView) -> anyhow::Result<()> {
@@ -106,12 +106,12 @@ fn print_windows(view: &SlaView) -> anyhow::Result<()> {
     output::print_rows(&header, rows, "")
 }
 
-/// Formats parts per million: 999_500 → `99.9500 %`.
+/// Formats parts per million as a percentage. For example, 999_500 becomes `99.9500 %`.
 fn percent(ppm: u32) -> String {
     format!("{}.{:04} %", ppm / 10_000, ppm % 10_000)
 }
 
-/// Formats thousandths: 14_400 → `14.4x`.
+/// Formats thousandths as a multiplier. For example, 14_400 becomes `14.4x`.
 fn times(permille: u64) -> String {
     format!("{}.{}x", permille / 1_000, permille % 1_000 / 100)
 }
@@ -125,7 +125,7 @@ fn millis(us: Option<u64>) -> String {
     us.map_or("-".to_owned(), |us| format!("{}.{}", us.div_ceil(100) / 10, us.div_ceil(100) % 10))
 }
 
-/// Formats seconds in their two largest units: `30d`, `1h 5m`, `42s`.
+/// Formats a number of seconds using its two largest units, such as `30d`, `1h 5m` or `42s`.
 fn seconds(seconds: u64) -> String {
     let parts = [(seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
     let messages = parts
@@ -138,17 +138,18 @@ fn seconds(seconds: u64) -> String {
     if messages.is_empty() { "0s".to_owned() } else { messages }
 }
 
-/// Parses `99.95,150,400` into availability in parts per million and two latencies in milliseconds,
-/// without a float.
+/// Parses SLO targets such as `99.95,150,400`: the availability in percent, followed by the p95 and
+/// p99 latencies in milliseconds. The availability is converted to parts per million without
+/// floating-point rounding.
 ///
 /// # Errors
-/// Describes the problem of the text.
+/// Returns a message for the user if the text is malformed or the targets are invalid.
 pub fn targets(text: &str) -> Result<SlaTargets, String> {
     let wrong = || "expected PERCENT,P95,P99 such as 99.9,200,500".to_owned();
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let [percent, p95, p99] = parts[..] else { return Err(wrong()) };
     let availability_ppm =
-        fixed_point(percent, 4).ok_or("PERCENT has up to four digits behind the point, such as 99.9")?;
+        fixed_point(percent, 4).ok_or("PERCENT must have at most four decimal places, such as 99.9")?;
     let number = |text: &str| text.parse::<u32>().map_err(|_| wrong());
     let targets = SlaTargets { availability_ppm, p95_ms: number(p95)?, p99_ms: number(p99)? };
     targets.check().map_err(|problem| problem.detail)?;
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn promises_are_read_without_rounding() {
+    fn slo_targets_are_parsed_without_rounding() {
         let read = |text| targets(text).map(|t| (t.availability_ppm, t.p95_ms, t.p99_ms));
         assert_eq!(read("99.95,150,400"), Ok((999_500, 150, 400)));
         assert_eq!(read("99, 1, 1"), Ok((990_000, 1, 1)));
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_told_in_peoples_units() {
+    fn numbers_are_formatted_in_human_readable_units() {
         assert_eq!((percent(999_500).as_str(), times(14_400).as_str()), ("99.9500 %", "14.4x"));
         assert_eq!((millis(Some(1_201)).as_str(), millis(None).as_str()), ("1.3", "-"));
         let shown = [0, 42, 300, 3_900, 2_592_000, 86_401].map(seconds);

@@ -1,5 +1,5 @@
-//! `nethical status`: says if agents are being governed, and shows the present state of nodes and
-//! partitions.
+//! `nethical status`: reports whether the cluster is making decisions for agents, and shows the
+//! current state of its nodes and partitions.
 
 use std::time::Duration;
 
@@ -19,14 +19,16 @@ use crate::member::{rebalance, watch};
 use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
 use crate::when;
 
-/// Time limit of a listener. Nodes ask each other for at most a second.
+/// The timeout for a status request to one endpoint. The node itself waits at most one second for
+/// its peers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The text below `nethical status --help`.
-const HELP: &str = "The first line says if agents are being governed, and the second one which failures they \
-    survive. `next:` names the next command, if one is needed.\n\n\
-    If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
-    Exits with 10 if a node is missing or not ready, or a partition decides nothing, and with 1 if no node answers.\n\n\
+/// The text that follows the options in `nethical status --help`.
+const HELP: &str = "The first line shows whether the cluster is making decisions for agents. The second line shows \
+    which failures it can tolerate. If you need to act, `next:` suggests a command.\n\n\
+    If --endpoint is a comma-separated list, the first endpoint that responds is used.\n\n\
+    Exits with 10 if a node is unreachable or not ready, or if a partition cannot make decisions. Exits with 1 if \
+    no node responds.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json\n  \
     nethical status --wait=10m\n  nethical status --watch";
 
@@ -34,8 +36,8 @@ const HELP: &str = "The first line says if agents are being governed, and the se
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub struct StatusArgs {
-    /// First wait until the cluster is healthy and has finished rebalancing, for at most an hour or
-    /// for --wait=TIME. Exits with 10 on timeout.
+    /// Wait until the cluster is healthy and has finished rebalancing, for up to one hour or for
+    /// --wait=TIME. Exits with 10 on timeout.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
         value_parser = when::seconds)]
     wait: Option<u64>,
@@ -47,7 +49,7 @@ pub struct StatusArgs {
     endpoint: EndpointArgs,
 }
 
-/// The output as JSON.
+/// The output of `status -o json`.
 #[derive(Serialize)]
 struct StatusOutput<'a> {
     /// The command's exit code.
@@ -68,7 +70,8 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     }
 
     let mut status = widest(first, &client).await;
-    // Nodes report their addresses without a scheme. All have TLS if one has.
+    // Nodes report their addresses without a scheme. If the contacted node uses TLS, all nodes do,
+    // so switch the suggested command to HTTPS.
     if let Some(next) = status.diagnosis.next_command.as_mut().filter(|_| client.origin().starts_with("https://")) {
         *next = next.replace("curl 'http://", "curl --cacert CA_FILE 'https://");
     }
@@ -78,7 +81,8 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.summary)) }
 }
 
-/// Asks the listed listeners in turn, until one answers. Returns that listener and its answer.
+/// Tries the endpoints in order until one responds. Returns a client for that endpoint and the
+/// status it reported.
 async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(Admin, ClusterStatus)> {
     let mut tried = Vec::new();
     for server in endpoint.servers()? {
@@ -92,22 +96,24 @@ async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(Admin, Cluster
     Err(stop(Exit::Failed, silence(&tried)))
 }
 
-/// Says that no node answered. Each listener comes with the reason.
+/// Formats the error message for the case that no node responded. `tried` contains each address and
+/// the reason why it failed.
 fn silence(tried: &[(String, String)]) -> String {
     let servers = tried.iter().map(|(server, _)| server).join(" or at ");
     let reasons = tried.iter().map(|(server, why)| format!("{server}: {why}")).join("\n");
     let next = if servers == LAPTOP_ENDPOINT { "doctor" } else { "status --endpoint http://HOST:8000" };
-    format!(
-        "no node answers at {servers}: this does not say if agents are being governed\n{reasons}\nnext: nethical {next}"
-    )
+    format!("no response at {servers}: the state of the cluster is unknown\n{reasons}\nnext: nethical {next}")
 }
 
 async fn probe(server: &Admin) -> reqwest::Result<(u16, String)> {
     server.prepare(&GetStatus {}).within(TIMEOUT).answer().await
 }
 
-/// Asks the nodes that the first one cannot reach, if partitions seem to stand still. The first
-/// node may be the one that is cut off. Returns the status with the most partitions that decide.
+/// Returns the most complete status available.
+///
+/// If some partitions appear unavailable, the contacted node may itself be the one that is cut off
+/// from the network. This function therefore also queries the nodes that it cannot reach, and
+/// returns the status with the most available partitions.
 async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     if decided(&first) == first.groups.len() {
         return first;
@@ -116,11 +122,11 @@ async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     let servers: Vec<Admin> = gone.map(|node| server.of_other(&node.http)).collect();
     let answers = join_all(servers.iter().map(probe)).await;
     let others = answers.into_iter().flatten().filter_map(|(_, text)| http::parsed(&text).ok());
-    // Of equals, the last one wins.
+    // `max_by_key` returns the last of several equal elements, so a tie goes to `first`.
     others.chain([first]).max_by_key(decided).unwrap_or_default()
 }
 
-/// Number of partitions that decide.
+/// Returns the number of partitions that can make decisions.
 fn decided(status: &ClusterStatus) -> usize {
     status.groups.iter().filter(|group| group.decides()).count()
 }
@@ -145,8 +151,8 @@ fn print(status: &ClusterStatus) -> anyhow::Result<()> {
     print_partitions(status)
 }
 
-/// Says what each home survives. Says nothing if that is the same as for the cluster, and no home
-/// has a residency.
+/// Returns one line per home that describes the failures it tolerates. Returns no lines if every
+/// home has the same fault tolerance as the cluster and none has a data residency restriction.
 fn homes(status: &ClusterStatus) -> Vec<String> {
     if status.homes.iter().all(|home| home.survival == status.survival && home.residency.is_empty()) {
         return Vec::new();
@@ -161,7 +167,7 @@ fn homes(status: &ClusterStatus) -> Vec<String> {
 fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
     let rows = status.nodes.iter().map(|node| {
         let ready = match (node.answers(), node.ready) {
-            (false, _) => "GONE",
+            (false, _) => "UNREACHABLE",
             (true, false) => "NO",
             (true, true) => "yes",
         };
@@ -196,7 +202,7 @@ fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
         ]
     });
     output::print_rows(
-        &["PARTITION", "HOME", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"],
+        &["PARTITION", "HOME", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHABLE"],
         rows,
         "no partitions",
     )
@@ -220,9 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn silence_names_the_listeners_that_were_tried_and_claims_nothing() {
+    fn no_response_lists_the_endpoints_tried_and_reports_the_state_as_unknown() {
         let text = silence(&["n1:8000", "n2:8000"].map(|server| (server.to_owned(), "refused".to_owned())));
-        let first = "no node answers at n1:8000 or at n2:8000: this does not say if agents are being governed";
+        let first = "no response at n1:8000 or at n2:8000: the state of the cluster is unknown";
         assert_eq!(text.lines().take(3).collect::<Vec<_>>(), [first, "n1:8000: refused", "n2:8000: refused"]);
     }
 }
