@@ -1,5 +1,5 @@
-// Runs the console's tests in the Chromium of this machine, against real nodes that serve their embedded console.
-// NETHICAL_BIN names the binary, and NETHICAL_CHROMIUM the browser.
+// Runs the console's tests in the locally installed Chromium, against real nodes that serve the embedded console. Set
+// NETHICAL_BIN to the path of the `nethical` binary, and NETHICAL_CHROMIUM to the path of the browser.
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { defineConfig } from "@playwright/test";
@@ -13,7 +13,7 @@ function chromium(): string {
   if (found) return found;
   throw new Error(
     given
-      ? `NETHICAL_CHROMIUM names ${given}, which does not exist`
+      ? `NETHICAL_CHROMIUM is set to ${given}, which does not exist`
       : `Install one of ${BROWSERS.join(", ")}, or set NETHICAL_CHROMIUM`,
   );
 }
@@ -24,12 +24,13 @@ export default defineConfig({
   retries: 0,
   forbidOnly: !!process.env.CI,
   reporter: "list",
-  // These only end a test that hangs. A time that the product promises is stated where it is checked.
+  // These timeouts only abort tests that hang. A test that checks a latency guarantee sets its own timeout.
   timeout: 180_000,
   expect: { timeout: 30_000 },
   projects: [
     { name: "stories", testMatch: "*.spec.ts" },
-    // One writes into the repository and the other takes long, so each exists only for its own npm script.
+    // `pictures` writes into the repository and `bench` is slow, so each project is defined only when its own npm
+    // script is running.
     ...["pictures", "bench"]
       .filter((name) => name === process.env.npm_lifecycle_event)
       .map((name) => ({ name, testMatch: `${name}.ts` })),
@@ -37,7 +38,8 @@ export default defineConfig({
   use: {
     actionTimeout: 30_000,
     screenshot: "only-on-failure",
-    // Browsers treat a loopback address like HTTPS. Under this name, a node is on plain HTTP.
+    // Browsers treat loopback addresses as secure contexts. Tests use this host name to get the restrictions that apply
+    // to plain HTTP.
     launchOptions: {
       executablePath: chromium(),
       args: ["--host-resolver-rules=MAP nethical.test 127.0.0.1"],

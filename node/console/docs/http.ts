@@ -38,16 +38,16 @@ const INTRODUCTION = `# HTTP reference
 
 This page is generated from the [OpenAPI 3.1 document](openapi.json), which every node also serves at \`/openapi.json\`.
 
-- A route's **access** is the verb that the caller's role must have. [Callers](#callers) lists the verbs of each role.
-  Send the API key as \`Authorization: Bearer nth_…\`. A development cluster needs no key for requests from its own
-  machine.
+- A route's **access** is the permission that the caller's role must have. [Callers](#callers) lists the permissions of
+  each role. Send the API key as \`Authorization: Bearer nth_…\`. A development cluster does not require an API key for
+  requests from the same host.
 - A failed request returns a [problem document](#problem) (RFC 9457). [Errors](errors.md) explains each code.
 - Unknown fields and unknown query parameters are rejected.`;
 
 /** The heading for each tag, in the order of the page. */
 const HEADINGS: Record<string, string> = {
   decisions: "Decisions",
-  adapters: "Routes for clients of other systems",
+  adapters: "Adapters for third-party clients",
   administration: "Administration",
   audit: "Audit trail and published logs",
   health: "Health and metrics",
@@ -59,8 +59,9 @@ export function httpReference({ paths, components }: Document): string {
   const routes = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ ...operation, title: `${method.toUpperCase()} ${path}` })),
   );
-  const stray = routes.find(({ tags }) => !tags.some((tag) => tag in HEADINGS));
-  if (stray) throw new Error(`${stray.title}: add a heading for the tag "${stray.tags}" to node/console/docs/http.ts`);
+  const ungrouped = routes.find(({ tags }) => !tags.some((tag) => tag in HEADINGS));
+  if (ungrouped)
+    throw new Error(`${ungrouped.title}: add a heading for the tag "${ungrouped.tags}" to node/console/docs/http.ts`);
 
   const groups = Object.entries(HEADINGS).map(([tag, heading]) => ({
     heading,
@@ -78,7 +79,7 @@ export function httpReference({ paths, components }: Document): string {
     rolesTable(components.securitySchemes.key["x-roles"]),
     ...groups.flatMap(({ heading, members }) => [`## ${heading}`, ...members.flatMap(routeSection)]),
     "## Objects",
-    "A field marked `*` is required. In decision requests, null is the same as an absent field.",
+    "A field marked `*` is required. In decision requests, null is equivalent to omitting the field.",
     ...schemas.flatMap(([name, schema]) => objectSection(name, schema)),
   ];
   return `${blocks.filter(Boolean).join("\n\n")}\n`;
@@ -89,12 +90,12 @@ function access(route: Route): string {
 }
 
 function rolesTable(roles: Record<string, string[]>): string {
-  const verbs = [...new Set(Object.values(roles).flat())];
+  const permissions = [...new Set(Object.values(roles).flat())];
   const rows = Object.entries(roles).map(([role, granted]) => [
     `\`${role}\``,
-    ...verbs.map((verb) => (granted.includes(verb) ? "yes" : "")),
+    ...permissions.map((permission) => (granted.includes(permission) ? "yes" : "")),
   ]);
-  return table(["Role", ...verbs], rows);
+  return table(["Role", ...permissions], rows);
 }
 
 function routeSection(route: Route): string[] {
@@ -135,7 +136,7 @@ function objectSection(name: string, schema: Schema): string[] {
 }
 
 function fieldsTable(schema: Schema): string {
-  // The variants of a union can share fields.
+  // Remove duplicate rows, because the variants of a union can share fields.
   const unique = new Map(fieldRows(schema, "").map((row) => [row.join(), row]));
   return table(["Field", "Type", "Description"], [...unique.values()]);
 }
@@ -165,7 +166,7 @@ function typeOf(schema: Schema): string {
   const component = schema.$ref?.split("/").at(-1);
   if (component) return `[${component}](#${slug(component)})`;
 
-  // Zero and the maximum of a 64-bit integer only repeat the type.
+  // Omit bounds of zero and of the largest 64-bit integer, because the type already implies them.
   const bound = (word: string, value = 0) => (value > 0 && Number.isSafeInteger(value) ? `, ${word} ${value}` : "");
   const hasDefault = (schema.default ?? "") !== "";
   return [

@@ -14,7 +14,7 @@ const OPENAPI = "docs/reference/openapi.json";
 const HTTP = "docs/reference/http.md";
 const COMMANDS = "docs/reference/commands.md";
 
-/** Files whose path in the site does not follow from their path below docs/. */
+/** Files that need an explicit path in the site. All other files keep their path relative to docs/. */
 const RENAMED = {
   [INDEX]: "index.md",
   "README.md": "overview.md",
@@ -27,9 +27,9 @@ const RENAMED = {
 /** Replaces the command reference if it was not generated before the build. CONTRIBUTING.md gives the reason. */
 const COMMANDS_PLACEHOLDER = `# Commands
 
-Run \`nethical --help\` to list the commands, and \`nethical COMMAND --help\` for the options and examples of one.
+Run \`nethical --help\` to list the commands, and \`nethical COMMAND --help\` for a command's options and examples.
 
-This development build does not include the full command reference. To include it, run \`just commands\` and build again.
+This development build omits the full command reference. To include it, run \`just commands\` and build again.
 `;
 
 /** Maps the path of a file in the repository to its path in the site. */
@@ -60,8 +60,8 @@ function read(path: string): string | Buffer {
 }
 
 /**
- * Returns the site's URL for a relative link in the file `source`, or nothing if the target is not part of the site.
- * Throws if the target is a missing page.
+ * Returns the site URL for a relative link in the file `source`, or `undefined` if the target is not part of the site.
+ * Throws if the target is a documentation page that does not exist.
  */
 export function resolveLink(link: string, source: string, files: Files): string | undefined {
   const [file = "", anchor] = link.split("#");
@@ -72,7 +72,7 @@ export function resolveLink(link: string, source: string, files: Files): string 
   return name && (anchor ? `/${name}#${anchor}` : `/${name}`);
 }
 
-/** Returns a group for each second-level heading of the index, with the links that begin its list items. */
+/** Builds the sidebar from the index: a group per second-level heading, and an item per link that starts a bullet. */
 export function readSidebar(files: Files): DefaultTheme.SidebarItem[] {
   const sections = read(INDEX).toString().split(/^## /m).slice(1);
   const groups = sections.map((section) => {

@@ -1,4 +1,4 @@
-// Finds out who is logged in, and shows the page that the address names.
+// Identifies the logged-in user and renders the page that matches the URL.
 import { Component, lazy, type ReactNode, Suspense } from "react";
 import { Link, Route, Switch, useLocation } from "wouter";
 import { api, ok, useRead } from "./api/client";
@@ -51,7 +51,10 @@ export function App() {
   );
 }
 
-/** The node serves the page at these paths only: a new first segment goes into `SECTIONS` of its console.rs too. */
+/**
+ * The route table. When you add a top-level path, also add it to `SECTIONS` in node/src/server/http/console.rs, because
+ * the node serves the console only at the paths listed there.
+ */
 function Pages() {
   return (
     <Switch>
@@ -71,7 +74,7 @@ function Pages() {
       <Route path="/settings/:section?" component={Settings} />
       <Route path="/connect" component={Connect} />
       <Route>
-        <Page title="There is no such page">
+        <Page title="Page not found">
           <Link href="/">Go to the overview</Link>
         </Page>
       </Route>
@@ -79,7 +82,7 @@ function Pages() {
   );
 }
 
-/** Keeps the frame when a page fails, for example because the node has become another version. */
+/** An error boundary that keeps the navigation usable when a page fails, for example after the node was upgraded. */
 class Boundary extends Component<{ children: ReactNode }, { error?: Error }> {
   state: { error?: Error } = {};
 
@@ -90,9 +93,9 @@ class Boundary extends Component<{ children: ReactNode }, { error?: Error }> {
   render() {
     if (!this.state.error) return this.props.children;
     return (
-      <Page title="This page has failed">
+      <Page title="Failed to display this page">
         <Notice tone="bad">
-          {this.state.error.message} <a href={location.href}>Load it again.</a>
+          {this.state.error.message} <a href={location.href}>Reload the page.</a>
         </Notice>
       </Page>
     );

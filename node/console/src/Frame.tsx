@@ -1,4 +1,4 @@
-// What surrounds every page: the navigation, the choice of a tenant, the caller, and the warning of an outage.
+// The layout around every page: the navigation, the tenant filter, the logged-in user and the outage banner.
 import {
   BookOpen,
   Bot,
@@ -35,7 +35,7 @@ const SECTIONS = [
   ["/spend", "Spend and limits", Wallet],
   ["/holds", "Holds", OctagonPause],
   ["/policy", "Policy", Scale],
-  ["/reports", "Reports and proof", FileCheck],
+  ["/reports", "Reports and proofs", FileCheck],
   ["/cluster", "Cluster", Server],
   ["/settings", "Settings", Settings],
   ["/connect", "Connect", Plug],
@@ -50,7 +50,7 @@ export function Frame({ children }: { children: ReactNode }) {
   const [main, shown] = [useRef<HTMLElement>(null), useRef(path)];
   useEffect(() => {
     if (shown.current === path) return;
-    // A new page begins at its top, for the keyboard and for screen readers too.
+    // After navigation, scroll to the top and move the focus there, for keyboard and screen reader users.
     shown.current = path;
     main.current?.focus({ preventScroll: true });
     scrollTo(0, 0);
@@ -59,7 +59,7 @@ export function Frame({ children }: { children: ReactNode }) {
     <div className="frame">
       <header className="sidebar">
         <a className="skip button" href="#main">
-          Skip to the page
+          Skip to content
         </a>
         <Link className="brand" href="/">
           <img src="/assets/icon.svg" alt="" width={26} height={26} />
@@ -81,7 +81,7 @@ export function Frame({ children }: { children: ReactNode }) {
               >
                 <Icon aria-hidden size={17} />
                 {label}
-                {href === "/approvals" && <Waiting />}
+                {href === "/approvals" && <PendingCount />}
               </Link>
             ))}
             <a href="/docs">
@@ -107,7 +107,7 @@ function TenantPicker() {
   const list = path.startsWith("/settings") ? path : sectionOf(path);
   return (
     <Select
-      label="Tenant shown"
+      label="Tenant filter"
       value={tenant ?? ""}
       options={[["", "All tenants"], ...names]}
       onChange={(event) => navigate(address(list, { tenant: event.target.value }))}
@@ -115,7 +115,7 @@ function TenantPicker() {
   );
 }
 
-function Waiting() {
+function PendingCount() {
   const { data, hasNextPage, error } = useApprovals(useTenant());
   const waiting = data?.pages.flatMap((page) => page.approvals).length ?? 0;
   if (!data || error || waiting === 0) return null;
@@ -132,7 +132,7 @@ function Account() {
           <Text>{name}</Text>
         </strong>
         <small>
-          <Text>{role.replace("_", " ") + (tenant ? ` of ${tenant}` : "")}</Text>
+          <Text>{role.replace("_", " ") + (tenant ? ` (${tenant})` : "")}</Text>
         </small>
       </div>
       <button
@@ -147,14 +147,14 @@ function Account() {
   );
 }
 
-/** Tells on every page that agents wait, or that this is not known. */
+/** The banner that every page shows when the cluster is unhealthy or its status cannot be loaded. */
 function Outage() {
   const [{ data, error }, [path]] = [useStatus(), useLocation()];
-  const link = path !== "/cluster" && <Link href="/cluster">See what to do</Link>;
+  const link = path !== "/cluster" && <Link href="/cluster">View cluster status</Link>;
   if (error)
     return (
       <Notice tone="bad">
-        <strong>It is not known if agents are being governed.</strong> {sentence(error.message)}
+        <strong>Cluster status is unknown. Agents may not be receiving decisions.</strong> {sentence(error.message)}
       </Notice>
     );
   if (!data || data.condition === "healthy") return null;

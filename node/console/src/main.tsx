@@ -1,4 +1,4 @@
-// Starts the console.
+// The console's entry point.
 import { QueryClientProvider } from "@tanstack/react-query";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";

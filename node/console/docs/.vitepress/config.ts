@@ -18,10 +18,10 @@ export default defineConfig({
   // Keeps the sidebar in one shared file instead of in every page.
   metaChunk: true,
   router: { prefetchLinks: false },
-  // Addresses of a local cluster are not pages of this site.
+  // Links to a cluster on localhost are examples, so the dead link check skips them.
   ignoreDeadLinks: "localhostLinks",
   markdown: {
-    // Pages must render as they do on GitHub: the same anchors, and no meaning for `<x>` or `{x}`.
+    // Pages must render as they do on GitHub: headings get the same anchors, and `<x>` and `{x}` are plain text.
     anchor: { slugify: (heading) => slug(heading) },
     html: false,
     attrs: { disable: true },
@@ -36,11 +36,11 @@ export default defineConfig({
     search: { provider: "local" },
   },
   transformHtml: (html, _, { siteConfig }) => moveInlineScripts(html, siteConfig.outDir, siteConfig.site.base),
-  // The search index is large, but is loaded only for a search.
+  // Raise the chunk size limit for the search index, which is large but is loaded only when the user searches.
   vite: { build: { chunkSizeWarningLimit: 2_000 } },
 });
 
-/** Rewrites links, which are relative to the repository. A link to a file outside the site becomes text. */
+/** Rewrites links between repository files to site URLs. A link to a file outside the site becomes plain text. */
 function repositoryLinks(markdown: MarkdownRenderer) {
   markdown.core.ruler.push("repository-links", ({ tokens, env }) => {
     const source = [...files].find(([, page]) => page === env.relativePath)?.[0];

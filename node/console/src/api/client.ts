@@ -1,4 +1,4 @@
-// The typed client of the node's public API, and the hooks through which pages read and change things.
+// A typed client for the node's public API, and the React hooks that pages use for queries and mutations.
 import {
   keepPreviousData,
   QueryCache,
@@ -13,16 +13,16 @@ import type { components, paths } from "./schema";
 
 export type Schemas = components["schemas"];
 
-/** A failed call: the node's problem document (RFC 9457), or the reason why there is none. */
+/** A failed API request. It contains the node's problem details (RFC 9457), or a message if the node sent none. */
 export class ApiError extends Error {
   constructor(readonly problem: Partial<Schemas["Problem"]> & { detail: string }) {
     super(problem.detail);
   }
 }
 
-/** Milliseconds between two readings of what a page shows. */
+/** Default polling interval of queries, in milliseconds. */
 const REFRESH_MS = 5_000;
-/** Time limit of a reading. A change has none, because its outcome would be unknown. */
+/** Timeout of GET requests. Other requests have no timeout, because aborting one would leave its outcome unknown. */
 const READ_TIMEOUT_MS = 20_000;
 
 async function send(request: Request): Promise<Response> {
@@ -30,25 +30,30 @@ async function send(request: Request): Promise<Response> {
   try {
     return await fetch(request, { signal });
   } catch {
-    const outcome = request.method === "GET" ? "" : " It may or may not have done what you asked.";
-    throw new ApiError({ detail: `The node at ${location.host} does not answer.${outcome}` });
+    const outcome = request.method === "GET" ? "" : " The request may or may not have taken effect.";
+    throw new ApiError({ detail: `The node at ${location.host} is not responding.${outcome}` });
   }
 }
 
 export const api = createClient<paths>({ fetch: send });
 
-type Answer<T> = { data?: T; error?: unknown; response: Response };
+type ApiResult<T> = { data?: T; error?: unknown; response: Response };
 
-/** Returns the body of a successful call, and throws an {@link ApiError} otherwise. */
-export async function ok<T>(call: Promise<Answer<T>>): Promise<T> {
+/** Returns the response body if the request succeeded, and throws an {@link ApiError} otherwise. */
+export async function ok<T>(call: Promise<ApiResult<T>>): Promise<T> {
   const { data, error, response } = await call;
   if (response.ok) return data as T;
   const isProblem = typeof error === "object" && error !== null && "detail" in error;
-  throw new ApiError(isProblem ? (error as Schemas["Problem"]) : { detail: `The answer is HTTP ${response.status}.` });
+  throw new ApiError(
+    isProblem ? (error as Schemas["Problem"]) : { detail: `The request failed with HTTP ${response.status}.` },
+  );
 }
 
-/** Like {@link ok}, for a call with `parseAs: "text"` whose answer has an agent's arguments. */
-export async function exact<T>(call: Promise<Answer<string>>): Promise<T> {
+/**
+ * Like {@link ok}, but parses the response without losing digits or duplicate keys. Use it with `parseAs: "text"` for
+ * responses that contain an action's arguments.
+ */
+export async function exact<T>(call: Promise<ApiResult<string>>): Promise<T> {
   return parseJson(await ok(call)) as T;
 }
 
@@ -59,13 +64,18 @@ export const queries: QueryClient = new QueryClient({
   },
   queryCache: new QueryCache({
     onError(error, query) {
-      const hasEnded = error instanceof ApiError && error.problem.code === "unauthenticated";
-      if (hasEnded && query.queryKey[0] !== "caller") queries.invalidateQueries({ queryKey: ["caller"] });
+      const isLoggedOut = error instanceof ApiError && error.problem.code === "unauthenticated";
+      if (isLoggedOut && query.queryKey[0] !== "caller") queries.invalidateQueries({ queryKey: ["caller"] });
     },
   }),
 });
 
-/** Reads something while its page is visible, every five seconds unless `every` says otherwise. */
+/**
+ * Runs a query and polls it while the tab is visible.
+ *
+ * `every` is the polling interval in milliseconds (default: 5,000), or `false` to disable polling. With `keep`, the
+ * previous result remains available while the query for a new key is loading.
+ */
 export function useRead<T>(
   key: unknown[],
   read: () => Promise<T>,
@@ -81,7 +91,7 @@ export function useRead<T>(
   });
 }
 
-/** Reads a list page by page. Only a list of one page is read again and again, so that a long one holds still. */
+/** Runs a paginated query. Polling stops once a second page is loaded, so that rows in a long list do not move. */
 export function usePages<T>(
   key: unknown[],
   read: (cursor?: string) => Promise<T>,
@@ -98,7 +108,7 @@ export function usePages<T>(
   });
 }
 
-/** Makes a change, and then reads everything on the page again. */
+/** Runs a mutation, and then refetches all of the page's queries. */
 export function useChange<Input, Output>(change: (input: Input) => Promise<Output>) {
   return useMutation({ mutationFn: change, onSettled: () => void queries.invalidateQueries() });
 }

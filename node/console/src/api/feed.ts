@@ -1,10 +1,10 @@
-// The node's live feed over a WebSocket. A hidden tab holds no connection.
+// Subscribes to the node's live feed of decisions over a WebSocket. The connection is closed while the tab is hidden.
 import { useEffect, useState } from "react";
 import { ApiError, type Schemas } from "./client";
 
 const RECONNECT_MS = 3_000;
 
-/** Returns the newest frame. With an error, the frame is the last one that arrived. */
+/** Returns the latest frame of the feed. If `error` is set, `data` is the last frame received before the error. */
 export function useFeed(tenant: string | undefined) {
   const [state, setState] = useState<{ tenant?: string; data?: Schemas["LiveFeed"]; error?: Error }>({ tenant });
   useEffect(() => {
@@ -23,7 +23,7 @@ export function useFeed(tenant: string | undefined) {
       close();
       if (document.hidden) return;
       const query = tenant ? `?${new URLSearchParams({ tenant })}` : "";
-      let problem = { detail: "The live feed is interrupted. It connects again by itself." };
+      let problem = { detail: "The live feed was disconnected. Reconnecting automatically." };
       socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1/feed${query}`);
       socket.onmessage = (message) => {
         const frame = JSON.parse(message.data);

@@ -1,12 +1,16 @@
-// Parses answers that have an agent's arguments. An approver must see every field and every digit of them.
+// Parses responses that contain an action's arguments. `JSON.parse` would drop duplicate keys and round long numbers,
+// but an approver must see every field and every digit.
 import { isSafeNumber, LosslessNumber, parse } from "lossless-json";
 
-/** A string with the colon that makes it a name, or a brace. */
+/** Matches a brace, or a JSON string together with the colon that follows it if the string is an object key. */
 const TOKEN = /("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|[{}]/g;
-/** The fields whose content is the agent's. */
+/** The fields that contain data supplied by the agent. */
 const CONTENT = ["args", "context"];
 
-/** Numbers the names that an object repeats. Masking makes equal names of different ones, such as mail addresses. */
+/**
+ * Appends `#2`, `#3` and so on to duplicate keys in an object. Masking can create duplicates: for example, two
+ * different email addresses both become `[EMAIL_ADDRESS]`.
+ */
 function withUniqueNames(json: string): string {
   const objects: Map<string, number>[] = [];
   return json.replace(TOKEN, (token, quoted: string, colon?: string) => {
@@ -22,19 +26,22 @@ function withUniqueNames(json: string): string {
   });
 }
 
-/** Turns the node's own long numbers into plain ones. That moves a time by less than a microsecond. */
-function roundOwnNumbers(value: unknown): void {
+/**
+ * Converts long numbers outside the agent's data to JavaScript numbers. The rounding changes a nanosecond timestamp by
+ * less than a microsecond.
+ */
+function roundMetadataNumbers(value: unknown): void {
   if (typeof value !== "object" || value === null) return;
   for (const [name, field] of Object.entries(value).filter(([name]) => !CONTENT.includes(name))) {
     if (field instanceof LosslessNumber) Object.assign(value, { [name]: Number(field.value) });
-    else roundOwnNumbers(field);
+    else roundMetadataNumbers(field);
   }
 }
 
-/** In arguments, a number that JavaScript would round is a `LosslessNumber`. */
+/** Parses JSON. In an action's arguments and context, numbers that JavaScript would round become `LosslessNumber`s. */
 export function parseJson(json: string): unknown {
   const number = (digits: string) => (isSafeNumber(digits) ? Number(digits) : new LosslessNumber(digits));
   const value = parse(withUniqueNames(json), null, number);
-  roundOwnNumbers(value);
+  roundMetadataNumbers(value);
   return value;
 }

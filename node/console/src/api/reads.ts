@@ -1,11 +1,11 @@
-// Readings that several pages share.
+// API queries that are used by several pages.
 import { api, exact, ok, type Schemas, usePages, useRead } from "./client";
 import type { operations } from "./schema";
 
 export type StatsQuery = NonNullable<operations["getStats"]["parameters"]["query"]>;
 export type EntryQuery = NonNullable<operations["listEntries"]["parameters"]["query"]>;
 
-/** An action as the audit trail keeps it. */
+/** An action as it is stored in the audit trail. */
 export interface Action {
   tenant: string;
   agent: string;
@@ -17,7 +17,7 @@ export interface Action {
   context: unknown;
 }
 
-/** Returns the action that an entry records or is about, if it can be read. */
+/** Returns the action that an audit record contains or refers to, or `undefined` if no action can be read. */
 export function actionOf(entry: Schemas["EntryView"]): Action | undefined {
   return ((entry.kind === "decision" ? entry.body : entry.details?.action) ?? undefined) as Action | undefined;
 }
@@ -51,7 +51,10 @@ function readEntries(query: EntryQuery) {
   return exact<Schemas["EntryPage"]>(api.GET("/v1/audit/entries", { params: { query }, parseAs: "text" }));
 }
 
-/** Reads entries. A node may answer with an empty page that has a next one, so such pages are skipped for a while. */
+/**
+ * Queries audit records. The node can return an empty page even though more records follow, so up to 20 consecutive
+ * empty pages are skipped.
+ */
 export function useEntries(query: EntryQuery, every: number | false = false) {
   async function read(cursor?: string) {
     let page = await readEntries({ ...query, cursor });
@@ -66,7 +69,10 @@ export function useEntries(query: EntryQuery, every: number | false = false) {
 /** Maximum number of rows in a CSV download, which the browser holds in memory. */
 const CSV_ROWS_MAX = 100_000;
 
-/** Downloads all pages of a query as the parts of one CSV file. Decisions are followed by their repeated denials. */
+/**
+ * Downloads all pages of a query, and returns them as the parts of one CSV file. A query for decisions also includes
+ * the records that count repeated denials.
+ */
 export async function readCsv(query: EntryQuery, onProgress: (rows: number) => void): Promise<string[]> {
   const kinds = query.kind === "decision" ? (["decision", "denials-repeated"] as const) : [query.kind];
   const parts: string[] = [];
@@ -84,14 +90,17 @@ export async function readCsv(query: EntryQuery, onProgress: (rows: number) => v
       parts.push(parts.length === 0 ? page : body);
       rows += body.split("\n").length - 1;
       if (rows > CSV_ROWS_MAX)
-        throw new Error("More than 100,000 entries match. Narrow the search, or use `nethical audit export`");
+        throw new Error("More than 100,000 records match. Narrow the search, or use `nethical audit export`");
       onProgress(rows);
     } while (cursor);
   }
   return parts;
 }
 
-/** The counters of one tenant's limits, or of the first tenants that have limits. `more` says that some are left out. */
+/**
+ * Queries the limits of `tenant`, with up to `top` counters per limit. Without a tenant, it covers the first 20 tenants
+ * that have limits, and sets `more` if other tenants were omitted.
+ */
 export function useUsage(tenant: string | undefined, top: number) {
   const TENANTS_MAX = 20;
   async function read() {

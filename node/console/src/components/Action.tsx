@@ -1,4 +1,4 @@
-// What an action would do, and why it got its verdict.
+// Cards that show an action's details and the reasons for its verdict.
 import { Eye } from "lucide-react";
 import { Link } from "wouter";
 import { api, exact, type Schemas, useChange, useRead } from "../api/client";
@@ -8,10 +8,10 @@ import { Card, Empty, Notice } from "./Layout";
 import { Failure, Loaded } from "./Loaded";
 import { Fields, inline, OMITTED, Text } from "./Text";
 
-/** The label that stands for a masked value, such as `[EMAIL_ADDRESS]` or `[CREDIT_CARD:1111]`. */
+/** Matches the placeholder for a masked value, such as `[EMAIL_ADDRESS]` or `[CREDIT_CARD:1111]`. */
 const MASK = /\[(?!OMITTED)[A-Z][A-Z_]+[\]:]/;
 
-/** The whole action of the entry `id`. What is masked can be revealed, which the node records. */
+/** Shows the action in the audit record `id`. The user can reveal masked values, and the node audits that access. */
 export function ActionCard({ id, title, action: masked }: { id: string; title: string; action: Action | undefined }) {
   const reveal = useChange(() =>
     exact<Schemas["EntryView"]>(
@@ -22,7 +22,7 @@ export function ActionCard({ id, title, action: masked }: { id: string; title: s
   if (!action)
     return (
       <Card title={title}>
-        <Empty>The action cannot be read: it was erased, has expired, or its key is not at hand.</Empty>
+        <Empty>This action cannot be read. It was erased or has expired, or its encryption key is unavailable.</Empty>
       </Card>
     );
   const isMasked = MASK.test(JSON.stringify([action.args, action.context, action.resource]));
@@ -49,18 +49,18 @@ export function ActionCard({ id, title, action: masked }: { id: string; title: s
       <Fields value={action.args} />
       {JSON.stringify(action.args ?? null).includes("[SECRET") && (
         <Notice tone="warn">
-          A part of this action looked like a secret and was not stored, so nobody can see it. An agent can hide a
-          further command there.
+          Part of this action looked like a secret and was not stored, so it cannot be shown. An agent could hide
+          another command in that part.
         </Notice>
       )}
       {inline(action.args).includes(OMITTED) && (
-        <small>The audit trail keeps what an agent was shown only if it was withheld.</small>
+        <small>Content that an agent reads is stored only if it was withheld from the agent.</small>
       )}
-      {button && <small>Personal data is masked. If you reveal it, the audit trail records that you did.</small>}
+      {button && <small>Personal data is masked. Revealing it is recorded in the audit trail.</small>}
       {reveal.data && (
         <Notice tone="note">
-          The audit trail has recorded that you saw this.
-          {isMasked && " What is still in brackets was stored like that."}
+          Your access to this data was recorded in the audit trail.
+          {isMasked && " Any remaining placeholders in brackets are part of the stored record."}
         </Notice>
       )}
       <Failure error={reveal.error} />
@@ -82,28 +82,30 @@ export function useExplanation(id: string, enabled = true) {
   return useRead(["explanation", id], read, { every: false, enabled });
 }
 
-/** Says where the target of a steered action came from, with a link to that content. */
+/** Warns that an action's target came from untrusted content, and links to the audit record of that content. */
 export function Source({ reasons }: { reasons: Schemas["Reason"][] }) {
   const detail = reasons.findLast((reason) => reason.code === "tainted-target")?.detail;
   if (!detail) return null;
   const id = /recorded as (\d+\.\d+\.\d+)$/.exec(detail)?.[1];
   return (
     <Notice tone="warn">
-      <strong>Its target did not come from the user:</strong> <Text>{detail}</Text>.{" "}
-      {id && <Link href={`/decisions/${id}`}>See that entry</Link>}
+      <strong>Possible prompt injection:</strong> <Text>{detail}</Text>. The target did not come from the user.{" "}
+      {id && <Link href={`/decisions/${id}`}>View the source</Link>}
     </Notice>
   );
 }
 
-/** The reasons of a decision, and the rules with the values that they read. */
+/** Shows the reasons for a decision, including the matching rules and the attribute values that they used. */
 export function WhyCard({ id, title }: { id: string; title: string }) {
   return (
     <Card title={title}>
       <Loaded from={useExplanation(id)}>
         {({ decision, rules, incomplete_reason }) => {
-          const isOfRule = ({ code, detail }: Schemas["Reason"]) =>
+          const isShownAsRule = ({ code, detail }: Schemas["Reason"]) =>
             code === "policy" && rules.some(({ rule, reason }) => detail === rule || detail === `${rule}: ${reason}`);
-          const others = decision.reasons.filter((reason) => reason.code !== "tainted-target" && !isOfRule(reason));
+          const others = decision.reasons.filter(
+            (reason) => reason.code !== "tainted-target" && !isShownAsRule(reason),
+          );
           return (
             <>
               <Source reasons={decision.reasons} />
@@ -119,7 +121,7 @@ export function WhyCard({ id, title }: { id: string; title: string }) {
               ))}
               {decision.obligations.length > 0 && (
                 <p>
-                  <span className="muted">The caller must:</span> {decision.obligations.map(({ id }) => id).join(", ")}
+                  <span className="muted">Obligations:</span> {decision.obligations.map(({ id }) => id).join(", ")}
                 </p>
               )}
               {incomplete_reason && <Notice tone="warn">The rules cannot be shown: {incomplete_reason}.</Notice>}
@@ -146,7 +148,7 @@ function Rule({ rule, verdict, reason, text, facts }: Schemas["ExplainedRule"]) 
         </p>
       )}
       <details>
-        <summary>The rule, and what it read</summary>
+        <summary>Rule text and attribute values</summary>
         <div className="stack">
           <pre>
             <Text>{text}</Text>

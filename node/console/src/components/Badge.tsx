@@ -1,4 +1,4 @@
-// A word with the colour of its meaning. The word always stays, so that colour is never the only sign.
+// A status label that is coloured according to its text. The text is always shown, so colour is never the only cue.
 
 export type Tone = "good" | "note" | "warn" | "bad" | "plain";
 
@@ -6,7 +6,7 @@ const TONES: Record<Tone, string[]> = {
   good: ["allow", "active", "approved", "used", "ready", "healthy", "erased", "committed", "low"],
   note: ["restrict", "restricted", "revealed"],
   warn: ["escalate", "pending", "degraded", "erasing", "high", "draining", "leaving", "canary"],
-  bad: ["block", "terminate", "quarantined", "terminated", "denied", "gone", "elevated", "unavailable"],
+  bad: ["block", "terminate", "quarantined", "terminated", "denied", "unreachable", "elevated", "unavailable"],
   plain: [],
 };
 

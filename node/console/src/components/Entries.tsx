@@ -1,4 +1,4 @@
-// Rows of audit entries, and links to the agents and sessions that they are about.
+// The table of audit records, and links to the agents and sessions that appear in it.
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { actionOf } from "../api/reads";
@@ -12,20 +12,20 @@ import { Time } from "./Time";
 
 type Named = { tenant?: string | null; agent?: string | null };
 
-/** An agent's name as a link, with its tenant below unless the page is about one. */
+/** Links to an agent's page. The agent's tenant is shown below the link unless a tenant is selected. */
 export function AgentLink({ tenant, agent }: Named) {
-  const isOfOne = !!useTenant();
-  const isGone = agent === "(erased)" || agent === "(expired)";
+  const isTenantSelected = !!useTenant();
+  const isUnreadable = agent === "(erased)" || agent === "(expired)";
   return (
     <>
-      {agent && tenant && !isGone ? (
+      {agent && tenant && !isUnreadable ? (
         <Link className="name" href={address("/agents/show", { tenant, agent })}>
           <Text>{agent}</Text>
         </Link>
       ) : (
         <span className="muted">{agent ?? "–"}</span>
       )}
-      {!isOfOne && (
+      {!isTenantSelected && (
         <small className="name">
           <Text>{tenant}</Text>
         </small>
@@ -42,30 +42,30 @@ export function SessionLink({ tenant, agent, session }: Named & { session: strin
   );
 }
 
-/** An entry in one row. The live feed has the same form. */
+/** An audit record as a table row. Decisions in the live feed have the same shape. */
 export type EntryRow = Omit<Schemas["LiveDecision"], "verdict"> & { verdict: string };
 
 const KINDS: Record<Schemas["EntryKind"], string> = {
   decision: "Decision",
-  control: "Change of rules",
-  "hold-placed": "Agent stopped",
+  control: "Configuration change",
+  "hold-placed": "Agent quarantined",
   "hold-lifted": "Agent released",
-  "era-opened": "Log opened",
+  "era-opened": "Audit log started",
   "reservation-ended": "Cost settled",
-  "approval-decided": "Approval answered",
-  "denials-repeated": "Refusal repeated",
+  "approval-decided": "Approval decided",
+  "denials-repeated": "Repeated denials",
   "subjects-erased": "Records erased",
   notice: "Notice",
 };
 export const KIND_OPTIONS = Object.entries(KINDS);
 
-/** The tool or the model of a decision, and the kind of any other entry. */
+/** Returns a record's title: the tool or model name for a decision, and the record type for other records. */
 export function titleOf({ kind, details, body_state }: Schemas["EntryView"]): string {
   if (kind === "decision") return details?.name ?? `(${body_state ?? "unknown"})`;
   return KINDS[kind] + (details?.name ? `: ${details.name}` : "");
 }
 
-/** Says why a decision was not simply allowed, or what another entry means. */
+/** Returns the first reason for a decision (empty for the verdict `allow`), or a summary of any other record. */
 export function meaningOf({ decision, details = {}, body, kind }: Schemas["EntryView"]): string {
   if (decision) return decision.verdict === "allow" ? "" : (decision.reasons[0]?.detail ?? "");
   type Change = { what: string; by?: string; detail?: string };
@@ -99,21 +99,21 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
   };
 }
 
-/** An action's name as a link, with the beginning of its arguments. */
+/** Shows an action's name as a link, followed by a preview of its arguments. */
 export function ActionCell({
   href,
   kind,
   name,
   arguments: args,
 }: { href: string } & Pick<EntryRow, "kind" | "name" | "arguments">) {
-  const isShown = kind === "observation";
+  const isObservation = kind === "observation";
   return (
     <>
       <Link className="clip" href={href}>
-        {isShown && <span className="muted">Content from </span>}
-        <Text>{name ?? "(not readable)"}</Text>
+        {isObservation && <span className="muted">Content from </span>}
+        <Text>{name ?? "(unreadable)"}</Text>
       </Link>
-      {args && args !== "{}" && !(isShown && args.includes(OMITTED)) && (
+      {args && args !== "{}" && !(isObservation && args.includes(OMITTED)) && (
         <code className="clip arguments">
           <Text>{args}</Text>
         </code>
@@ -158,7 +158,7 @@ export function EntryTable({
           cell: (row) => <ActionCell href={address(`/decisions/${row.id}`, { tenant })} {...row} />,
         },
         {
-          title: "Why",
+          title: "Reason",
           cell: (row) =>
             row.reason && (
               <small className="name">

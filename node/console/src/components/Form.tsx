@@ -1,4 +1,4 @@
-// Fields of forms, and the dialog in which a person confirms a change and sees what came of it.
+// Form fields, and the dialog that asks the user to confirm a change and then shows the result.
 import {
   type ComponentProps,
   createContext,
@@ -17,7 +17,7 @@ import { Notice } from "./Layout";
 import { Failure } from "./Loaded";
 import { Text, visible } from "./Text";
 
-/** Returns the trimmed value of a form's field by its name; empty if there is none. */
+/** Returns the trimmed value of the named form field, or an empty string if the field does not exist. */
 export type Values = (name: string) => string;
 
 /** Returns a handler for a form's `onSubmit`. */
@@ -29,7 +29,7 @@ export function submitted(handle: (values: Values, data: FormData) => void) {
   };
 }
 
-/** Splits a field's value at its commas. */
+/** Splits a comma-separated value into trimmed, non-empty items. */
 export function listOf(value: string): string[] {
   return value
     .split(",")
@@ -73,7 +73,7 @@ export function TextArea({ label, hint, ...props }: Labelled & ComponentProps<"t
   );
 }
 
-/** An option is a value, or a value and its label. */
+/** A drop-down list. Each option is either a value or a `[value, label]` pair. */
 export function Select({
   label,
   hint,
@@ -99,11 +99,11 @@ export function Select({
   );
 }
 
-/** The field `tenant`. `all` labels the choice of no tenant, where that is allowed. */
+/** The form field that selects a tenant. If `all` is given, the field is optional and `all` labels the empty choice. */
 export function TenantField({ all }: { all?: string }) {
   const [own, chosen, tenants] = [useCaller().tenant, useTenant(), useTenants().data];
   if (own) return <input type="hidden" name="tenant" value={own} />;
-  const options = [["", all ?? "Choose…"] as const, ...(tenants ?? []).map((spec) => spec.tenant ?? "")];
+  const options = [["", all ?? "Select…"] as const, ...(tenants ?? []).map((spec) => spec.tenant ?? "")];
   return (
     <Select
       key={String(!tenants)}
@@ -116,32 +116,32 @@ export function TenantField({ all }: { all?: string }) {
   );
 }
 
-/** Says that a change has not reached all of the cluster. Returns nothing for one that has. */
+/** Returns a warning if part of the cluster has not acknowledged a change yet, and `undefined` otherwise. */
 export function unacknowledged({ state, awaiting, awaiting_nodes }: Schemas["ControlAck"]): ReactNode {
   if (state === "acknowledged") return undefined;
   const missing = [...awaiting.map((id) => `partition ${id}`), ...(awaiting_nodes ?? []).map((id) => `node ${id}`)];
   return (
     <Notice tone="warn">
-      The change is recorded, but not yet confirmed by {missing.join(", ") || "the whole cluster"}.
+      The change was saved, but has not yet been acknowledged by {missing.join(", ") || "the whole cluster"}.
     </Notice>
   );
 }
 
-/** A change that waits for a person's confirmation. */
+/** A change that the user must confirm in a dialog. */
 interface Change {
   title: string;
-  /** The text of the button that makes the change. */
+  /** Label of the confirmation button. */
   confirm: string;
   isDangerous?: boolean;
-  /** Makes the change. The dialog then shows what it returns, or closes if that is nothing. */
+  /** Applies the change. The dialog shows the returned content, or closes if nothing is returned. */
   change: (values: Values, data: FormData) => Promise<ReactNode>;
-  /** Explanations and fields. */
+  /** Explanatory text and form fields for the dialog. */
   children?: ReactNode;
 }
 
 const OpenDialog = createContext<(change: Change) => void>(() => {});
 
-/** A button that asks for a change's confirmation. */
+/** A button that opens the confirmation dialog for a change. */
 export function ChangeButton({ label, className, ...change }: Change & { label: ReactNode; className?: string }) {
   const open = use(OpenDialog);
   return (
@@ -151,7 +151,7 @@ export function ChangeButton({ label, className, ...change }: Change & { label: 
   );
 }
 
-/** Holds the one open dialog. It stays open when the change removes the row with its button. */
+/** Renders the open dialog outside the page, so that it stays open if the change removes the button that opened it. */
 export function Dialogs({ children }: { children: ReactNode }) {
   const [change, setChange] = useState<Change>();
   return (
@@ -164,20 +164,21 @@ export function Dialogs({ children }: { children: ReactNode }) {
 
 function Dialog({ title, confirm, isDangerous, change, children, onClose }: Change & { onClose: () => void }) {
   const [dialog, id] = [useRef<HTMLDialogElement>(null), useId()];
-  const made = useChange(async ([values, data]: [Values, FormData]) => (await change(values, data)) ?? null);
+  const mutation = useChange(async ([values, data]: [Values, FormData]) => (await change(values, data)) ?? null);
   const close = () => dialog.current?.close();
   useEffect(() => dialog.current?.showModal(), [dialog]);
   const submit = submitted(
-    (values, data) => made.isPending || made.mutate([values, data], { onSuccess: (result) => result || close() }),
+    (values, data) =>
+      mutation.isPending || mutation.mutate([values, data], { onSuccess: (result) => result || close() }),
   );
   return (
     <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
       <h2 id={id}>
         <Text>{title}</Text>
       </h2>
-      {made.data ? (
+      {mutation.data ? (
         <div className="stack">
-          {made.data}
+          {mutation.data}
           <div className="row end">
             <button type="button" className="primary" ref={(button) => button?.focus()} onClick={close}>
               Done
@@ -187,13 +188,13 @@ function Dialog({ title, confirm, isDangerous, change, children, onClose }: Chan
       ) : (
         <form className="stack" onSubmit={submit}>
           {children}
-          <Failure error={made.error} />
+          <Failure error={mutation.error} />
           <div className="row end">
             <button type="button" onClick={close}>
               Cancel
             </button>
-            <button type="submit" className={isDangerous ? "danger" : "primary"} aria-disabled={made.isPending}>
-              {made.isPending ? "Working…" : confirm}
+            <button type="submit" className={isDangerous ? "danger" : "primary"} aria-disabled={mutation.isPending}>
+              {mutation.isPending ? "Working…" : confirm}
             </button>
           </div>
         </form>

@@ -1,4 +1,4 @@
-// The parts that every page is made of.
+// Layout components that all pages use.
 import { CircleAlert, CircleCheck, Info, TriangleAlert } from "lucide-react";
 import { type ReactNode, useEffect, useId } from "react";
 import { Link } from "wouter";
@@ -7,7 +7,7 @@ import { Text, visible } from "./Text";
 
 interface PageProps {
   title: string;
-  /** The question that the page answers, or what it is about. */
+  /** A short description that appears below the title. */
   lead?: ReactNode;
   back?: { label: string; href: string };
   actions?: ReactNode;
@@ -54,7 +54,7 @@ export function Card({ title, actions, children }: { title: string; actions?: Re
 
 const ICONS = { good: CircleCheck, note: Info, plain: Info, warn: TriangleAlert, bad: CircleAlert };
 
-/** A message that must not be missed. Screen readers announce it. */
+/** A highlighted message that screen readers announce. */
 export function Notice({ tone, children }: { tone: Tone; children: ReactNode }) {
   const Icon = ICONS[tone];
   return (
@@ -69,7 +69,7 @@ export function Empty({ children }: { children: ReactNode }) {
   return <p className="empty">{children}</p>;
 }
 
-/** Names with their values. A pair without a value is left out. */
+/** A list of name and value pairs. Pairs with an empty value are omitted. */
 export function Facts({ children }: { children: [string, ReactNode][] }) {
   return (
     <dl className="facts">
@@ -85,7 +85,7 @@ export function Facts({ children }: { children: [string, ReactNode][] }) {
   );
 }
 
-/** Links to the parts of a page. */
+/** A row of tabs that link to the sections of a page. */
 export function Tabs({ label, tabs }: { label: string; tabs: { label: string; href: string; isCurrent: boolean }[] }) {
   return (
     <nav className="tabs" aria-label={label}>
@@ -98,11 +98,11 @@ export function Tabs({ label, tabs }: { label: string; tabs: { label: string; hr
   );
 }
 
-/** A command or a secret, with a button that copies it. */
+/** Shows a command or secret with a button that copies it to the clipboard. */
 export function Snippet({ label, children }: { label: string; children: string }) {
   const id = useId();
   function copy(button: HTMLElement) {
-    // A page on plain HTTP has no `navigator.clipboard`.
+    // Use `execCommand`, because `navigator.clipboard` is unavailable over plain HTTP.
     getSelection()?.selectAllChildren(document.getElementById(id) as HTMLElement);
     button.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl-C";
     setTimeout(() => button.replaceChildren("Copy"), 2_000);

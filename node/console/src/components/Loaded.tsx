@@ -1,35 +1,42 @@
-// The states of a reading: loading, failed, out of date and incomplete. None of them looks like "nothing".
+// Components for queries that are loading, failed, stale or incomplete. These states must never look like an empty
+// result.
 import type { ReactNode } from "react";
 import { ApiError, type Schemas } from "../api/client";
 import { sentence } from "../lib/format";
 import { Notice } from "./Layout";
 import { Text } from "./Text";
 
-/** Says what failed, in the node's words, and where to go on. */
+/** Shows an error message, with links to the error's documentation and to another node if the error suggests one. */
 export function Failure({ error }: { error: Error | null | undefined }) {
   if (!error) return null;
   const { code, endpoints, class: kind } = error instanceof ApiError ? error.problem : ({} as ApiError["problem"]);
   return (
     <Notice tone="bad">
       <Text>{sentence(error.message)}</Text>
-      {kind === "unknown" && " It may have taken effect."} <Elsewhere endpoints={endpoints ?? []} />{" "}
-      {code && <a href={`/docs/reference/errors.html#${code}`}>What this means</a>}
+      {kind === "unknown" && " The request may have taken effect."} <OtherNodeLink endpoints={endpoints ?? []} />{" "}
+      {code && <a href={`/docs/reference/errors.html#${code}`}>About this error</a>}
     </Notice>
   );
 }
 
-function Elsewhere({ endpoints }: { endpoints: string[] }) {
+function OtherNodeLink({ endpoints }: { endpoints: string[] }) {
   const origin = endpoints.find((endpoint) => /^https?:\/\//.test(endpoint));
   return origin && <a href={origin + location.pathname + location.search}>Open this page at {origin}.</a>;
 }
 
-interface Reading<T> {
+interface QueryState<T> {
   data?: T;
   error?: Error | null;
 }
 
-/** Shows its children once there is data. Data from before a failure stays, marked as out of date. */
-export function Loaded<T>({ from: { data, error }, children }: { from: Reading<T>; children: (data: T) => ReactNode }) {
+/** Renders its children once data is available. If a refresh fails, the old data is shown with a warning. */
+export function Loaded<T>({
+  from: { data, error },
+  children,
+}: {
+  from: QueryState<T>;
+  children: (data: T) => ReactNode;
+}) {
   if (data === undefined) {
     return error ? (
       <Failure error={error} />
@@ -43,7 +50,7 @@ export function Loaded<T>({ from: { data, error }, children }: { from: Reading<T
     <>
       {error && (
         <Notice tone="warn">
-          This is out of date. <Text>{sentence(error.message)}</Text>
+          This data may be out of date. <Text>{sentence(error.message)}</Text>
         </Notice>
       )}
       {children(data)}
@@ -51,7 +58,7 @@ export function Loaded<T>({ from: { data, error }, children }: { from: Reading<T
   );
 }
 
-/** The fields in which answers say what they lack. */
+/** The response fields that indicate an incomplete result. */
 export interface Gaps {
   missing_partitions?: number[];
   missing_nodes?: number[];
@@ -59,37 +66,38 @@ export interface Gaps {
   withheld?: string[];
 }
 
-export function isComplete(...answers: Gaps[]): boolean {
-  return answers.every(
+export function isComplete(...responses: Gaps[]): boolean {
+  return responses.every(
     (gaps) =>
       ![gaps.missing_partitions, gaps.missing_nodes, gaps.remote_homes, gaps.withheld].some((list) => list?.length),
   );
 }
 
-/** Names what some answers lack. `unit` is what their numbers stand for. */
+/** Warns about data that is missing from the responses. `unit` specifies whether the ids are partitions or nodes. */
 export function Incomplete({ of, unit = "partition" }: { of: Gaps[]; unit?: "partition" | "node" }) {
   if (isComplete(...of)) return null;
   const homes = [...new Map(of.flatMap((gaps) => gaps.remote_homes ?? []).map((home) => [home.home, home])).values()];
   const missing = new Set(of.flatMap((gaps) => [...(gaps.missing_partitions ?? []), ...(gaps.missing_nodes ?? [])]));
-  const silent = [...missing].filter((id) => !homes.some((home) => home.partitions.includes(id)));
+  const unresponsive = [...missing].filter((id) => !homes.some((home) => home.partitions.includes(id)));
   const withheld = [...new Set(of.flatMap((gaps) => gaps.withheld ?? []))];
   return (
     <Notice tone="warn">
-      This is incomplete.
-      {silent.length > 0 &&
-        ` It lacks ${unit}${silent.length > 1 ? "s" : ""} ${silent.join(", ")}, which did not answer.`}
+      These results are incomplete.
+      {unresponsive.length > 0 &&
+        ` No response from ${unit}${unresponsive.length > 1 ? "s" : ""} ${unresponsive.join(", ")}.`}
       {withheld.length > 0 && <Text>{` Exact counts of ${withheld.join(", ")} are withheld for privacy.`}</Text>}
       {homes.map((home) => (
         <span key={home.home}>
           {" "}
-          The data of home {home.home} stays in its regions. <Elsewhere endpoints={home.endpoints} />
+          Data in home {home.home} cannot leave its regions (data residency).{" "}
+          <OtherNodeLink endpoints={home.endpoints} />
         </span>
       ))}
     </Notice>
   );
 }
 
-/** The button for the next page of a list. */
+/** A button that loads the next page of a list. */
 export function More({
   of,
 }: {

@@ -1,4 +1,4 @@
-// The period that a page is about.
+// The selector for the time period that a page covers.
 import { useParam } from "../lib/address";
 
 const HOUR_MS = 3_600_000;
@@ -11,10 +11,13 @@ const PERIODS = {
 type Name = keyof typeof PERIODS;
 export type Period = ReturnType<typeof usePeriod>;
 
-/** The period in the address. It begins at a whole hour, as the node's sums do, and ends now. */
-export function usePeriod(usual: Name) {
+/**
+ * Returns the period selected in the URL, or `fallback` if there is none. The period ends now, and starts on a full
+ * hour because the node aggregates statistics by hour.
+ */
+export function usePeriod(fallback: Name) {
   const [given, set] = useParam("period");
-  const name = given && Object.hasOwn(PERIODS, given) ? (given as Name) : usual;
+  const name = given && Object.hasOwn(PERIODS, given) ? (given as Name) : fallback;
   const from = new Date((Math.floor(Date.now() / HOUR_MS) - PERIODS[name].hours) * HOUR_MS);
   return { ...PERIODS[name], name, from: from.toISOString().replace(".000", ""), set };
 }

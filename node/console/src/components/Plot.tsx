@@ -1,4 +1,4 @@
-// Stacked columns over time. They are plain elements, so they follow the page's width, colours and font.
+// A stacked column chart over time. It uses plain HTML elements, so it inherits the page's width, colours and font.
 import { max, nice, sum, ticks } from "d3-array";
 import type { Schemas } from "../api/client";
 import { number } from "../lib/format";
@@ -10,7 +10,7 @@ export interface Series {
   tone: Tone;
 }
 
-/** One value for each series; null where they are not known. */
+/** A chart column. `values` has one value per series, or is null if the values are unknown. */
 export interface Column {
   label: string;
   values: number[] | null;
@@ -19,7 +19,7 @@ export interface Column {
 export const VERDICTS: Series[] = [
   { name: "Allowed", tone: "note" },
   { name: "Escalated", tone: "warn" },
-  { name: "Refused", tone: "bad" },
+  { name: "Blocked", tone: "bad" },
 ];
 
 const compact = (value: number) => value.toLocaleString("en", { notation: "compact", maximumFractionDigits: 1 });
@@ -28,16 +28,18 @@ interface PlotProps {
   title: string;
   series: Series[];
   columns: Column[];
-  /** Formats a value. Default: as a count. */
+  /** Formats a value for display. By default, values are formatted as counts. */
   format?: (value: number) => string;
 }
 
 export function Plot({ title, series, columns, format }: PlotProps) {
   const peak = max(columns, (column) => sum(column.values ?? [])) ?? 0;
   const [, top] = nice(0, Math.max(peak, 2), 2);
-  const written = format ?? number;
-  const describe = ({ label, values }: Column) =>
-    `${label}: ${values?.map((value, at) => `${written(value)} ${series[at]?.name.toLowerCase()}`).join(", ") ?? "not known"}`;
+  const formatValue = format ?? number;
+  const describe = ({ label, values }: Column) => {
+    const parts = values?.map((value, at) => `${formatValue(value)} ${series[at]?.name.toLowerCase()}`);
+    return `${label}: ${parts?.join(", ") ?? "unknown"}`;
+  };
   const highest = columns.findLast((column) => column.values && sum(column.values) === peak);
   const labels = [0, 0.5, 1].map((share) => columns[Math.round(share * (columns.length - 1))]?.label);
   return (
@@ -45,7 +47,7 @@ export function Plot({ title, series, columns, format }: PlotProps) {
       <div
         className="plot-area"
         role="img"
-        aria-label={`${title}. ${highest ? `Highest at ${describe(highest)}` : "Not known"}.`}
+        aria-label={`${title}. ${highest ? `Highest at ${describe(highest)}` : "Values unknown"}.`}
       >
         {ticks(0, top, 2).map((tick) => (
           <div key={tick} className="tick" style={{ bottom: `${(100 * tick) / top}%` }}>
@@ -89,7 +91,10 @@ export function Plot({ title, series, columns, format }: PlotProps) {
 const HOUR = new Intl.DateTimeFormat("en-GB", { weekday: "short", hour: "2-digit", minute: "2-digit" });
 const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
 
-/** Returns a column for every step of a period. The node leaves out steps without entries. Days are those of UTC. */
+/**
+ * Returns a column for every hour or UTC day of the period, including the intervals that the node omits because they
+ * have no records.
+ */
 export function columnsOf(
   stats: Schemas["StatsView"],
   { step }: Period,

@@ -1,4 +1,4 @@
-// The dialogs that stop agents and release them. Both say if the whole cluster has confirmed it.
+// Dialogs that place and lift holds (the kill switch). Both report whether the whole cluster acknowledged the change.
 import type { ReactNode } from "react";
 import { api, ok, type Schemas } from "../api/client";
 import { useCaller, useMay } from "../lib/caller";
@@ -8,13 +8,13 @@ import { Notice } from "./Layout";
 
 type Scope = Schemas["HoldScope"];
 
-/** Returns the scope among the fields of a hold. */
+/** Extracts the fields that define a hold's scope. */
 export function scopeOf(hold: Scope): Scope {
   const names = ["scope", "tenant", hold.scope];
   return Object.fromEntries(Object.entries(hold).filter(([name]) => names.includes(name))) as Scope;
 }
 
-/** Names whom a scope covers. */
+/** Returns a display name for a scope, such as "all agents" or "tool search". */
 export function describe(scope: Scope): string {
   if (scope.scope === "all") return "all agents";
   const name = (scope as Record<string, string>)[scope.scope];
@@ -24,28 +24,22 @@ export function describe(scope: Scope): string {
 export function HoldFields() {
   return (
     <>
-      <Input
-        label="Reason"
-        name="reason"
-        required
-        maxLength={256}
-        hint="It goes into the audit trail, with your name."
-      />
+      <Input label="Reason" name="reason" required maxLength={256} hint="Recorded in the audit trail with your name." />
       <Select
-        label="Until"
+        label="Duration"
         name="ttl_s"
         options={[
-          ["0", "Somebody releases it"],
-          ["900", "15 minutes from now"],
-          ["3600", "An hour from now"],
-          ["86400", "A day from now"],
+          ["0", "Until lifted"],
+          ["900", "15 minutes"],
+          ["3600", "1 hour"],
+          ["86400", "1 day"],
         ]}
       />
     </>
   );
 }
 
-/** Places a hold with the values of {@link HoldFields}, and says what came of it. */
+/** Places a hold with the values entered in {@link HoldFields}, and returns a message that describes the result. */
 export async function placeHold(scope: Scope, values: Values, by: string): Promise<ReactNode> {
   const { ack, warning } = await ok(
     api.POST("/v1/holds", { body: { ...scope, by, reason: values("reason"), ttl_s: Number(values("ttl_s")) } }),
@@ -53,8 +47,7 @@ export async function placeHold(scope: Scope, values: Values, by: string): Promi
   return (
     unacknowledged(ack) ?? (
       <Notice tone="good">
-        Stopped, and acknowledged by the cluster: no node allows anything that is submitted from now on.{" "}
-        {warning && sentence(warning)}
+        The hold is active on every node. New actions in its scope are blocked. {warning && sentence(warning)}
       </Notice>
     )
   );
@@ -63,16 +56,17 @@ export async function placeHold(scope: Scope, values: Values, by: string): Promi
 export function StopButton({ scope, className = "danger" }: { scope: Scope; className?: string }) {
   const { name } = useCaller();
   if (!useMay("hold")) return null;
+  const isAgent = scope.scope === "agent";
   return (
     <ChangeButton
-      label="Stop"
+      label={isAgent ? "Quarantine" : "Place hold"}
       className={className}
-      title={`Stop ${describe(scope)}`}
-      confirm="Stop now"
+      title={`${isAgent ? "Quarantine" : "Place a hold on"} ${describe(scope)}`}
+      confirm="Block now"
       isDangerous
       change={(values) => placeHold(scope, values, name)}
     >
-      <p>Every further action is refused on every node, until the hold ends.</p>
+      <p>This places a hold that blocks all new actions on every node until it is lifted or expires.</p>
       <HoldFields />
     </ChangeButton>
   );
@@ -88,23 +82,24 @@ export function ReleaseButton({ scope, className }: { scope: Scope; className?: 
     if (approvals_needed)
       return (
         <Notice tone="warn">
-          Your agreement is recorded. The release needs {count(approvals_needed, "more approver")}.
+          Your approval was recorded. Lifting the hold requires {count(approvals_needed, "more approver")}.
         </Notice>
       );
     return (
       unacknowledged(ack) ??
-      (warning ? <Notice tone="warn">{sentence(warning)}</Notice> : <Notice tone="good">Released.</Notice>)
+      (warning ? <Notice tone="warn">{sentence(warning)}</Notice> : <Notice tone="good">The hold was lifted.</Notice>)
     );
   }
+  const isAgent = scope.scope === "agent";
   return (
     <ChangeButton
-      label="Release"
+      label={isAgent ? "Release" : "Lift"}
       className={className}
-      title={`Release ${describe(scope)}`}
-      confirm="Release now"
+      title={`${isAgent ? "Release" : "Lift the hold on"} ${describe(scope)}`}
+      confirm={isAgent ? "Release now" : "Lift now"}
       change={release}
     >
-      <Input label="Reason" name="reason" maxLength={256} hint="It goes into the audit trail, with your name." />
+      <Input label="Reason" name="reason" maxLength={256} hint="Recorded in the audit trail with your name." />
     </ChangeButton>
   );
 }

@@ -5,24 +5,26 @@ import { Empty } from "./Layout";
 export interface Column<Row> {
   title: string;
   cell: (row: Row) => ReactNode;
-  /** `number` aligns right, `tight` never wraps, `fifth` and `wide` have fixed shares of the width, and `actions` hides its title. */
+  /**
+   * The column's style. `number` is right-aligned, `tight` never wraps, `fifth` and `wide` take a fixed fraction of the
+   * table's width, and `actions` has a hidden title.
+   */
   kind?: "number" | "tight" | "fifth" | "wide" | "actions";
 }
 
 interface TableProps<Row> {
-  /** A column that is `false` is left out. */
+  /** The columns. `false` items are skipped, which allows conditional columns. */
   columns: (Column<Row> | false)[];
   rows: Row[];
   rowKey: (row: Row) => string | number;
-  /** What it means that there are no rows. */
+  /** The message to show when there are no rows. */
   empty: ReactNode;
-  /** False if rows may be missing, so that none does not mean that there is nothing. */
+  /** Set to `false` if rows may be missing. An empty table then shows a warning instead of the `empty` message. */
   isComplete?: boolean;
 }
 
 export function Table<Row>({ columns, rows, rowKey, empty, isComplete = true }: TableProps<Row>) {
-  if (rows.length === 0)
-    return <Empty>{isComplete ? empty : "Nothing was found in the part that could be read."}</Empty>;
+  if (rows.length === 0) return <Empty>{isComplete ? empty : "No results so far. Some data was not loaded."}</Empty>;
   const shown = columns.filter((column) => column !== false);
   return (
     <table>

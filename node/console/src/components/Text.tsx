@@ -1,29 +1,30 @@
-// Shows what agents wrote. It is always text, never markup, and nothing in it can hide or turn its neighbours around.
+// Displays untrusted strings, such as those written by agents. They are never interpreted as markup, and their control
+// characters cannot hide or reorder the surrounding text.
 import { stringify } from "lossless-json";
 import type { ReactNode } from "react";
 
-/** Characters that show nothing or look like a space, except for the space, the tab and the line feed. */
+/** Matches characters that are invisible or look like a space, except for space, tab and line feed. */
 const INVISIBLE = /((?![ \t\n])[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800])/u;
 
-/** Replaces each invisible character by its number in brackets. */
+/** Replaces each invisible character with its code point in brackets, such as `[U+202E]`. */
 export function visible(text: string): string {
-  return text.replace(new RegExp(INVISIBLE, "gu"), (sign) => `[${codePoint(sign)}]`);
+  return text.replace(new RegExp(INVISIBLE, "gu"), (character) => `[${codePoint(character)}]`);
 }
 
-function codePoint(sign: string): string {
-  return `U+${sign.codePointAt(0)?.toString(16).toUpperCase().padStart(4, "0")}`;
+function codePoint(character: string): string {
+  return `U+${character.codePointAt(0)?.toString(16).toUpperCase().padStart(4, "0")}`;
 }
 
-/** A text from outside, with its invisible characters marked. */
+/** Renders an untrusted string, with each invisible character shown as a highlighted code point. */
 export function Text({ children }: { children: string | null | undefined }) {
   const parts = (children ?? "").split(INVISIBLE);
-  // A mark is an element, and a megabyte of them would freeze the page.
+  // Each highlight is a DOM element, and too many of them would freeze the page, so fall back to plain text.
   if (parts.length > 2_000) return <bdi>{visible(children ?? "")}</bdi>;
   const shown = parts.map((part, at): ReactNode => {
     return at % 2 === 0 ? (
       part
     ) : (
-      <mark key={at} title="An invisible character">
+      <mark key={at} title="Invisible character">
         {codePoint(part)}
       </mark>
     );
@@ -35,15 +36,15 @@ function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && Object.getPrototypeOf(value) === Object.prototype;
 }
 
-/** Stands for content that the audit trail has not kept. */
+/** The placeholder for content that was not stored in the audit trail. */
 export const OMITTED = '"[OMITTED]"';
 
-/** The arguments of an action in one line. */
+/** Formats an action's arguments as one line of JSON, truncated to 240 characters. */
 export function inline(args: unknown): string {
   return args === undefined || args === null ? "" : (stringify(args) ?? "").slice(0, 240);
 }
 
-/** All fields of an object, whole. Texts are shown as the tool would get them, and other values as JSON. */
+/** Shows all fields of an object in full. Strings appear as the tool would receive them, and other values as JSON. */
 export function Fields({ value }: { value: unknown }) {
   const fields = isRecord(value)
     ? Object.entries(value)

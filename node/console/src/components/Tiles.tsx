@@ -1,4 +1,4 @@
-// The few numbers at the top of a page.
+// Tiles that show the key figures at the top of a page.
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { money, number } from "../lib/format";
@@ -7,22 +7,22 @@ import { isComplete } from "./Loaded";
 
 interface TileProps {
   label: string;
-  /** Undefined while it is not known. */
+  /** The figure to show. `undefined` means unknown, and is shown as a question mark. */
   value: number | string | undefined;
-  /** True if there may be more than `value`. */
+  /** True if the data is incomplete, so that the actual figure may be higher than `value`. */
   isLowerBound?: boolean;
   tone?: Tone;
   href?: string;
 }
 
 export function Tile({ label, value, isLowerBound, tone, href }: TileProps) {
-  const isNothing = value === 0 || value === "–";
-  const isKnown = value !== undefined && !(isLowerBound && isNothing);
+  const isZero = value === 0 || value === "–";
+  const isKnown = value !== undefined && !(isLowerBound && isZero);
   const text = isKnown ? `${isLowerBound ? "≥ " : ""}${typeof value === "number" ? number(value) : value}` : "?";
   const content = (
     <>
       <small>{label}</small>
-      <strong className={isKnown && !isNothing ? tone : undefined} title={isKnown ? undefined : "Not known"}>
+      <strong className={isKnown && !isZero ? tone : undefined} title={isKnown ? undefined : "Unknown"}>
         {text}
       </strong>
     </>
@@ -36,7 +36,7 @@ export function Tile({ label, value, isLowerBound, tone, href }: TileProps) {
   );
 }
 
-/** Tiles for the totals of a period. */
+/** Shows the number of decisions, the number of blocked actions and the spend in a period. */
 export function Totals({
   stats,
   refusals,
@@ -51,7 +51,7 @@ export function Totals({
   return (
     <>
       <Tile label="Decisions" value={total?.decisions} isLowerBound={isLowerBound} />
-      <Tile label="Refused" value={total?.blocked} isLowerBound={isLowerBound} tone="bad" href={refusals} />
+      <Tile label="Blocked" value={total?.blocked} isLowerBound={isLowerBound} tone="bad" href={refusals} />
       <Tile label="Spent" value={total && money(total.spend)} isLowerBound={isLowerBound} href={spend} />
     </>
   );

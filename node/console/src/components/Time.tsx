@@ -1,22 +1,22 @@
-// Points in time, in the browser's time zone.
+// Displays timestamps in the browser's time zone.
 import { useEffect, useState } from "react";
 import { duration } from "../lib/format";
 
-/** A time as RFC 3339, or as nanoseconds since 1970. */
+/** A timestamp, either as an RFC 3339 string or as nanoseconds since the Unix epoch. */
 type At = string | number;
 
 function dateOf(at: At): Date {
   return new Date(typeof at === "string" ? at : at / 1e6);
 }
 
-const OF_TODAY = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const TIME_ONLY = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const WITH_DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 const WITH_ZONE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "long" });
 
-/** Leaves today's date out, unless `full` asks for date and zone. */
+/** Shows a timestamp, omitting the date if it is today. With `full`, the date and time zone are always shown. */
 export function Time({ at, full }: { at: At; full?: boolean }) {
   const date = dateOf(at);
-  const format = full ? WITH_ZONE : date.toDateString() === new Date().toDateString() ? OF_TODAY : WITH_DATE;
+  const format = full ? WITH_ZONE : date.toDateString() === new Date().toDateString() ? TIME_ONLY : WITH_DATE;
   return (
     <time dateTime={date.toISOString()} title={date.toISOString()}>
       {format.format(date)}
@@ -24,7 +24,7 @@ export function Time({ at, full }: { at: At; full?: boolean }) {
   );
 }
 
-/** "in 5 min" or "2 h ago", kept up to date. */
+/** Shows a relative time, such as "in 5 min" or "2 h ago", and updates it every five seconds. */
 export function Relative({ at }: { at: At }) {
   const [now, setNow] = useState(Date.now);
   useEffect(() => {

@@ -1,4 +1,4 @@
-// Who is logged in, and which tenant the pages are about.
+// Hooks that return the logged-in user and the selected tenant.
 import { createContext, use } from "react";
 import type { Schemas } from "../api/client";
 import { useParam } from "./address";
@@ -7,16 +7,19 @@ export const CallerContext = createContext<Schemas["WhoAmI"] | undefined>(undefi
 
 export function useCaller(): Schemas["WhoAmI"] {
   const caller = use(CallerContext);
-  if (!caller) throw new Error("nobody is logged in");
+  if (!caller) throw new Error("no user is logged in");
   return caller;
 }
 
-/** True if the caller's role has a verb. Pages hide what the node would refuse; the node decides. */
+/**
+ * Returns `true` if the caller's role has the permission. Pages use this only to hide controls; the node enforces the
+ * permission.
+ */
 export function useMay(permission: Schemas["Permission"]): boolean {
   return useCaller().permissions.includes(permission);
 }
 
-/** The tenant in the address, or else the caller's own. Undefined stands for all tenants. */
+/** Returns the tenant in the URL, or otherwise the caller's own tenant. `undefined` means all tenants. */
 export function useTenant(): string | undefined {
   const [chosen] = useParam("tenant");
   const { tenant } = useCaller();

@@ -1,4 +1,4 @@
-// Numbers, money and lengths of time as people read them.
+// Formats numbers, monetary amounts and durations for display.
 
 const MICROS = "_micros";
 
@@ -6,7 +6,7 @@ export function number(value: number): string {
   return Number(value).toLocaleString("en");
 }
 
-/** "1 agent", "2 agents". */
+/** Formats a count with a singular or plural noun, such as "1 agent" or "2 agents". */
 export function count(value: number, noun: string): string {
   return `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
@@ -15,7 +15,10 @@ export function isMoney(unit: string): boolean {
   return /^[a-z]{3}_micros$/.test(unit);
 }
 
-/** An amount with its unit. Money is counted in millionths. It is rounded to cents, unless it is less or `isExact`. */
+/**
+ * Formats an amount with its unit. Monetary values are given in millionths of the currency. They are rounded to cents,
+ * unless they are less than one cent or `isExact` is set.
+ */
 export function amount(value: number, unit: string, isExact = false): string {
   if (!isMoney(unit)) return `${number(value)} ${value === 1 ? unit.replace(/(request|token)s/, "$1") : unit}`;
   const [currency, whole] = [unit.slice(0, -MICROS.length), Number(value) / 1e6];
@@ -26,13 +29,13 @@ export function amount(value: number, unit: string, isExact = false): string {
   });
 }
 
-/** The money among amounts by unit, or a dash. */
+/** Formats the monetary amounts in a map from unit to amount. Returns a dash if there are none. */
 export function money(amounts: Record<string, number>): string {
   const spent = Object.entries(amounts).filter(([unit]) => isMoney(unit));
   return spent.map(([unit, value]) => amount(value, unit)).join(" + ") || "–";
 }
 
-/** A length of time in its largest unit. */
+/** Formats a duration in a single unit: seconds, minutes, hours or days. */
 export function duration(seconds: number): string {
   if (seconds < 60) return `${Math.max(0, Math.round(seconds))} s`;
   if (seconds < 3_600) return `${Math.floor(seconds / 60)} min`;
@@ -40,7 +43,7 @@ export function duration(seconds: number): string {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** Begins a node's text with a capital letter, and ends it with a full stop. */
+/** Formats a message from the node as a sentence, with a capital letter and a full stop. */
 export function sentence(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!]$/.test(text) ? "" : ".");
 }

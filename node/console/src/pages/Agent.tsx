@@ -1,4 +1,4 @@
-// Why is this agent refused, what did it do, and is it stopped?
+// The page for one agent: its status, its recent activity, and the rules and limits that blocked its actions.
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { actionOf, useEntries, useHolds, useStats } from "../api/reads";
@@ -17,7 +17,7 @@ import { useTenant } from "../lib/caller";
 import { number } from "../lib/format";
 import { useAgent } from "./Agents";
 
-/** Entries that are read, for the table and for the names of recent sessions. */
+/** Number of recent audit records to load. They supply both the activity table and the list of recent sessions. */
 const RECENT = 100;
 
 export function Agent() {
@@ -38,7 +38,7 @@ export function Agent() {
   );
   const lead = (
     <>
-      {state.data?.known && !state.error && <Badge>{state.data.state}</Badge>} Agent of <Text>{tenant}</Text>
+      {state.data?.known && !state.error && <Badge>{state.data.state}</Badge>} Agent in tenant <Text>{tenant}</Text>
     </>
   );
   return (
@@ -49,17 +49,17 @@ export function Agent() {
       actions={actions}
     >
       <Failure error={state.error} />
-      {state.data?.known === false && <Notice tone="warn">No agent of this name has acted.</Notice>}
-      <Held tenant={tenant} agent={agent} />
+      {state.data?.known === false && <Notice tone="warn">No actions have been recorded for this agent.</Notice>}
+      <ActiveHolds tenant={tenant} agent={agent} />
       <div className="tiles">
         <Totals stats={stats} />
         <Tile
-          label="Risk now, of 1,000"
-          value={state.data && !state.error ? `${state.data.risk} ${state.data.tier}` : undefined}
+          label="Risk score"
+          value={state.data && !state.error ? `${state.data.risk} (${state.data.tier})` : undefined}
         />
       </div>
       <div className="halves">
-        <Card title={`Why it was refused in ${period.label}`}>
+        <Card title={`Blocks and escalations, last ${period.label}`}>
           <Loaded from={stats}>{(stats) => <Rules stats={stats} filter={{ tenant, agent }} period={period} />}</Loaded>
         </Card>
         <Card title="Recent sessions">
@@ -71,8 +71,8 @@ export function Agent() {
         </Card>
       </div>
       <Card
-        title="Latest entries"
-        actions={<Link href={address("/decisions", { tenant, agent })}>All its decisions</Link>}
+        title="Recent activity"
+        actions={<Link href={address("/decisions", { tenant, agent })}>View all decisions</Link>}
       >
         <Loaded from={entries}>
           {({ pages }) => (
@@ -85,7 +85,7 @@ export function Agent() {
                   .slice(0, 20)
                   .map(rowOf)}
                 isComplete={isComplete(...pages)}
-                empty="It has done nothing yet."
+                empty="No activity yet."
               />
             </>
           )}
@@ -95,16 +95,28 @@ export function Agent() {
   );
 }
 
-/** The holds that stop the agent whatever it does. */
-function Held({ tenant, agent }: { tenant: string; agent: string }) {
+function statusUnder({ effect, scope }: Schemas["ActiveHoldView"]): string {
+  if (effect !== "block") return "Restricted";
+  return scope === "agent" ? "Quarantined" : "Blocked";
+}
+
+/** Shows the holds that apply to all of the agent's actions: holds on the agent, on its tenant and on the cluster. */
+function ActiveHolds({ tenant, agent }: { tenant: string; agent: string }) {
   const holds = useHolds(tenant).data?.pages.flatMap((page) => page.holds) ?? [];
   return holds
     .filter((hold) => (hold.scope === "agent" ? hold.agent === agent : hold.scope === "tenant" || hold.scope === "all"))
     .map((hold) => (
       <Notice key={`${hold.scope} ${hold.revision}`} tone="bad">
-        <strong>{hold.effect === "block" ? "Stopped" : "Restricted"}</strong>{" "}
-        {hold.since_ns && <Relative at={hold.since_ns} />}
-        <Text>{`${hold.scope === "agent" ? "" : ` with ${describe(hold)}`}${hold.by ? ` by ${hold.by}` : ""}${hold.reason ? `: ${hold.reason}` : ""}`}</Text>
+        <strong>{statusUnder(hold)}</strong> {hold.since_ns && <Relative at={hold.since_ns} />}
+        <Text>
+          {[
+            hold.scope !== "agent" && ` (hold on ${describe(hold)})`,
+            hold.by && ` by ${hold.by}`,
+            hold.reason && `: ${hold.reason}`,
+          ]
+            .filter(Boolean)
+            .join("")}
+        </Text>
       </Notice>
     ));
 }
@@ -119,7 +131,7 @@ function Rules({
   period: Period;
 }) {
   function cause({ rule }: Schemas["StatsRow"]) {
-    const name = <Text>{rule === "(hold)" ? "It was stopped by a hold" : rule}</Text>;
+    const name = <Text>{rule === "(hold)" ? "Blocked by a hold" : rule}</Text>;
     const isRule = !rule?.startsWith("(") && !rule?.startsWith("limit ");
     return (
       <Link
@@ -137,10 +149,10 @@ function Rules({
         rows={stats.rows.filter((row) => row.blocked + row.escalated > 0)}
         rowKey={(row) => row.rule ?? ""}
         isComplete={isComplete(stats)}
-        empty="It was never refused in this period."
+        empty="No actions were blocked or escalated in this period."
         columns={[
           { title: "Rule or limit", cell: cause },
-          { title: "Refused", kind: "number", cell: (row) => number(row.blocked) },
+          { title: "Blocked", kind: "number", cell: (row) => number(row.blocked) },
           { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
         ]}
       />
@@ -160,7 +172,7 @@ function Sessions({ entries, isComplete }: { entries: Schemas["EntryView"][]; is
       rows={newest.slice(0, 6)}
       rowKey={({ session }) => session}
       isComplete={isComplete}
-      empty={`Its last ${RECENT} entries name no session.`}
+      empty={`No sessions in the last ${RECENT} records.`}
       columns={[
         { title: "Session", cell: (action) => <SessionLink {...action} /> },
         { title: "Last action", kind: "tight", cell: ({ at }) => <Relative at={at} /> },

@@ -1,4 +1,4 @@
-// Who is refused most, and who is stopped?
+// The list of agents, ranked by blocked actions, activity, approval requests or spend.
 
 import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../api/client";
@@ -15,14 +15,14 @@ import { useTenant } from "../lib/caller";
 import { money, number } from "../lib/format";
 
 const SORTS: [Schemas["StatsSort"], string][] = [
-  ["blocked", "Most refused"],
+  ["blocked", "Most blocked"],
   ["decisions", "Most active"],
-  ["approvals", "Most approvals asked"],
+  ["approvals", "Most approval requests"],
   ["spend", "Highest spend"],
 ];
-/** Rows that are shown. Each reads its agent's state. */
+/** Maximum number of rows to show. Each row makes its own request for the agent's status. */
 const SHOWN = 25;
-/** Rows among which a name is searched: the most that the node returns. */
+/** Number of rows that the name filter searches, which is the maximum that the node returns. */
 const SEARCHED = 1_000;
 
 export function useAgent(tenant: string, agent: string, every?: number) {
@@ -40,15 +40,15 @@ export function Agents() {
     useParam("sort"),
     useState(""),
   ];
-  const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["blocked", "Most refused"] as const);
+  const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["blocked", "Most blocked"] as const);
   const stats = useStats({ tenant, from: period.from, by: "agent", sort, limit: search ? SEARCHED : SHOWN });
   return (
     <Page
       title="Agents"
-      lead="Who is refused most? Open an agent to see why, and to stop it."
+      lead="Select an agent to see why its actions were blocked, or to quarantine it."
       actions={<PeriodPicker period={period} />}
     >
-      <Card title={`${title} in ${period.label}`}>
+      <Card title={`${title}, last ${period.label}`}>
         <div className="form-grid">
           <Input
             label="Name contains"
@@ -56,7 +56,7 @@ export function Agents() {
             value={search}
             onChange={(event) => setSearch(event.target.value)}
           />
-          <Select label="Order" value={sort} options={SORTS} onChange={(event) => setSort(event.target.value)} />
+          <Select label="Sort by" value={sort} options={SORTS} onChange={(event) => setSort(event.target.value)} />
         </div>
         <Loaded from={stats}>
           {(stats) => {
@@ -71,12 +71,12 @@ export function Agents() {
                   rowKey={(row) => `${row.tenant} ${row.agent} ${row.agent?.startsWith("(") && row.rank}`}
                   isComplete={isComplete(stats) && !stats.more}
                   empty={
-                    search ? "No agent of this name has acted in this period." : "No agent has acted in this period."
+                    search ? "No matching agents were active in this period." : "No agents were active in this period."
                   }
                   columns={[
                     { title: "Agent", kind: "wide", cell: (row) => <AgentLink {...row} /> },
-                    { title: "State", cell: (row) => <State tenant={row.tenant ?? ""} agent={row.agent ?? ""} /> },
-                    { title: "Refused", kind: "number", cell: (row) => <strong>{number(row.blocked)}</strong> },
+                    { title: "Status", cell: (row) => <State tenant={row.tenant ?? ""} agent={row.agent ?? ""} /> },
+                    { title: "Blocked", kind: "number", cell: (row) => <strong>{number(row.blocked)}</strong> },
                     { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
                     { title: "Decisions", kind: "number", cell: (row) => number(row.decisions) },
                     { title: "Spent", kind: "number", cell: (row) => money(row.spend) },
@@ -84,7 +84,7 @@ export function Agents() {
                 />
                 {(stats.more || rows.length > SHOWN) && (
                   <small>
-                    These are the first {SHOWN}. A search looks through the first {number(SEARCHED)} in this order.
+                    Showing the top {SHOWN} agents. The name filter searches the top {number(SEARCHED)}.
                   </small>
                 )}
               </>
@@ -98,7 +98,7 @@ export function Agents() {
 
 function State({ tenant, agent }: { tenant: string; agent: string }) {
   const { data, error } = useAgent(tenant, agent, 30_000);
-  if (error || data?.known === false) return <span className="muted">not known</span>;
+  if (error || data?.known === false) return <span className="muted">unknown</span>;
   return (
     data && (
       <>

@@ -1,4 +1,5 @@
-// What exactly would this action do, what came before, and may it go ahead? Notifications link here.
+// The page for one approval. It shows the requested action and the actions before it, and lets the user approve or deny
+// the request. Notifications link to this page.
 import { Link, useParams } from "wouter";
 import { api, exact, ok, type Schemas, useChange, useRead } from "../api/client";
 import { type Action, useEntries } from "../api/reads";
@@ -15,13 +16,13 @@ import { useCaller, useMay, useTenant } from "../lib/caller";
 
 type View = Schemas["ApprovalView"];
 
-const ENDS: Record<Schemas["ApprovalState"], string> = {
+const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
   pending: "",
-  approved: "Approved. The agent may now carry out exactly this action.",
-  used: "Approved, and the agent has used the approval.",
-  denied: "Denied. The action is refused.",
-  expired: "The approval has expired. The agent has to ask again.",
-  closed: "The agent's user has dealt with it, and nothing waits any more.",
+  approved: "Approved. The agent can now run this exact action once.",
+  used: "The action was approved, and the agent has used the approval.",
+  denied: "Denied. The agent is not allowed to run this action.",
+  expired: "This request has expired. The agent must submit the action again.",
+  closed: "Closed. The agent's user responded directly, so no review is needed.",
 };
 
 export function Approval() {
@@ -34,7 +35,7 @@ export function Approval() {
     <Page
       title={
         action
-          ? `${action.agent} asks to ${action.kind === "observation" ? "read content from" : "run"} ${action.name}`
+          ? `${action.agent} wants to ${action.kind === "observation" ? "read content from" : "run"} ${action.name}`
           : `Approval ${id}`
       }
       back={{ label: "Approvals", href: address("/approvals", { tenant }) }}
@@ -44,22 +45,22 @@ export function Approval() {
           <>
             <div className="aside">
               <div className="stack">
-                <ActionCard id={id} title="What it would do" action={action} />
-                <WhyCard id={id} title="Why a person is asked" />
+                <ActionCard id={id} title="Requested action" action={action} />
+                <WhyCard id={id} title="Why approval is required" />
               </div>
-              <Answer approval={approval} action={action} />
+              <Review approval={approval} action={action} />
             </div>
-            {action && <Before approval={approval} action={action} />}
+            {action && <EarlierActions approval={approval} action={action} />}
           </>
         )}
       </Loaded>
-      {!approval.data && approval.error && <Link href={`/decisions/${id}`}>Look for it in the audit trail</Link>}
+      {!approval.data && approval.error && <Link href={`/decisions/${id}`}>View this decision in the audit trail</Link>}
     </Page>
   );
 }
 
-function Answer({ approval, action }: { approval: View; action: Action | undefined }) {
-  const [{ name, role }, mayAnswer, isPending] = [useCaller(), useMay("approve"), approval.state === "pending"];
+function Review({ approval, action }: { approval: View; action: Action | undefined }) {
+  const [{ name, role }, mayReview, isPending] = [useCaller(), useMay("approve"), approval.state === "pending"];
   const answer = useChange(([verb, reason]: [string, string]) => {
     const request = { params: { path: { decision_id: approval.id } }, body: { approver: name, reason } };
     return ok(
@@ -69,31 +70,34 @@ function Answer({ approval, action }: { approval: View; action: Action | undefin
     );
   });
   return (
-    <Card title="Your answer" actions={<Badge>{approval.state}</Badge>}>
+    <Card title="Review" actions={<Badge>{approval.state}</Badge>}>
       <Facts>
         {[
           ["Agent", <AgentLink key="agent" {...approval} />],
           ["Session", action?.session && <SessionLink {...action} />],
-          ["Asked", <Time key="asked" at={approval.opened_at_ns} />],
+          ["Requested", <Time key="requested" at={approval.opened_at_ns} />],
           ["Expires", isPending && <Relative at={approval.expires_at_ns} />],
-          ["Answered by", approval.approver && <Text>{approval.approver}</Text>],
+          ["Reviewed by", approval.approver && <Text>{approval.approver}</Text>],
           ["Reason", approval.reason && <Text>{approval.reason}</Text>],
         ]}
       </Facts>
       {approval.invalidated && (
         <Notice tone="warn">
-          The policy has changed since, so an approval would allow nothing. The agent has to ask again.
+          The policy changed after this request was made, so approving it would have no effect. The agent must submit
+          the action again.
         </Notice>
       )}
       {!isPending && (
-        <Notice tone={["approved", "used"].includes(approval.state) ? "good" : "plain"}>{ENDS[approval.state]}</Notice>
-      )}
-      {isPending && !mayAnswer && (
-        <Notice tone="plain">
-          The role {role.replace("_", " ")} answers no approvals. An operator or a tenant's administrator does.
+        <Notice tone={["approved", "used"].includes(approval.state) ? "good" : "plain"}>
+          {OUTCOMES[approval.state]}
         </Notice>
       )}
-      {isPending && mayAnswer && (
+      {isPending && !mayReview && (
+        <Notice tone="plain">
+          Your role ({role.replace("_", " ")}) cannot approve or deny requests. Ask an operator or a tenant admin.
+        </Notice>
+      )}
+      {isPending && mayReview && (
         <form
           className="stack"
           onSubmit={submitted((values) => answer.isPending || answer.mutate([values("answer"), values("reason")]))}
@@ -104,7 +108,7 @@ function Answer({ approval, action }: { approval: View; action: Action | undefin
             maxLength={256}
             hint={
               <>
-                Recorded under your name, <Text>{name}</Text>. An approval covers this action, once.
+                Recorded under your name, <Text>{name}</Text>. An approval allows this exact action once.
               </>
             }
             onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
@@ -124,13 +128,13 @@ function Answer({ approval, action }: { approval: View; action: Action | undefin
   );
 }
 
-function Before({ approval, action: { tenant, agent, session } }: { approval: View; action: Action }) {
+function EarlierActions({ approval, action: { tenant, agent, session } }: { approval: View; action: Action }) {
   const to = new Date(approval.opened_at_ns / 1e6 + 1).toISOString();
   const entries = useEntries({ tenant, agent, session: session || undefined, kind: "decision", to, limit: 9 });
   return (
     <Card
-      title="What came before"
-      actions={session && <Link href={address("/sessions", { tenant, agent, session })}>The whole session</Link>}
+      title="Earlier actions"
+      actions={session && <Link href={address("/sessions", { tenant, agent, session })}>View session</Link>}
     >
       <Loaded from={entries}>
         {({ pages }) => (
@@ -140,7 +144,7 @@ function Before({ approval, action: { tenant, agent, session } }: { approval: Vi
               hideAgent
               rows={pages.flatMap((page) => page.entries.map(rowOf)).filter((row) => row.id !== approval.id)}
               isComplete={isComplete(...pages)}
-              empty="This is the first action."
+              empty="No earlier actions."
             />
           </>
         )}

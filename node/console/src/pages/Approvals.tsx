@@ -1,4 +1,4 @@
-// What waits for a person, and what was answered?
+// The list of approval requests, with a tab for each state.
 import type { Schemas } from "../api/client";
 import { type Action, useApprovals } from "../api/reads";
 import { Badge } from "../components/Badge";
@@ -12,7 +12,7 @@ import { address, useParam } from "../lib/address";
 import { useTenant } from "../lib/caller";
 
 const STATES: [Schemas["ApprovalState"], string][] = [
-  ["pending", "Waiting"],
+  ["pending", "Pending"],
   ["approved", "Approved"],
   ["used", "Used"],
   ["denied", "Denied"],
@@ -21,14 +21,14 @@ const STATES: [Schemas["ApprovalState"], string][] = [
 
 export function Approvals() {
   const [tenant, [given]] = [useTenant(), useParam("state")];
-  const [state, label] = STATES.find(([state]) => state === given) ?? (["pending", "Waiting"] as const);
+  const [state, label] = STATES.find(([state]) => state === given) ?? (["pending", "Pending"] as const);
   const [approvals, isPending] = [useApprovals(tenant, state), state === "pending"];
   const order = (one: Schemas["ApprovalView"], other: Schemas["ApprovalView"]) =>
     isPending ? one.expires_at_ns - other.expires_at_ns : other.opened_at_ns - one.opened_at_ns;
   return (
-    <Page title="Approvals" lead="Actions that policy leaves to a person. The agent waits until somebody answers.">
+    <Page title="Approvals" lead="Actions that a person must approve before the agent can run them.">
       <Tabs
-        label="States"
+        label="Approval status"
         tabs={STATES.map(([one, label]) => ({
           label,
           href: address("/approvals", { tenant, state: one }),
@@ -44,7 +44,7 @@ export function Approvals() {
                 rows={pages.flatMap((page) => page.approvals).sort(order)}
                 rowKey={({ id }) => id}
                 isComplete={isComplete(...pages)}
-                empty={isPending ? "Nothing waits for you." : "None lately."}
+                empty={isPending ? "No pending approvals." : "No recent approvals with this status."}
                 columns={[
                   {
                     title: "Action",
@@ -59,14 +59,14 @@ export function Approvals() {
                   },
                   { title: "Agent", cell: (approval) => <AgentLink {...approval} /> },
                   isPending && {
-                    title: "Why",
+                    title: "Reason",
                     cell: ({ reasons }) => (
                       <small className="name">
                         <Text>{reasons[0]?.detail}</Text>
                       </small>
                     ),
                   },
-                  !isPending && { title: "Answered by", cell: ({ approver }) => <Text>{approver ?? "–"}</Text> },
+                  !isPending && { title: "Reviewed by", cell: ({ approver }) => <Text>{approver ?? "–"}</Text> },
                   isPending && {
                     title: "Expires",
                     kind: "tight",
@@ -74,14 +74,14 @@ export function Approvals() {
                       approval.invalidated ? <Badge>invalidated</Badge> : <Relative at={approval.expires_at_ns} />,
                   },
                   !isPending && {
-                    title: "Asked",
+                    title: "Requested",
                     kind: "tight",
                     cell: (approval) => <Relative at={approval.opened_at_ns} />,
                   },
                 ]}
               />
               {approvals.hasNextPage && (
-                <small>There are more, and the order holds only among those that are shown.</small>
+                <small>More approvals are available. Sorting applies only to the loaded rows.</small>
               )}
               <More of={approvals} />
             </>
@@ -89,8 +89,8 @@ export function Approvals() {
         </Loaded>
         {!isPending && (
           <small>
-            This list has recent approvals.{" "}
-            <a href={address("/decisions", { tenant, kind: "approval-decided" })}>The audit trail has every answer.</a>
+            Only recent approvals are listed.{" "}
+            <a href={address("/decisions", { tenant, kind: "approval-decided" })}>View the full history.</a>
           </small>
         )}
       </Card>

@@ -1,4 +1,4 @@
-// What is down, what does the cluster survive, and what do I do now?
+// The cluster status page: the health of nodes, partitions and backups, fault tolerance, and recommended next steps.
 import { api, ok, type Schemas, useRead } from "../api/client";
 import { useStatus } from "../api/reads";
 import { Badge } from "../components/Badge";
@@ -14,7 +14,7 @@ type Status = Schemas["ClusterStatus"];
 export function Cluster() {
   const { tenant } = useCaller();
   return (
-    <Page title="Cluster" lead="Any node answers for the whole cluster.">
+    <Page title="Cluster" lead="Health of the whole cluster, as reported by the node that you are connected to.">
       <Loaded from={useStatus()}>
         {(status) => (
           <>
@@ -25,8 +25,8 @@ export function Cluster() {
             )}
             {tenant ? (
               <p className="muted">
-                Nodes and regions are shown to those who may read all tenants. If agents wait, tell the people who run
-                the cluster.
+                Node and region details require read access to all tenants. If your agents are not receiving decisions,
+                contact your cluster administrator.
               </p>
             ) : (
               <Details status={status} />
@@ -43,9 +43,9 @@ function Details({ status }: { status: Status }) {
   return (
     <>
       {(status.details.length > 0 || status.next_command) && (
-        <Card title="What to do now" actions={<a href="/docs/operations/runbook.html">Runbook</a>}>
+        <Card title="Next steps" actions={<a href="/docs/operations/runbook.html">Runbook</a>}>
           <p className="muted">The cluster is at degradation level {status.level}.</p>
-          {status.next_command && <Snippet label="The next command">{status.next_command}</Snippet>}
+          {status.next_command && <Snippet label="Recommended command">{status.next_command}</Snippet>}
           <ul className="list">
             {status.details.map((detail) => (
               <li key={detail}>{sentence(detail)}</li>
@@ -59,7 +59,7 @@ function Details({ status }: { status: Status }) {
             {status.nodes
               .filter((node) => node.region === region)
               .map((node) => (
-                <Node key={node.id} node={node} isAsked={node.id === status.reported_by} />
+                <Node key={node.id} node={node} isCurrent={node.id === status.reported_by} />
               ))}
           </Card>
         ))}
@@ -70,12 +70,12 @@ function Details({ status }: { status: Status }) {
         <Table
           rows={status.homes}
           rowKey={(home) => home.name}
-          empty="The cluster has no home yet."
+          empty="No homes yet."
           columns={[
             { title: "Home", cell: (home) => <strong>{home.name}</strong> },
-            { title: "Decides in", cell: (home) => home.region },
-            { title: "Data stays in", cell: (home) => home.residency.join(", ") || "any region" },
-            { title: "Now", cell: (home) => home.survival },
+            { title: "Leader region", cell: (home) => home.region },
+            { title: "Data residency", cell: (home) => home.residency.join(", ") || "any region" },
+            { title: "Fault tolerance", cell: (home) => home.survival },
           ]}
         />
       </Card>
@@ -83,9 +83,12 @@ function Details({ status }: { status: Status }) {
         <Table
           rows={status.partitions}
           rowKey={(partition) => partition.id}
-          empty="The cluster has no partition yet."
+          empty="No partitions yet."
           columns={[
-            { title: "Partition", cell: ({ id, home }) => `${id} · ${home || (id === 0 ? "bootstrap" : "rules")}` },
+            {
+              title: "Partition",
+              cell: ({ id, home }) => `${id} · ${home || (id === 0 ? "meta group" : "control group")}`,
+            },
             {
               title: "Leader",
               cell: ({ leader, unavailable_reason }) =>
@@ -99,7 +102,7 @@ function Details({ status }: { status: Status }) {
                 ),
             },
             {
-              title: "Copies",
+              title: "Replicas up",
               cell: ({ reachable_replicas, replicas }) => (
                 <Badge
                   tone={
@@ -112,9 +115,9 @@ function Details({ status }: { status: Status }) {
                 >{`${reachable_replicas.length} of ${replicas.length}`}</Badge>
               ),
             },
-            { title: "On nodes", cell: ({ replicas }) => replicas.join(", ") },
+            { title: "Nodes", cell: ({ replicas }) => replicas.join(", ") },
             {
-              title: "Entries",
+              title: "Audit records",
               kind: "number",
               cell: ({ leaves, reachable_replicas }) => (reachable_replicas.length > 0 ? number(leaves) : "?"),
             },
@@ -125,15 +128,15 @@ function Details({ status }: { status: Status }) {
   );
 }
 
-function Node({ node, isAsked }: { node: Schemas["NodeStatus"]; isAsked: boolean }) {
-  const state = !node.pid ? "gone" : !node.ready ? "not ready" : node.state === "up" ? "ready" : node.state;
+function Node({ node, isCurrent }: { node: Schemas["NodeStatus"]; isCurrent: boolean }) {
+  const state = !node.pid ? "unreachable" : !node.ready ? "not ready" : node.state === "up" ? "ready" : node.state;
   return (
     <div>
       <p className="card-head">
         <strong>
           Node {node.id}
           {node.zone && ` · ${node.zone}`}
-          {isAsked && " (this one)"}
+          {isCurrent && " (this node)"}
         </strong>
         <Badge tone={state === "not ready" ? "warn" : undefined}>{state}</Badge>
       </p>
@@ -146,7 +149,7 @@ function Node({ node, isAsked }: { node: Schemas["NodeStatus"]; isAsked: boolean
         )}
         {node.unreachable_since_ms && (
           <>
-            Last heard <Relative at={node.unreachable_since_ms * 1e6} />
+            Last seen <Relative at={node.unreachable_since_ms * 1e6} />
           </>
         )}
       </p>
@@ -160,34 +163,33 @@ function Backup() {
       <Loaded from={useRead(["backup"], () => ok(api.GET("/v1/backup")))}>
         {({ url, verified_ns, partitions }) => {
           if (!url) {
-            return <p>The cluster has no backup. Nothing brings it back if all its disks are lost.</p>;
+            return <p>No backup is configured. The cluster cannot be restored if all of its disks are lost.</p>;
           }
           const failing = partitions.filter((partition) => partition.problem || !partition.until_ns);
           return (
             <>
               <p>
-                {failing.length > 0 ? <Badge tone="bad">behind</Badge> : <Badge tone="good">up to date</Badge>} {url}
+                {failing.length > 0 ? <Badge tone="bad">lagging</Badge> : <Badge tone="good">up to date</Badge>} {url}
               </p>
               <p className="muted">
                 {failing.length === 0 && (
                   <>
-                    It had everything <Relative at={Math.min(...partitions.map((one) => Number(one.until_ns)))} />.{" "}
+                    Complete as of <Relative at={Math.min(...partitions.map((one) => Number(one.until_ns)))} />.{" "}
                   </>
                 )}
-                It was{" "}
                 {verified_ns ? (
                   <>
-                    verified <Relative at={Number(verified_ns)} />
+                    Last verified <Relative at={Number(verified_ns)} />
                   </>
                 ) : (
-                  "never verified"
+                  "Never verified"
                 )}
                 .
               </p>
               <ul className="list">
                 {failing.map(({ partition, problem }) => (
                   <li key={partition}>
-                    Partition {partition}: {problem ?? "its first backup is being written"}.
+                    Partition {partition}: {problem ?? "the first backup is in progress"}.
                   </li>
                 ))}
               </ul>
@@ -201,7 +203,7 @@ function Backup() {
 
 function Moves() {
   return (
-    <Card title="Moves">
+    <Card title="Replica moves">
       <Loaded from={useRead(["members"], () => ok(api.GET("/v1/members")))}>
         {({ moves }) => (
           <Table
@@ -212,7 +214,7 @@ function Moves() {
               { title: "Partition", kind: "tight", cell: (move) => move.partition },
               { title: "Nodes", cell: (move) => `${move.from.join(", ") || "new"} → ${move.to.join(", ")}` },
               { title: "Step", kind: "tight", cell: (move) => <Badge>{move.step}</Badge> },
-              { title: "Waits for", cell: (move) => move.waiting_for },
+              { title: "Waiting for", cell: (move) => move.waiting_for },
             ]}
           />
         )}

@@ -1,4 +1,5 @@
-// How do I begin? A snippet for each kind of agent, and a light that turns green at its first action.
+// The onboarding page. It shows a code snippet for each kind of client, and confirms the connection when the first
+// action arrives.
 import { useQueries } from "@tanstack/react-query";
 import { useState } from "react";
 import { Link } from "wouter";
@@ -17,7 +18,7 @@ interface Target {
   needsKey: boolean;
 }
 
-/** Quotes a text for a shell. */
+/** Quotes a string for a POSIX shell. */
 const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }> = {
@@ -26,7 +27,8 @@ const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }
     code: ({ endpoint, tenant, needsKey }) => {
       const action = { tenant, agent_id: "my-agent", kind: "tool_call", name: "search", args: { query: "hello" } };
       const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_TOKEN" \\\n` : "";
-      return `curl -s ${endpoint}/v1/decisions \\\n${key}  -H 'content-type: application/json' \\\n  -d ${quoted(JSON.stringify(action))}`;
+      const headers = `${key}  -H 'content-type: application/json' \\\n`;
+      return `curl -s ${endpoint}/v1/decisions \\\n${headers}  -d ${quoted(JSON.stringify(action))}`;
     },
   },
   Python: {
@@ -54,8 +56,10 @@ console.log(await search({ query: "hello" }));`,
   },
   "Coding agent": {
     docs: "/docs/how-to/connect/claude-code.html",
-    code: ({ endpoint, tenant, needsKey }) =>
-      `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${needsKey ? " --token-variable NETHICAL_TOKEN" : ""}`,
+    code: ({ endpoint, tenant, needsKey }) => {
+      const key = needsKey ? " --token-variable NETHICAL_TOKEN" : "";
+      return `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${key}`;
+    },
   },
   "MCP server": {
     docs: "/docs/how-to/connect/mcp.html",
@@ -66,22 +70,23 @@ console.log(await search({ query: "hello" }));`,
 
 export function Snippets() {
   const [client, setClient] = useState("curl");
-  // A development cluster takes actions from its own machine without a key, and creates their tenants.
-  const stranger = useRead(["stranger"], () => ok(api.GET("/v1/whoami", { credentials: "omit" })), { every: false });
+  // Check whether an API key is required. A development cluster accepts unauthenticated actions from the same host, and
+  // creates their tenants automatically.
+  const anonymous = useRead(["anonymous"], () => ok(api.GET("/v1/whoami", { credentials: "omit" })), { every: false });
   const [chosen, first] = [useTenant(), useTenants().data?.[0]?.tenant];
-  if (!stranger.data) return <Failure error={stranger.error} />;
-  const needsKey = !stranger.data.permissions.includes("decide");
+  if (!anonymous.data) return <Failure error={anonymous.error} />;
+  const needsKey = !anonymous.data.permissions.includes("decide");
   const tenant = chosen ?? (needsKey ? first : "my-team");
   if (!tenant)
     return (
       <Notice tone="note">
-        Agents belong to a tenant. <Link href="/settings/tenants">Create the first one.</Link>
+        Every agent belongs to a tenant. <Link href="/settings/tenants">Create a tenant first.</Link>
       </Notice>
     );
   const { code, docs } = CLIENTS[client] as (typeof CLIENTS)[string];
   return (
     <>
-      <fieldset className="segments" aria-label="Kind of agent">
+      <fieldset className="segments" aria-label="Client type">
         {Object.keys(CLIENTS).map((name) => (
           <button key={name} type="button" aria-pressed={name === client} onClick={() => setClient(name)}>
             {name}
@@ -90,8 +95,8 @@ export function Snippets() {
       </fieldset>
       {needsKey && (
         <p>
-          First put a key of the role <code>gateway</code> into <code>NETHICAL_TOKEN</code>. An administrator creates
-          one under <Link href="/settings/keys">Keys</Link>.
+          First, set <code>NETHICAL_TOKEN</code> to an API key with the <code>gateway</code> role. An administrator can
+          create one under <Link href="/settings/keys">API keys</Link>.
         </p>
       )}
       <Snippet label={`Snippet for ${client}`}>{code({ endpoint: location.origin, tenant, needsKey })}</Snippet>
@@ -100,13 +105,16 @@ export function Snippets() {
   );
 }
 
-/** Returns the action that shows a connection: one of the snippets' agent, or of an agent that had not acted before. */
+/**
+ * Returns the first action that confirms a new connection. The action must come from `my-agent`, which the snippets
+ * use, or from an agent that had no actions before the page was opened.
+ */
 function useFirstAction() {
   const { data, error } = useFeed(useTenant());
   const [before, setBefore] = useState<Set<string>>();
   const fresh = (before && data?.decisions.filter(({ id }) => !before.has(id))) ?? [];
   if (data && !before) setBefore(new Set(data.decisions.map(({ id }) => id)));
-  // Agents that were at work already must not turn the light green, so each name is looked up once.
+  // Look up each agent once, so that agents that were already active are not reported as new connections.
   const names = [
     ...new Map(fresh.map((decision) => [JSON.stringify([decision.tenant, decision.agent]), decision])).values(),
   ];
@@ -130,19 +138,19 @@ function useFirstAction() {
 export function Connect() {
   const { first, error } = useFirstAction();
   return (
-    <Page title="Connect" lead="Have an agent ask before it acts.">
+    <Page title="Connect" lead="Set up an agent to request a decision before each action.">
       <Card title="1. Send an action">
         <Snippets />
       </Card>
-      <Card title="2. See it arrive">
+      <Card title="2. Check the connection">
         <Failure error={error} />
         {first ? (
           <Notice tone="good">
-            <strong>Connected.</strong> <Text>{`${first.agent} asked for ${first.name}`}</Text>:{" "}
-            <Badge>{first.verdict}</Badge> <Link href={`/decisions/${first.id}`}>See the decision</Link>
+            <strong>Connected.</strong> <Text>{`${first.agent} requested ${first.name}`}</Text>:{" "}
+            <Badge>{first.verdict}</Badge> <Link href={`/decisions/${first.id}`}>View the decision</Link>
           </Notice>
         ) : (
-          <Notice tone="plain">Waiting for the first action of a new agent…</Notice>
+          <Notice tone="plain">Waiting for the first action from a new agent…</Notice>
         )}
       </Card>
     </Page>

@@ -1,4 +1,4 @@
-// One entry of the audit trail: what it was, why, and the proof that it is in the log.
+// The page for one audit record: its content, the reasons for the decision, and its inclusion proof.
 import { lazy, Suspense, useState } from "react";
 import { Link, useParams } from "wouter";
 import { api, exact, type Schemas, useRead } from "../api/client";
@@ -25,7 +25,7 @@ export function Decision() {
   const entry = useRead(["entry", id], read, { every: false });
   return (
     <Page
-      title={entry.data ? titleOf(entry.data) : `Entry ${id}`}
+      title={entry.data ? titleOf(entry.data) : `Record ${id}`}
       back={{ label: "Decisions", href: address("/decisions", { tenant }) }}
     >
       <Loaded from={entry}>
@@ -33,16 +33,14 @@ export function Decision() {
           <div className="aside">
             <div className="stack">
               {!entry.decision && (
-                <Card title="What happened">
+                <Card title="Event">
                   <p>
                     <Text>{meaningOf(entry) || titleOf(entry)}</Text>
                   </p>
                 </Card>
               )}
-              {(entry.decision || actionOf(entry)) && (
-                <ActionCard id={id} title="The action" action={actionOf(entry)} />
-              )}
-              {entry.decision && <WhyCard id={id} title="Why" />}
+              {(entry.decision || actionOf(entry)) && <ActionCard id={id} title="Action" action={actionOf(entry)} />}
+              {entry.decision && <WhyCard id={id} title="Reasons" />}
             </div>
             <div className="stack">
               <Summary entry={entry} />
@@ -65,20 +63,20 @@ function amounts(byUnit: Record<string, number> = {}): string {
 function Summary({ entry }: { entry: Schemas["EntryView"] }) {
   const [{ decision, details = {} }, action] = [entry, actionOf(entry)];
   return (
-    <Card title={`Entry ${entry.decision_id}`} actions={<Badge>{rowOf(entry).verdict}</Badge>}>
+    <Card title={`Record ${entry.decision_id}`} actions={<Badge>{rowOf(entry).verdict}</Badge>}>
       <Facts>
         {[
           ["Time", <Time key="time" at={details.at ?? entry.at_ns} full />],
           ["Agent", details.agent && <AgentLink {...details} />],
           ["Session", action?.session && <SessionLink {...action} />],
-          ["Risk", decision && `${decision.risk.score} of 1,000, ${decision.risk.tier}`],
+          ["Risk score", decision && `${decision.risk.score} of 1,000 (${decision.risk.tier})`],
           ["Reserved", amounts(details.reserved)],
           ["Charged", amounts(details.charged)],
           [
             "Approval",
             decision?.approval && <Link href={`/approvals/${decision.approval.id}`}>{decision.approval.id}</Link>,
           ],
-          ["About", details.decision && <Link href={`/decisions/${details.decision}`}>{details.decision}</Link>],
+          ["Decision", details.decision && <Link href={`/decisions/${details.decision}`}>{details.decision}</Link>],
           ["Content", entry.body_state],
         ]}
       </Facts>
@@ -87,18 +85,18 @@ function Summary({ entry }: { entry: Schemas["EntryView"] }) {
 }
 
 function Proof({ entry }: { entry: Schemas["EntryView"] }) {
-  const [isAsked, setAsked] = useState(false);
+  const [isRequested, setRequested] = useState(false);
   return (
     <Card title="Proof">
-      {isAsked ? (
+      {isRequested ? (
         <Suspense>
           <Prove entry={entry} />
         </Suspense>
       ) : (
         <>
-          <p className="muted">Check in your own browser that this entry is in the signed log.</p>
-          <button type="button" onClick={() => setAsked(true)}>
-            Prove this entry
+          <p className="muted">Verify in your browser that this record is included in the signed audit log.</p>
+          <button type="button" onClick={() => setRequested(true)}>
+            Get proof
           </button>
         </>
       )}

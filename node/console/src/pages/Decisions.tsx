@@ -1,4 +1,4 @@
-// Finds entries of the audit trail. The address is the question, so it can be shared.
+// The search page for the audit trail. The filters are stored in the URL, so that a search can be shared.
 import { Download } from "lucide-react";
 import { useState } from "react";
 import { Link, useLocation, useSearch } from "wouter";
@@ -17,7 +17,7 @@ const NAMES = ["tenant", "agent", "session", "tool", "verdict", "rule", "kind", 
 const TIMES = ["from", "to"] as const;
 const VERDICTS = [["", "Any"], "allow", "restrict", "escalate", "block", "terminate"] as const;
 
-/** Returns a time as a field of type datetime-local has it: in the browser's zone. */
+/** Formats a timestamp in the browser's time zone, as a `datetime-local` input requires. */
 function local(time: string | null): string {
   const date = new Date(time ?? "");
   return Number.isNaN(date.getTime())
@@ -48,7 +48,7 @@ export function Decisions() {
   return (
     <Page
       title="Decisions"
-      lead="Search the audit trail. The address of this page is the search, so you can share it."
+      lead="Search the audit trail. To share a search, copy the URL of this page."
       actions={<Export query={query} />}
     >
       <form key={search} className="card" aria-label="Search" onSubmit={submitted(find)}>
@@ -60,12 +60,12 @@ export function Decisions() {
           {text("rule", "Rule")}
           {text("session", "Session")}
           <Select
-            label="Kind of entry"
+            label="Record type"
             name="kind"
-            options={[...KIND_OPTIONS, ["all", "All kinds"]]}
+            options={[...KIND_OPTIONS, ["all", "All types"]]}
             defaultValue={kind}
           />
-          {text("text", "Words, or an id")}
+          <Input label="Search" name="text" placeholder="Text or record ID" defaultValue={given.text} />
           <div className="double">
             <Input label="From" name="from" type="datetime-local" defaultValue={local(params.get("from"))} />
           </div>
@@ -80,10 +80,10 @@ export function Decisions() {
           <Link className="button" href={address("/decisions", { tenant })}>
             Clear
           </Link>
-          {!tenant && <small>Choose a tenant to search by agent, tool, session or words.</small>}
+          {!tenant && <small>Select a tenant to search by agent, tool, session or text.</small>}
         </div>
       </form>
-      <Card title="Newest first">
+      <Card title="Results, newest first">
         <Loaded from={entries}>
           {({ pages }) => (
             <>
@@ -91,7 +91,7 @@ export function Decisions() {
               <EntryTable
                 rows={pages.flatMap((page) => page.entries.map(rowOf))}
                 isComplete={isComplete(...pages) && !entries.hasNextPage}
-                empty="No entry matches."
+                empty="No matching records."
               />
               <More of={entries} />
             </>

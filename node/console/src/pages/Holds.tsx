@@ -1,4 +1,4 @@
-// What is stopped, by whom, and until when?
+// Lists the active holds (the kill switch), and lets the user place and lift them.
 import { useState } from "react";
 import type { Schemas } from "../api/client";
 import { useHolds } from "../api/reads";
@@ -14,16 +14,16 @@ import { Relative } from "../components/Time";
 import { useCaller, useMay, useTenant } from "../lib/caller";
 import { count } from "../lib/format";
 
-type Held = Schemas["ActiveHoldView"];
+type ActiveHold = Schemas["ActiveHoldView"];
 
 const SCOPES = [
   ["agent", "One agent"],
   ["session", "One session"],
-  ["tool", "Every call of a tool"],
+  ["tool", "All calls to a tool"],
   ["cohort", "A cohort of agents"],
   ["region", "A region"],
-  ["tenant", "All agents of a tenant"],
-  ["all", "All agents of all tenants"],
+  ["tenant", "All agents in a tenant"],
+  ["all", "All agents in all tenants"],
 ] as const;
 
 export function Holds() {
@@ -34,10 +34,10 @@ export function Holds() {
   }
   const button = mayHold && (
     <ChangeButton
-      label="Place a hold"
+      label="Place hold"
       className="danger"
       title="Place a hold"
-      confirm="Stop now"
+      confirm="Block now"
       isDangerous
       change={place}
     >
@@ -45,10 +45,14 @@ export function Holds() {
       <HoldFields />
     </ChangeButton>
   );
-  const mayRelease = (hold: Held) => !caller.tenant || ("tenant" in hold && hold.tenant === caller.tenant);
+  const mayRelease = (hold: ActiveHold) => !caller.tenant || ("tenant" in hold && hold.tenant === caller.tenant);
   return (
-    <Page title="Holds" lead="A hold stops agents on every node, until it is released or ends." actions={button}>
-      <Card title="In force">
+    <Page
+      title="Holds"
+      lead="A hold is a kill switch: it blocks or restricts actions on every node until it is lifted or expires."
+      actions={button}
+    >
+      <Card title="Active">
         <Loaded from={holds}>
           {({ pages }) => (
             <>
@@ -57,10 +61,10 @@ export function Holds() {
                 rows={pages.flatMap((page) => page.holds)}
                 rowKey={(hold) => JSON.stringify([scopeOf(hold), hold.revision])}
                 isComplete={isComplete(...pages)}
-                empty="Nothing is stopped."
+                empty="No active holds."
                 columns={[
                   {
-                    title: "Covers",
+                    title: "Scope",
                     cell: (hold) =>
                       hold.scope === "agent" ? (
                         <AgentLink {...hold} />
@@ -77,16 +81,19 @@ export function Holds() {
                   },
                   { title: "Effect", kind: "tight", cell: (hold) => <Badge>{hold.effect}</Badge> },
                   { title: "Reason", cell: (hold) => <Reason {...hold} /> },
-                  { title: "By", cell: (hold) => <Text>{hold.automatic ? "a rule" : hold.by || "–"}</Text> },
                   {
-                    title: "Since",
-                    kind: "tight",
-                    cell: (hold) => (hold.since_ns ? <Relative at={hold.since_ns} /> : "not known"),
+                    title: "Placed by",
+                    cell: (hold) => <Text>{hold.automatic ? "quarantine rule" : hold.by || "–"}</Text>,
                   },
                   {
-                    title: "Ends",
+                    title: "Placed",
                     kind: "tight",
-                    cell: (hold) => (hold.until_ns ? <Relative at={hold.until_ns} /> : "when released"),
+                    cell: (hold) => (hold.since_ns ? <Relative at={hold.since_ns} /> : "unknown"),
+                  },
+                  {
+                    title: "Expires",
+                    kind: "tight",
+                    cell: (hold) => (hold.until_ns ? <Relative at={hold.until_ns} /> : "never"),
                   },
                   mayHold && {
                     title: "Actions",
@@ -104,12 +111,12 @@ export function Holds() {
   );
 }
 
-function Reason({ reason, body_state, approvals_needed, awaiting }: Held) {
+function Reason({ reason, body_state, approvals_needed, awaiting }: ActiveHold) {
   return (
     <>
       <Text>{reason || (body_state ? `(${body_state})` : "–")}</Text>
-      {!!approvals_needed && <small>The release needs {count(approvals_needed, "approver")}.</small>}
-      {!!awaiting?.length && <Notice tone="warn">Not confirmed by partitions {awaiting.join(", ")}.</Notice>}
+      {!!approvals_needed && <small>Lifting this hold requires {count(approvals_needed, "approver")}.</small>}
+      {!!awaiting?.length && <Notice tone="warn">Not yet acknowledged by partitions {awaiting.join(", ")}.</Notice>}
     </>
   );
 }
@@ -119,14 +126,16 @@ function ScopeFields() {
   return (
     <>
       <Select
-        label="Stop"
+        label="Scope"
         name="scope"
         value={scope}
         options={SCOPES.filter(([scope]) => scope !== "all" || !tenant)}
         onChange={(event) => setScope(event.target.value)}
       />
       {scope !== "all" && <TenantField all={scope === "region" ? "All tenants" : undefined} />}
-      {scope !== "all" && scope !== "tenant" && <Input label={`Name of the ${scope}`} name="name" required />}
+      {scope !== "all" && scope !== "tenant" && (
+        <Input label={`${scope.charAt(0).toUpperCase()}${scope.slice(1)} name`} name="name" required />
+      )}
     </>
   );
 }

@@ -1,4 +1,4 @@
-// Logs a person in. The node answers with a cookie that scripts cannot read; the page keeps no credential.
+// The login pages. After a login, the node sets an HttpOnly cookie, and the console itself stores no credential.
 import { useMutation } from "@tanstack/react-query";
 import { lazy, type ReactNode, Suspense, useEffect, useState } from "react";
 import { api, ok, queries, useChange, useRead } from "../api/client";
@@ -9,7 +9,7 @@ import { Text } from "../components/Text";
 
 const Verify = lazy(async () => ({ default: (await import("./Verify")).Verify }));
 
-/** Key of the address to which a login at an issuer returns. */
+/** The `sessionStorage` key for the URL to return to after a single sign-on login. */
 const RETURN = "nethical.return";
 
 function Centered({ children }: { children: ReactNode }) {
@@ -27,9 +27,9 @@ function Centered({ children }: { children: ReactNode }) {
   );
 }
 
-/** Stands in for whatever page the address names, so that a link leads there after the login. */
+/** The login form. It is rendered at the requested URL, so that the requested page appears after the login. */
 export function Login() {
-  const offers = useRead(["logins"], () => ok(api.GET("/v1/login")), { every: false });
+  const providers = useRead(["logins"], () => ok(api.GET("/v1/login")), { every: false });
   const byKey = useChange((key: string) =>
     ok(api.POST("/v1/session", { headers: { authorization: `Bearer ${key}` } })),
   );
@@ -38,24 +38,24 @@ export function Login() {
     sessionStorage.setItem(RETURN, location.pathname + location.search);
     location.assign(url);
   });
-  const [hasEnded] = useState(() => queries.getQueryState(["status"]) !== undefined);
+  const [wasLoggedIn] = useState(() => queries.getQueryState(["status"]) !== undefined);
   const [isVerifying, setVerifying] = useState(false);
-  // Whoever logs in next must not see what the last person has read.
+  // Clear the query cache, so that the next user cannot see data that the previous user loaded.
   useEffect(() => queries.removeQueries({ type: "inactive" }), []);
   return (
     <Centered>
-      {hasEnded && <Notice tone="warn">Your session has ended. Log in again.</Notice>}
+      {wasLoggedIn && <Notice tone="warn">Your login session has ended. Log in again.</Notice>}
       <div className="card">
         <h2>Log in</h2>
-        {offers.data?.issuers.map(({ name }) => (
+        {providers.data?.issuers.map(({ name }) => (
           <button key={name} type="button" className="primary" onClick={() => byIssuer.mutate(name)}>
             Log in with {name}
           </button>
         ))}
-        <Failure error={byIssuer.error ?? offers.error} />
+        <Failure error={byIssuer.error ?? providers.error} />
         <form className="stack" onSubmit={submitted((values) => byKey.mutate(values("key")))}>
           <Input
-            label="Key"
+            label="API key"
             name="key"
             type="password"
             required
@@ -63,14 +63,13 @@ export function Login() {
             placeholder="nth_…"
             hint={
               <>
-                Your administrator gives you one. With a terminal, <code>nethical console</code> makes a link that logs
-                you in.
+                Ask your administrator for an API key, or run <code>nethical console</code> to get a login link.
               </>
             }
           />
           <Failure error={byKey.error} />
-          <button type="submit" className={offers.data?.issuers.length ? undefined : "primary"}>
-            Log in with a key
+          <button type="submit" className={providers.data?.issuers.length ? undefined : "primary"}>
+            Log in with API key
           </button>
         </form>
       </div>
@@ -82,7 +81,7 @@ export function Login() {
       <div className="row">
         {!isVerifying && (
           <button type="button" className="small" onClick={() => setVerifying(true)}>
-            Verify a report or a proof
+            Verify a report or proof
           </button>
         )}
         <a className="button small" href="/docs">
@@ -93,36 +92,39 @@ export function Login() {
   );
 }
 
-/** Takes the link's ticket or the issuer's answer out of the address, so that the history keeps neither. */
-function takeGiven() {
+/** Reads the login ticket or OIDC response from the URL, and removes it so that it is not kept in the history. */
+function takeLoginParams() {
   const [ticket, query] = [location.hash.slice(1), new URLSearchParams(location.search)];
   history.replaceState(null, "", "/login");
   return { ticket, code: query.get("code"), state: query.get("state"), isRefused: query.has("error") };
 }
 
-let given: ReturnType<typeof takeGiven> | undefined;
+let loginParams: ReturnType<typeof takeLoginParams> | undefined;
 
 /**
- * Hands the ticket or the code to the node, and goes on. Anybody can send a link with a ticket of their own, so one that
- * would replace a session needs a confirmation. Returns the name in that session.
+ * Sends the login ticket or OIDC authorization code to the node, and then redirects to the console.
+ *
+ * An attacker could send the user a link that logs in to the attacker's account. If a ticket would replace an existing
+ * login session and `isConfirmed` is false, this function therefore only returns the name of the current user.
  */
 async function redeem(isConfirmed: boolean): Promise<string | undefined> {
-  given ??= takeGiven();
-  const { ticket, code, state, isRefused } = given;
-  if (isRefused) throw new Error("The identity provider has refused the login");
+  loginParams ??= takeLoginParams();
+  const { ticket, code, state, isRefused } = loginParams;
+  if (isRefused) throw new Error("The identity provider rejected the login");
   const caller = ticket && !isConfirmed ? await ok(api.GET("/v1/whoami")) : undefined;
   if (caller?.permissions.includes("read")) return caller.name;
   if (ticket || code) await ok(api.POST("/v1/session", { body: ticket ? { ticket } : { code, state } }));
   location.replace(location.origin + ((code && sessionStorage.getItem(RETURN)) || "/"));
 }
 
-/** The end of a login by a link, at /login#TICKET, or by an issuer, at /login/callback. */
+/** Completes a login from a link (`/login#TICKET`) or from an identity provider (`/login/callback`). */
 export function LoginReturn() {
   const { mutate, data: name, error } = useMutation({ mutationFn: redeem });
   useEffect(() => {
-    // A ticket works once, so it is sent only if the effect stays: React runs it twice during development.
+    // A ticket can be used only once, but React runs effects twice in development. The timer lets the cleanup cancel
+    // the first request.
     const timer = setTimeout(() => mutate(false));
-    // A new link that is pasted into this tab changes only the fragment.
+    // Pasting another login link into this tab changes only the URL fragment, so the page must be reloaded explicitly.
     const reload = () => location.reload();
     addEventListener("hashchange", reload);
     return () => {
@@ -155,13 +157,13 @@ export function LoginReturn() {
           <strong>
             <Text>{name}</Text>
           </strong>
-          . This link logs you in as whoever made it.
+          . This link would log you in as the person who created it. Use it only if you created it yourself.
         </p>
         <a className="button primary" href="/">
           Stay logged in
         </a>
         <button type="button" onClick={() => mutate(true)}>
-          Use the link: I made it myself
+          Log in with this link
         </button>
       </div>
     </Centered>

@@ -1,4 +1,4 @@
-// Are agents governed, what needs me, and what happens now?
+// The overview page: cluster health, items that need attention, totals for the period, and the live feed of decisions.
 import { Pause, Play } from "lucide-react";
 import { useState } from "react";
 import { Link } from "wouter";
@@ -18,9 +18,9 @@ import { useTenant } from "../lib/caller";
 import { count, sentence } from "../lib/format";
 import { Snippets } from "./Connect";
 
-/** Seconds that the live plot shows at least. The node counts only while somebody watches. */
+/** Minimum time span of the live chart, in seconds. The node collects these rates only while a feed is open. */
 const LIVE_S_MIN = 20;
-/** Age in milliseconds up to which an alarm needs attention. */
+/** Maximum age of the alarms that the overview shows, in milliseconds. */
 const ALARM_AGE_MS = 3_600_000;
 
 export function Overview() {
@@ -45,12 +45,12 @@ export function Overview() {
       <Attention tenant={tenant} />
       <div className="tiles">
         <Tile
-          label="Waiting for approval"
+          label="Pending approvals"
           tone="warn"
           href={address("/approvals", { tenant })}
           {...listed(approvals, (page) => page.approvals)}
         />
-        <Tile label="Holds in force" href={address("/holds", { tenant })} {...listed(holds, (page) => page.holds)} />
+        <Tile label="Active holds" href={address("/holds", { tenant })} {...listed(holds, (page) => page.holds)} />
         <Totals
           stats={stats}
           refusals={address("/agents", { tenant, period: period.name })}
@@ -58,18 +58,18 @@ export function Overview() {
         />
       </div>
       {feed.data?.decisions.length === 0 && isComplete(feed.data) ? (
-        <Card title="No agent has asked yet">
-          <p>Send a first action, and it appears here at once.</p>
+        <Card title="No decisions yet">
+          <p>Send your first action. Its decision will appear here immediately.</p>
           <Snippets />
         </Card>
       ) : (
         <div className="halves">
-          <Card title="Decisions a second, live">
+          <Card title="Decisions per second, live">
             <Loaded from={{ data: feed.data, error: feed.data ? null : feed.error }}>
-              {({ rates }) => <Plot title="Decisions a second" series={VERDICTS} columns={liveColumns(rates)} />}
+              {({ rates }) => <Plot title="Decisions per second" series={VERDICTS} columns={liveColumns(rates)} />}
             </Loaded>
           </Card>
-          <Card title={`Decisions in ${period.label}`}>
+          <Card title={`Decisions, last ${period.label}`}>
             <Loaded from={stats}>
               {(stats) => (
                 <>
@@ -100,7 +100,7 @@ function liveColumns(rates: Schemas["LiveFeed"]["rates"]) {
   });
 }
 
-/** Recent alarms, and budgets near their end. */
+/** Shows the alarms from the last hour, and the budgets that are at least 80% used. */
 function Attention({ tenant }: { tenant: string | undefined }) {
   const alarms = useRead(["alarms", tenant], () => ok(api.GET("/v1/alarms", { params: { query: { tenant } } })), {
     every: 10_000,
@@ -132,14 +132,14 @@ function Attention({ tenant }: { tenant: string | undefined }) {
       )}
       {full.length > 0 && (
         <Notice tone="warn">
-          <strong>{count(full.length, "budget")} above 80 %:</strong>{" "}
+          <strong>{count(full.length, "budget")} at least 80% used:</strong>{" "}
           <Text>
             {full
               .slice(0, 4)
-              .map(({ limit }) => `${limit.id} of ${limit.tenant}`)
+              .map(({ limit }) => `${limit.id} (${limit.tenant})`)
               .join(", ")}
           </Text>
-          {full.length > 4 && " and others"}. <Link href={address("/spend", { tenant })}>See limits</Link>
+          {full.length > 4 && " and others"}. <Link href={address("/spend", { tenant })}>View limits</Link>
         </Notice>
       )}
     </>
@@ -148,9 +148,9 @@ function Attention({ tenant }: { tenant: string | undefined }) {
 
 function LiveFeed({ feed, tenant }: { feed: ReturnType<typeof useFeed>; tenant: string | undefined }) {
   const [paused, setPaused] = useState<typeof feed>();
-  // Rows hold still under the pointer and the keyboard, so that a click hits the row that was meant.
-  const [held, setHeld] = useState<typeof feed>();
-  const hold = () => setHeld(held ?? (feed.data?.decisions.length ? feed : undefined));
+  // The feed freezes while it is hovered or focused, so that a row does not move just before the user clicks it.
+  const [frozen, setFrozen] = useState<typeof feed>();
+  const freeze = () => setFrozen(frozen ?? (feed.data?.decisions.length ? feed : undefined));
   const actions = (
     <>
       <button type="button" className="small" onClick={() => setPaused(paused ? undefined : feed)}>
@@ -166,20 +166,20 @@ function LiveFeed({ feed, tenant }: { feed: ReturnType<typeof useFeed>; tenant: 
           </>
         )}
       </button>
-      <Link href={address("/decisions", { tenant })}>All decisions</Link>
+      <Link href={address("/decisions", { tenant })}>View all decisions</Link>
     </>
   );
   return (
-    <Card title={paused || held ? "Newest decisions (paused)" : "Newest decisions"} actions={actions}>
-      <Loaded from={paused ?? held ?? feed}>
+    <Card title={paused || frozen ? "Latest decisions (paused)" : "Latest decisions"} actions={actions}>
+      <Loaded from={paused ?? frozen ?? feed}>
         {(frame) => (
-          // biome-ignore lint/a11y/noStaticElementInteractions: the handlers only stop movement
+          // biome-ignore lint/a11y/noStaticElementInteractions: the handlers only pause the feed
           <div
             className="stack"
-            onPointerMove={hold}
-            onFocus={hold}
-            onPointerLeave={() => setHeld(undefined)}
-            onBlur={() => setHeld(undefined)}
+            onPointerMove={freeze}
+            onFocus={freeze}
+            onPointerLeave={() => setFrozen(undefined)}
+            onBlur={() => setFrozen(undefined)}
           >
             <Incomplete of={[frame]} />
             <EntryTable rows={frame.decisions} isComplete={isComplete(frame)} empty="Waiting for the first action." />

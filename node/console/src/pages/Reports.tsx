@@ -1,4 +1,4 @@
-// What do I give the auditor, and is it genuine?
+// The page for creating signed audit reports, and for verifying reports and proofs.
 import { Link } from "wouter";
 import { api, ok, useChange, useRead } from "../api/client";
 import { Input, submitted, TenantField, type Values } from "../components/Form";
@@ -14,17 +14,17 @@ const dateOf = (ms: number) => new Date(ms).toISOString().slice(0, 10);
 export function Reports() {
   const keys = useRead(["verifier keys"], () => ok(api.GET("/v1/audit/keys")), { every: false });
   return (
-    <Page title="Reports and proof" lead="Evidence that an auditor can check without trusting this cluster.">
+    <Page title="Reports and proofs" lead="Signed evidence that an auditor can verify without trusting this cluster.">
       <div className="halves">
         <div className="stack">
           <MakeReport />
-          <Card title="The cluster's verifier key">
+          <Card title="Cluster verifier key">
             <p className="muted">
-              Give it to your auditor once, by a way that they trust. It verifies every report, and the proof that each{" "}
-              <Link href="/decisions">decision</Link> offers.
+              Send this public key to your auditor once, over a channel that they trust. They can use it to verify any
+              report and the proof of any <Link href="/decisions">decision</Link>.
             </p>
             <Loaded from={keys}>
-              {({ cluster_log }) => <Snippet label="Verifier key of the cluster">{cluster_log}</Snippet>}
+              {({ cluster_log }) => <Snippet label="Verifier key to copy">{cluster_log}</Snippet>}
             </Loaded>
           </Card>
         </div>
@@ -48,10 +48,10 @@ function MakeReport() {
     return name;
   });
   return (
-    <Card title="Make a report">
+    <Card title="Create a report">
       <p className="muted">
-        One signed, printable file: totals, refusals, approvals with their approvers, holds, changes of rules, and
-        spend.
+        A report is a signed, printable file. It covers totals, blocked actions, approvals and their approvers, holds,
+        configuration changes and spend.
       </p>
       <form className="stack" onSubmit={submitted((values) => make.isPending || make.mutate(values))}>
         <div className="form-grid">
@@ -67,7 +67,7 @@ function MakeReport() {
         </div>
         <div className="row">
           <button type="submit" className="primary" aria-disabled={make.isPending}>
-            {make.isPending ? "Making the report…" : "Download report"}
+            {make.isPending ? "Creating report…" : "Download report"}
           </button>
         </div>
         <Failure error={make.error} />

@@ -1,4 +1,4 @@
-// What did an agent do in one session, in order, and where did its targets come from?
+// The timeline of one agent session. It also shows which untrusted content each tainted target came from.
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { useEntries } from "../api/reads";
@@ -20,18 +20,18 @@ export function Session() {
   return (
     <Page
       title={`Session ${session}`}
-      lead={<Text>{agent ? `${agent} of ${tenant}` : tenant}</Text>}
+      lead={<Text>{agent ? `Agent ${agent} in tenant ${tenant}` : tenant}</Text>}
       back={back}
       actions={<StopButton scope={{ scope: "session", tenant, session }} />}
     >
-      <Card title="What it did, in order">
+      <Card title="Timeline">
         <Loaded from={entries}>
           {({ pages }) => {
             const steps = pages.flatMap((page) => page.entries);
             return (
               <>
                 <Incomplete of={pages} />
-                {steps.length === 0 && isComplete(...pages) && <Empty>No action names this session.</Empty>}
+                {steps.length === 0 && isComplete(...pages) && <Empty>No actions were recorded in this session.</Empty>}
                 <ol className="timeline">
                   {steps.map((entry) => (
                     <Step key={entry.decision_id} entry={entry} agent={agent} />
@@ -58,7 +58,7 @@ function Step({ entry, agent }: { entry: Schemas["EntryView"]; agent: string | u
           <Time at={row.at} />
         </span>
         {row.agent !== agent && <Text>{row.agent}</Text>}
-        {row.kind === "observation" && <span className="muted">was shown content from</span>}
+        {row.kind === "observation" && <span className="muted">read content from</span>}
         <Link href={address(`/decisions/${row.id}`, { tenant: row.tenant })}>
           <strong>
             <Text>{row.name}</Text>

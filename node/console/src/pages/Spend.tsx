@@ -1,4 +1,4 @@
-// Where does the money go, and who is near the end of a limit?
+// The page that shows limit usage, and spend by time, agent and model. Administrators can also set budgets here.
 import { api, ok, type Schemas } from "../api/client";
 import { useStats, useUsage } from "../api/reads";
 import { Badge } from "../components/Badge";
@@ -16,7 +16,7 @@ import { amount, duration, isMoney, money, number } from "../lib/format";
 type Limit = Schemas["LimitSpec"];
 type Row = { limit: Limit; counter?: Schemas["LimitUsage"] };
 
-/** Counters that are shown of each limit. */
+/** Maximum number of counters shown per limit. */
 const COUNTERS = 5;
 
 export function Spend() {
@@ -25,12 +25,12 @@ export function Spend() {
   return (
     <Page
       title="Spend and limits"
-      lead="All nodes share these limits. Once a budget is used up, no further call starts."
+      lead="Limits are enforced across all nodes. When a budget is exhausted, new calls are denied."
       actions={<PeriodPicker period={period} />}
     >
       <Limits tenant={tenant} />
       <Card
-        title={`Spent in ${period.label}`}
+        title={`Spend, last ${period.label}`}
         actions={stats.data && isComplete(stats.data) && <strong>{money(stats.data.total.spend)}</strong>}
       >
         <Loaded from={stats}>
@@ -41,7 +41,7 @@ export function Spend() {
                 <Incomplete of={[stats]} />
                 {units.length === 0 && isComplete(stats) && (
                   <Empty>
-                    No money was charged. <a href="/docs/how-to/budgets.html">Count your model calls</a>
+                    No spend was recorded in this period. <a href="/docs/how-to/budgets.html">Set up cost tracking</a>
                   </Empty>
                 )}
                 {units.map((unit) => (
@@ -68,7 +68,7 @@ export function Spend() {
 
 function Ranking({ by, tenant, period }: { by: "agent" | "model"; tenant: string | undefined; period: Period }) {
   return (
-    <Card title={`The ten ${by}s that spent most`}>
+    <Card title={`Top 10 ${by}s by spend`}>
       <Loaded from={useStats({ tenant, from: period.from, by, sort: "spend", limit: 10 })}>
         {(stats) => (
           <Table
@@ -77,7 +77,7 @@ function Ranking({ by, tenant, period }: { by: "agent" | "model"; tenant: string
               .filter((row) => row.spend.tokens || money(row.spend) !== "–")}
             rowKey={(row) => row.rank}
             isComplete={isComplete(stats)}
-            empty="Nothing was charged in this period."
+            empty="No spend was recorded in this period."
             columns={[
               by === "agent"
                 ? { title: "Agent", cell: (row) => <AgentLink {...row} /> }
@@ -96,40 +96,42 @@ function capOf(limit: Limit): number {
   return Number(limit.kind === "rate" ? limit.burst : limit.cap);
 }
 
-function fullness({ limit, counter }: Row): number {
+function usedFraction({ limit, counter }: Row): number {
   return counter ? Number(counter.used) / Math.max(1, capOf(limit)) : 0;
 }
 
-/** Says what a limit allows: "$500.00 a month for each agent". */
-function terms(limit: Limit): string {
-  const written = (value: number) => amount(value, limit.unit ?? "requests");
+/** Describes a limit, for example "$500.00 per month for each agent". */
+function describeLimit(limit: Limit): string {
+  const format = (value: number) => amount(value, limit.unit ?? "requests");
   const each = limit.key.filter((part) => part !== "tenant");
   const only = [limit.agent, limit.cohort, limit.tool, ...(limit.tools ?? [])].filter(Boolean);
-  const whom =
+  const scope =
     (each.length > 0 ? ` for each ${each.join(" and ")}` : "") + (only.length > 0 ? `, only ${only.join(", ")}` : "");
   switch (limit.kind) {
-    case "rate":
-      return `${written(limit.amount)} every ${number(limit.period_s)} s${limit.burst === limit.amount ? "" : ` (${number(limit.burst)} at once)`}${whom}`;
+    case "rate": {
+      const burst = limit.burst === limit.amount ? "" : ` (burst of ${number(limit.burst)})`;
+      return `${format(limit.amount)} every ${number(limit.period_s)} s${burst}${scope}`;
+    }
     case "calendar":
-      return `${written(limit.cap)} a ${limit.window}${whom}`;
+      return `${format(limit.cap)} per ${limit.window}${scope}`;
     case "lifetime":
-      return `${written(limit.cap)} in all${whom}`;
+      return `${format(limit.cap)} in total${scope}`;
     case "concurrency":
-      return `${number(limit.cap)} at once${whom}`;
+      return `${number(limit.cap)} at a time${scope}`;
     default:
-      return `${written(limit.cap)} in ${duration(limit.window_s)}${whom}`;
+      return `${format(limit.cap)} in ${duration(limit.window_s)}${scope}`;
   }
 }
 
 function Limits({ tenant }: { tenant: string | undefined }) {
   const mayManage = useMay("manage");
   const button = mayManage && (
-    <ChangeButton label="Set a budget" className="primary" title="Set a budget" confirm="Save" change={setBudget}>
+    <ChangeButton label="Set budget" className="primary" title="Set a budget" confirm="Save" change={setBudget}>
       <BudgetFields />
     </ChangeButton>
   );
   return (
-    <Card title="Limits, the fullest first" actions={button}>
+    <Card title="Limits" actions={button}>
       <Loaded from={useUsage(tenant, COUNTERS)}>
         {({ limits, counters, more }) => {
           const unused = limits.filter(
@@ -142,13 +144,13 @@ function Limits({ tenant }: { tenant: string | undefined }) {
           return (
             <>
               <Incomplete of={counters} />
-              {more && <Notice tone="warn">This has only the first tenants. Choose a tenant to see its limits.</Notice>}
+              {more && <Notice tone="warn">Some tenants are not shown. Select a tenant to see its limits.</Notice>}
               <Table
-                rows={rows.sort((one, other) => fullness(other) - fullness(one))}
+                rows={rows.sort((one, other) => usedFraction(other) - usedFraction(one))}
                 rowKey={({ limit, counter }) =>
                   JSON.stringify([limit.tenant, limit.id, counter?.key, counter && counters.indexOf(counter)])
                 }
-                empty="No limit is set, so agents may spend without end."
+                empty="No limits are set, so spending is unrestricted."
                 columns={[
                   {
                     title: "Limit",
@@ -159,13 +161,13 @@ function Limits({ tenant }: { tenant: string | undefined }) {
                         </strong>{" "}
                         {limit.mode && limit.mode !== "enforce" && <Badge>{limit.mode}</Badge>}
                         <small>
-                          <Text>{terms(limit)}</Text>
+                          <Text>{describeLimit(limit)}</Text>
                         </small>
                       </>
                     ),
                   },
                   {
-                    title: "Counts for",
+                    title: "Scope",
                     cell: ({ limit, counter }) => (
                       <Text>{Object.values({ tenant: limit.tenant, ...counter?.key }).join(" / ")}</Text>
                     ),
@@ -179,7 +181,7 @@ function Limits({ tenant }: { tenant: string | undefined }) {
                 ]}
               />
               {counters.some((counter) => counter.more) && (
-                <small>Only the {COUNTERS} fullest counters of each limit are shown.</small>
+                <small>For each limit, only the {COUNTERS} counters with the highest usage are shown.</small>
               )}
             </>
           );
@@ -190,8 +192,11 @@ function Limits({ tenant }: { tenant: string | undefined }) {
 }
 
 function Meter({ limit, counter }: Row) {
-  if (!counter) return <span className="muted">No use is known.</span>;
-  const [share, written] = [fullness({ limit, counter }), (value: number) => amount(value, limit.unit ?? "requests")];
+  if (!counter) return <span className="muted">No usage reported.</span>;
+  const [share, format] = [
+    usedFraction({ limit, counter }),
+    (value: number) => amount(value, limit.unit ?? "requests"),
+  ];
   const width = (value: number) => ({ width: `${Math.min(100, (100 * value) / Math.max(1, capOf(limit)))}%` });
   return (
     <>
@@ -200,16 +205,16 @@ function Meter({ limit, counter }: Row) {
         <i style={width(counter.reserved)} />
       </div>
       <small>
-        <strong>{Math.floor(100 * share)} %</strong> · {written(counter.spent)} spent
-        {counter.reserved > 0 && `, ${written(counter.reserved)} reserved`}
-        {!!counter.unconfirmed && `, ${written(counter.unconfirmed)} not known`}
+        <strong>{Math.floor(100 * share)}%</strong> · {format(counter.spent)} spent
+        {counter.reserved > 0 && `, ${format(counter.reserved)} reserved`}
+        {!!counter.unconfirmed && `, ${format(counter.unconfirmed)} unconfirmed`}
         {counter.reset_s > 0 && ` · resets in ${duration(counter.reset_s)}`}
       </small>
     </>
   );
 }
 
-/** Amounts go to the node as they were typed, so that no float rounds them. */
+/** Creates or replaces a limit. Amounts are sent as the strings that the user typed, to avoid rounding errors. */
 async function putLimit(limit: object) {
   return unacknowledged(await ok(api.PUT("/v1/limits", { body: limit as Schemas["LimitRequest"] })));
 }
@@ -236,7 +241,7 @@ function BudgetFields() {
         name="id"
         required
         defaultValue="monthly-budget"
-        hint="A limit of the same name is replaced."
+        hint="An existing limit with this name will be replaced."
       />
       <div className="form-grid">
         <Input label="Amount" {...AMOUNT} />
@@ -244,9 +249,9 @@ function BudgetFields() {
         <Select label="Per" name="window" options={["month", "week", "day"]} />
       </div>
       <Select
-        label="Applies to"
+        label="Scope"
         name="key"
-        hint="Under a budget of money, a model without a price is refused."
+        hint="A monetary budget denies calls to models that have no price."
         options={[
           ["tenant", "All agents together"],
           ["agent", "Each agent"],
@@ -273,20 +278,20 @@ function LimitButtons({ limit }: { limit: Limit }) {
   return (
     <>
       {limit.kind !== "rate" && (
-        <ChangeButton label="Change" className="small" title={`Change ${id}`} confirm="Save" change={change}>
+        <ChangeButton label="Edit" className="small" title={`Edit limit ${id}`} confirm="Save" change={change}>
           <Input label={`Amount in ${typedUnit}`} {...AMOUNT} defaultValue={typed} />
         </ChangeButton>
       )}
       <ChangeButton
         label="Remove"
         className="small"
-        title={`Remove ${id}`}
+        title={`Remove limit ${id}`}
         confirm="Remove"
         isDangerous
         change={remove}
       >
         <p>
-          It binds no agent any more: <Text>{terms(limit)}</Text>.
+          This limit will no longer be enforced: <Text>{describeLimit(limit)}</Text>.
         </p>
       </ChangeButton>
     </>

@@ -1,4 +1,4 @@
-// Verifies reports and proofs in the browser, against a key that the auditor brings. Nothing is sent anywhere.
+// Verifies reports and proofs in the browser, using a verifier key that the auditor supplies. No data is uploaded.
 import { useMutation } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { api, ok, type Schemas, useRead } from "../api/client";
@@ -13,7 +13,7 @@ import { type ProvenRecord, verifyProof, withLeaf } from "../proof/inclusion";
 import { parseKeys } from "../proof/note";
 import { verifyReport } from "../proof/report";
 
-/** Checks what a form has. The result is taken away as soon as a field changes. */
+/** A form that verifies its input against a verifier key. The result is cleared whenever a field changes. */
 function VerifyForm({
   verify,
   children,
@@ -34,7 +34,7 @@ function VerifyForm({
         name="keys"
         required
         placeholder="name+id+key"
-        hint="Bring the key that you were given before. One that this page shows you now proves nothing against the cluster."
+        hint="Use a key that you received earlier. A key shown by this cluster now cannot prove that it is honest."
       />
       <div className="row">
         <button type="submit" className="primary">
@@ -55,16 +55,16 @@ function Proven({ record }: { record: ProvenRecord }) {
   return (
     <>
       <Notice tone="good">
-        <strong>Verified.</strong> Your key has signed a log that holds this entry. That covers what is listed here;
-        names and arguments are in the entry's encrypted part.
+        <strong>Verified.</strong> This record is included in an audit log that matches your verifier key. The proof
+        covers the fields below. Names and arguments are in the record's encrypted body.
       </Notice>
       <Facts>
         {[
-          ["Entry", `${record.id} (${record.kind})`],
+          ["Record", `${record.id} (${record.kind})`],
           ["Verdict", record.verdict],
           ["Time", record.at && <Time at={record.at} full />],
-          ["Log", <Text key="log">{`${record.origin}, ${record.treeSize} entries`}</Text>],
-          ["Leaf hash", <code key="hash">{record.leafHash}</code>],
+          ["Log", <Text key="log">{`${record.origin}, ${record.treeSize} records`}</Text>],
+          ["Record hash", <code key="hash">{record.leafHash}</code>],
         ]}
       </Facts>
     </>
@@ -73,7 +73,7 @@ function Proven({ record }: { record: ProvenRecord }) {
 
 export function Verify() {
   async function verify(keys: string, data: FormData) {
-    // `File.text()` would drop a byte order mark and repair broken bytes, and so hide a change.
+    // Do not use `File.text()`: it drops a byte order mark and replaces invalid UTF-8, which could hide tampering.
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(
       await (data.get("file") as File).arrayBuffer(),
     );
@@ -83,15 +83,16 @@ export function Verify() {
     return (
       <>
         <Notice tone="good">
-          <strong>Verified.</strong> All {sections.length} sections of the report are as your key has signed them.
+          <strong>Verified.</strong> All {sections.length} sections of the report are unchanged, and the signature
+          matches your verifier key.
         </Notice>
         <Facts>{stated.map(([, name = "", value]) => [name, <Text key={name}>{value}</Text>])}</Facts>
       </>
     );
   }
   return (
-    <Card title="Verify a report or a proof">
-      <p className="muted">Your browser does the check. It sends nothing, and needs no cluster.</p>
+    <Card title="Verify a report or proof">
+      <p className="muted">Verification runs in your browser and works offline. The file is not uploaded.</p>
       <VerifyForm verify={verify}>
         <Input label="File" name="file" type="file" required />
       </VerifyForm>
@@ -99,7 +100,7 @@ export function Verify() {
   );
 }
 
-/** Fetches the proof of an entry, and checks that it is about what the page shows. */
+/** Fetches a record's inclusion proof, and verifies that it is valid and matches the record shown on the page. */
 export function Prove({ entry }: { entry: Schemas["EntryView"] }) {
   const id = entry.decision_id;
   async function read() {
@@ -112,7 +113,7 @@ export function Prove({ entry }: { entry: Schemas["EntryView"] }) {
     const record = verifyProof(proof, parseKeys(keys));
     const isSame =
       record.id === id && record.leafHash === entry.leaf_hash && record.verdict === entry.decision?.verdict;
-    if (!isSame) throw new Error("The proof is about something else than this page shows");
+    if (!isSame) throw new Error("The proof does not match the record shown on this page");
     return <Proven record={record} />;
   }
   return (
@@ -121,7 +122,7 @@ export function Prove({ entry }: { entry: Schemas["EntryView"] }) {
         <>
           <VerifyForm verify={(keys) => verify(proof, keys)} />
           <button type="button" onClick={() => download(`${id}.tlog-proof`, "text/plain", [proof])}>
-            Save the proof
+            Download proof
           </button>
         </>
       )}

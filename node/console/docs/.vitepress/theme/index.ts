@@ -1,4 +1,4 @@
-// The default theme of VitePress, with the system's fonts and with search options for queries in natural language.
+// Extends the default VitePress theme to use system fonts and to handle search queries in natural language.
 import type { Theme } from "vitepress";
 import DefaultTheme from "vitepress/theme-without-fonts";
 
@@ -7,8 +7,8 @@ const STOP_WORDS = new Set("a an and can do does for how i in is it my of on or 
 /** These long pages mention almost every term, and would otherwise outrank the guides. */
 const LOW_PRIORITY_PAGES = /\/(architecture|changelog|reference\/commands|reference\/http)\.html/;
 
-// MiniSearch options. They are not in config.ts, because VitePress restores functions from there with `new Function`,
-// which the Content-Security-Policy forbids.
+// MiniSearch options. They cannot be in config.ts, because VitePress deserializes the functions in that file with
+// `new Function`, which the Content-Security-Policy forbids.
 const searchOptions = {
   processTerm: (term: string) => (STOP_WORDS.has(term.toLowerCase()) ? null : term.toLowerCase()),
   prefix: (term: string) => term.length > 2,

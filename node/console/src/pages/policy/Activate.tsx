@@ -1,4 +1,4 @@
-// The dialogs that put a bundle in force, for all agents or for some, and that take it back.
+// Dialogs that activate a policy version, either for all agents or as a canary, and that roll it back.
 import { type ReactNode, type Ref, useImperativeHandle, useRef, useState } from "react";
 import { ApiError, api, ok, type Schemas } from "../../api/client";
 import { ChangeButton, Input, unacknowledged, type Values } from "../../components/Form";
@@ -8,7 +8,7 @@ import { useTenant } from "../../lib/caller";
 import { sentence } from "../../lib/format";
 import { asText, readActive, short, useBundles } from "./reads";
 
-/** A draft, or a stored bundle. */
+/** The policy to activate: either the text of a draft or the digest of a stored version. */
 type Source = { text: string } | { digest: string };
 
 async function activate(source: Source, query: { tenant?: string; force?: boolean; canary_percent?: number }) {
@@ -22,9 +22,9 @@ interface ActivateProps {
   label: string;
   className?: string;
   source: Source;
-  /** Makes it a canary, and is the share of agents that the dialog proposes. */
+  /** If set, the policy is activated as a canary, and this is the dialog's default percentage of agents. */
   percent?: number;
-  /** Warnings. */
+  /** Warnings to show in the dialog. */
   children?: ReactNode;
 }
 
@@ -32,8 +32,8 @@ export function ActivateButton({ label, className, source, percent, children }: 
   const [tenant, force] = [useTenant(), useRef<ForceHandle>(null)];
   const canary = useBundles().data?.bundles.find((bundle) => bundle.state === "canary");
   const endsCanary = canary && !("digest" in source && source.digest === canary.digest);
-  const name = "digest" in source ? `bundle ${short(source.digest)}` : "the draft";
-  const whom = tenant ? `all agents of ${tenant}` : "all agents";
+  const name = "digest" in source ? `version ${short(source.digest)}` : "the draft";
+  const scope = tenant ? `all agents in tenant ${tenant}` : "all agents";
   async function change(values: Values) {
     const canary_percent = percent && Number(values("percent"));
     try {
@@ -42,12 +42,12 @@ export function ActivateButton({ label, className, source, percent, children }: 
         <>
           {unacknowledged(done) ?? (
             <Notice tone="good">
-              <Text>{`It now decides for ${canary_percent ? `${canary_percent} % of agents` : whom}.`}</Text>
+              <Text>{`The version is now active for ${canary_percent ? `${canary_percent}% of agents` : scope}.`}</Text>
             </Notice>
           )}
           {done.replay?.message && (
             <p>
-              <span className="muted">The check before it:</span> <Text>{sentence(done.replay.message)}</Text>
+              <span className="muted">Pre-activation check:</span> <Text>{sentence(done.replay.message)}</Text>
             </p>
           )}
         </>
@@ -61,30 +61,30 @@ export function ActivateButton({ label, className, source, percent, children }: 
     <ChangeButton
       label={label}
       className={className}
-      title={percent ? `Try ${name} on some agents` : `Activate ${name}`}
-      confirm={percent ? "Apply to these agents" : "Activate now"}
+      title={percent ? `Run ${name} as a canary` : `Activate ${name}`}
+      confirm={percent ? "Apply canary" : "Activate now"}
       change={change}
     >
       <p>
         <Text>
           {percent
-            ? "A canary decides for a share of the agents, and its verdicts are real. The bundle in force decides for the others."
-            : `It will decide for ${whom} at once.`}
+            ? "The canary's verdicts are enforced for a percentage of agents. The rest keep the active version."
+            : `This version will apply to ${scope} immediately.`}
         </Text>{" "}
-        You can roll it back. The cluster refuses a bundle that would block most of what was allowed lately.
+        You can roll it back later. The cluster rejects a version that would block most recently allowed actions.
       </p>
-      {endsCanary && <Notice tone="note">This ends the canary {short(canary.digest)}.</Notice>}
+      {endsCanary && <Notice tone="note">This ends the current canary, version {short(canary.digest)}.</Notice>}
       {children}
       {percent && (
         <Input
-          label="Share of agents, in percent"
+          label="Percentage of agents"
           name="percent"
           type="number"
           required
           min={1}
           max={100}
           defaultValue={percent}
-          hint="A small share of few agents may be none of them."
+          hint="If you have few agents, a small percentage may select none of them."
         />
       )}
       <Force ref={force} />
@@ -96,7 +96,10 @@ interface ForceHandle {
   offer(): void;
 }
 
-/** Appears only after the cluster has refused, so that nobody skips the check unread. */
+/**
+ * A checkbox that skips the pre-activation check. It appears only after the check has failed, so that the user sees the
+ * failure before overriding it.
+ */
 function Force({ ref }: { ref: Ref<ForceHandle> }) {
   const [isOffered, setOffered] = useState(false);
   useImperativeHandle(ref, () => ({ offer: () => setOffered(true) }));
@@ -104,7 +107,7 @@ function Force({ ref }: { ref: Ref<ForceHandle> }) {
     isOffered && (
       <label className="check">
         <input type="checkbox" name="force" />
-        Force it, although it blocks most actions
+        Activate even though it blocks most actions
       </label>
     )
   );
@@ -114,16 +117,16 @@ export function RollBackButton({ active }: { active: Schemas["PolicyView"] }) {
   const [tenant, bundles] = [useTenant(), useBundles().data?.bundles];
   const previous = bundles?.find((bundle) => bundle.state === "previous");
   const outcome = active.canary
-    ? `The canary ends, and bundle ${short(active.digest)} decides for all agents again.`
+    ? `Version ${short(active.digest)} replaces the canary and applies to all agents again.`
     : previous
-      ? `Bundle ${short(previous.digest)}, which was in force before, decides again.`
-      : bundles && tenant && "The tenant is left without a bundle of its own. The cluster's rules still apply.";
+      ? `The previous version, ${short(previous.digest)}, becomes active again.`
+      : bundles && tenant && "The tenant no longer has its own policy. The cluster policy still applies.";
   if (!outcome) return null;
   async function rollBack() {
-    // A second rollback undoes the first, so neither a repeat nor a colleague's may go unnoticed.
+    // A second rollback would undo the first, so check that the policy has not changed since the dialog was opened.
     const now = await readActive(tenant);
     if (now?.digest !== active.digest || now.canary?.digest !== active.canary?.digest) {
-      throw new Error("What is in force has changed since you opened this. Close it and look again");
+      throw new Error("The active policy changed after you opened this dialog. Close it and review the change");
     }
     const ack = await ok(api.POST("/v1/policy/rollback", { params: { query: { tenant } } }));
     return unacknowledged(ack) ?? <Notice tone="good">Rolled back. {outcome}</Notice>;

@@ -1,4 +1,4 @@
-// The bundles that the cluster keeps: earlier ones, and candidates.
+// The list of policy versions (bundles) that the cluster stores, including earlier versions and candidates.
 import { api, ok, type Schemas, useChange } from "../../api/client";
 import { Badge } from "../../components/Badge";
 import { ChangeButton, unacknowledged } from "../../components/Form";
@@ -22,12 +22,12 @@ export function Bundles({ draft, onOpen }: { draft: Draft; onOpen: (text: string
         <ChangeButton
           label="Open in editor"
           className="small"
-          title={`Open bundle ${short(digest)}`}
-          confirm="Replace the draft"
+          title={`Open version ${short(digest)}`}
+          confirm="Replace draft"
           isDangerous
           change={() => open(digest)}
         >
-          <p>It takes the place of your draft in the editor. Nothing changes for agents.</p>
+          <p>This version will replace your draft in the editor. Agents are not affected.</p>
         </ChangeButton>
       ) : (
         <button type="button" className="small" onClick={() => opening.mutate(digest)}>
@@ -39,28 +39,28 @@ export function Bundles({ draft, onOpen }: { draft: Draft; onOpen: (text: string
         <ChangeButton
           label="Remove"
           className="small"
-          title={`Remove bundle ${short(digest)}`}
+          title={`Remove version ${short(digest)}`}
           confirm="Remove now"
           isDangerous
           change={async () => unacknowledged(await ok(api.DELETE("/v1/policies/{digest}", params(digest))))}
         >
-          <p>Its text is deleted from the cluster. It decides for no agent, so no verdict changes.</p>
+          <p>This version will be deleted from the cluster. It is not active, so no verdicts will change.</p>
         </ChangeButton>
       )}
     </>
   );
   return (
-    <Card title="Stored bundles">
+    <Card title="Policy versions">
       <Failure error={opening.error} />
       <Loaded from={useBundles()}>
         {({ bundles }) => (
           <Table
             rows={bundles}
             rowKey={(bundle) => bundle.digest + bundle.state}
-            empty="No bundle is stored. A draft is stored when it is activated."
+            empty="No policy versions yet. A draft is saved as a version when you activate it."
             columns={[
-              { title: "Bundle", cell: ({ digest }) => <code title={digest}>{short(digest)}</code> },
-              { title: "State", cell: ({ state }) => <Badge>{state}</Badge> },
+              { title: "Version", cell: ({ digest }) => <code title={digest}>{short(digest)}</code> },
+              { title: "Status", cell: ({ state }) => <Badge>{state}</Badge> },
               { title: "Rules", kind: "number", cell: ({ rules }) => number(rules) },
               { title: "Revision", kind: "number", cell: ({ since }) => since },
               { title: "Actions", kind: "actions", cell: buttons },

@@ -1,5 +1,5 @@
-// CodeMirror in a shadow root. There it adopts its style sheets, where in the page it would add a `style` element,
-// which the content security policy forbids.
+// The policy editor. CodeMirror is mounted in a shadow root, where it uses adopted style sheets. In the main document
+// it would add a `style` element, which the Content-Security-Policy forbids.
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { bracketMatching } from "@codemirror/language";
 import { type Diagnostic, setDiagnostics } from "@codemirror/lint";
@@ -10,13 +10,13 @@ import type { Schemas } from "../../api/client";
 import { cedar } from "./cedar";
 
 type Problem = Schemas["PolicyProblem"];
-type Place = Pick<Problem, "line" | "column">;
+type Position = Pick<Problem, "line" | "column">;
 
 export interface EditorHandle {
-  goTo(place: Place): void;
+  goTo(position: Position): void;
 }
 
-/** Marks a change that the page made, and not the person. */
+/** Marks an edit that was made by the console instead of typed by the user. */
 const FROM_PAGE = Annotation.define<boolean>();
 
 const theme = EditorView.theme({
@@ -30,7 +30,7 @@ const theme = EditorView.theme({
   ".cm-specialChar": { color: "var(--bad)" },
   "&.cm-focused .cm-matchingBracket": { background: "var(--line)" },
   ".cm-tooltip": { border: "1px solid var(--control)", background: "var(--surface)", maxWidth: "min(480px, 80vw)" },
-  // The usual wavy line is a data: URL, which the content security policy forbids too.
+  // CodeMirror's default underline is an image with a data: URL, which the Content-Security-Policy also forbids.
   ".cm-lintRange-error": {
     backgroundImage: "none",
     textDecoration: "underline wavy var(--bad-fill)",
@@ -38,7 +38,10 @@ const theme = EditorView.theme({
   },
 });
 
-/** Chromium would give text that is typed over a selection an inline style, which the content security policy reports. */
+/**
+ * Handles typing over a selection. Chromium's default handling adds an inline style, which violates the
+ * Content-Security-Policy.
+ */
 const typeOver = EditorView.domEventHandlers({
   beforeinput({ inputType, data, cancelable }, view) {
     if (inputType !== "insertText" || !data || !cancelable || view.state.selection.main.empty) return false;
@@ -52,7 +55,7 @@ const extensions = [
   history(),
   bracketMatching(),
   highlightSpecialChars({ addSpecialChars: /[\p{Cf}\p{Default_Ignorable_Code_Point}]/u }),
-  // Tab has no binding, so it leaves the editor.
+  // Tab is deliberately unbound, so that keyboard users can move the focus out of the editor.
   keymap.of([...defaultKeymap, ...historyKeymap]),
   EditorView.lineWrapping,
   EditorView.contentAttributes.of({ "aria-label": "Policy text", tabindex: "0" }),
@@ -61,13 +64,13 @@ const extensions = [
   theme,
 ];
 
-/** The node counts columns in characters, and the editor in UTF-16 units. */
-function offsetOf(doc: Text, { line, column }: Place): number {
+/** Converts a line and column to an editor offset. The node counts code points, but CodeMirror counts UTF-16 units. */
+function offsetOf(doc: Text, { line, column }: Position): number {
   const { from, text } = doc.line(Math.min(Math.max(line, 1), doc.lines));
   return from + [...text].slice(0, Math.max(column - 1, 0)).join("").length;
 }
 
-function markOf(doc: Text, problem: Problem): Diagnostic {
+function diagnosticOf(doc: Text, problem: Problem): Diagnostic {
   const from = offsetOf(doc, problem);
   const word = /^("[^"]*"|[@\w.:]+|.)/u.exec(doc.sliceString(from, doc.lineAt(from).to))?.[0] ?? "";
   return { from, to: from + word.length, severity: "error", message: `${problem.message}\n${problem.help}`.trim() };
@@ -75,7 +78,7 @@ function markOf(doc: Text, problem: Problem): Diagnostic {
 
 interface EditorProps {
   text: string;
-  /** The problems of this very text. Undefined while they are not known. */
+  /** The validation errors for the current `text`, or `undefined` if it has not been validated yet. */
   problems: Problem[] | undefined;
   onChange: (text: string) => void;
   ref: Ref<EditorHandle>;
@@ -98,7 +101,7 @@ export function Editor({ text, problems, onChange, ref }: EditorProps) {
   useLayoutEffect(() => {
     const doc = view.current?.state.doc;
     if (!doc || doc.toString() === text) return;
-    // Undoing must not lead back to the empty editor of the first moment.
+    // Keep the initial text out of the undo history, so that undo cannot return to an empty editor.
     const annotations = [FROM_PAGE.of(true), Transaction.addToHistory.of(doc.length > 0)];
     view.current?.dispatch({
       changes: { from: 0, to: doc.length, insert: text },
@@ -113,16 +116,19 @@ export function Editor({ text, problems, onChange, ref }: EditorProps) {
       view.current?.dispatch(
         setDiagnostics(
           state,
-          problems.map((each) => markOf(state.doc, each)),
+          problems.map((each) => diagnosticOf(state.doc, each)),
         ),
       );
   }, [problems]);
 
   useImperativeHandle(ref, () => ({
-    goTo(place) {
+    goTo(position) {
       host.current?.scrollIntoView({ block: "nearest" });
       view.current?.focus();
-      view.current?.dispatch({ selection: { anchor: offsetOf(view.current.state.doc, place) }, scrollIntoView: true });
+      view.current?.dispatch({
+        selection: { anchor: offsetOf(view.current.state.doc, position) },
+        scrollIntoView: true,
+      });
     },
   }));
 

@@ -1,4 +1,4 @@
-// The draft, what is wrong with it, and the buttons that put it in force.
+// The card that contains the draft policy, its validation results and the buttons that activate it.
 import type { RefObject } from "react";
 import type { Schemas } from "../../api/client";
 import { Badge } from "../../components/Badge";
@@ -16,7 +16,7 @@ import { useMayChange } from "./reads";
 const EXAMPLE_ID = '@id("large-refunds")';
 const EXAMPLE = `${EXAMPLE_ID}
 @verdict("escalate")
-@reason("refunds above 500 need a person")
+@reason("refunds above 500 require approval")
 forbid (principal, action, resource == Tool::"refund")
 when { context.args.amount > 500 };
 `;
@@ -39,7 +39,7 @@ export function EditorCard({
     <>
       {!draft.text.includes(EXAMPLE_ID) && (
         <button type="button" className="small" onClick={addExample}>
-          Add an example
+          Add example
         </button>
       )}
       {draft.isChanged && (
@@ -51,7 +51,7 @@ export function EditorCard({
           isDangerous
           change={async () => void draft.discard()}
         >
-          <p>The editor goes back to what is in force. Nothing changes for agents.</p>
+          <p>The editor will revert to the active version. Agents are not affected.</p>
         </ChangeButton>
       )}
     </>
@@ -61,16 +61,17 @@ export function EditorCard({
       <Message>{warning}</Message>
     </Notice>
   ));
-  const overtaken = draft.isOvertaken && (
+  const outdatedWarning = draft.isOvertaken && (
     <Notice tone="warn">
-      Another bundle has come into force since you began this draft. The draft would replace all of it.
+      Another version was activated after you started this draft. Activating the draft will replace that version
+      entirely.
     </Notice>
   );
   const source = { text: draft.text };
   return (
     <Card title="Draft" actions={buttons}>
       <p className="muted">
-        A <code>permit</code> allows actions. A <code>forbid</code> blocks them, or has a person asked.{" "}
+        A <code>permit</code> rule allows actions. A <code>forbid</code> rule blocks them or requires approval.{" "}
         <a href="/docs/how-to/policies.html">How to write rules</a>
       </p>
       <Editor
@@ -81,9 +82,9 @@ export function EditorCard({
       />
       <Problems problems={check.result?.problems ?? NONE} onChoose={(problem) => editor.current?.goTo(problem)} />
       {warnings}
-      {overtaken}
+      {outdatedWarning}
       {!draft.isKept && (
-        <Notice tone="warn">This browser cannot keep the draft. It is lost when you leave the page.</Notice>
+        <Notice tone="warn">Your browser cannot save the draft. It will be lost when you leave this page.</Notice>
       )}
       <Failure error={check.error} />
       <div className="card-head">
@@ -93,7 +94,7 @@ export function EditorCard({
         <div className="row">
           {check.error && (
             <button type="button" onClick={check.retry}>
-              Check again
+              Validate again
             </button>
           )}
           {mayChange && draft.isChanged && check.isUsable && (
@@ -101,19 +102,19 @@ export function EditorCard({
               {!tenant && (
                 <ActivateButton label="Start canary" source={source} percent={10}>
                   {warnings}
-                  {overtaken}
+                  {outdatedWarning}
                 </ActivateButton>
               )}
               <ActivateButton label="Activate" className="primary" source={source}>
                 {warnings}
-                {overtaken}
+                {outdatedWarning}
               </ActivateButton>
             </>
           )}
         </div>
       </div>
       {!mayChange && (
-        <small>You can edit and try a draft, which stays in this browser. An administrator can put it in force.</small>
+        <small>You can edit and test a draft in this browser, but only an administrator can activate it.</small>
       )}
     </Card>
   );
@@ -121,7 +122,7 @@ export function EditorCard({
 
 const NONE: Schemas["PolicyProblem"][] = [];
 
-/** A text of the validator, with what it has in backticks as code. */
+/** Renders a validator message, formatting text between backticks as code. */
 function Message({ children }: { children: string }) {
   const parts = children.split(/`([^`]+)`/).map((text, at) => ({ text, at }));
   return parts.map(({ text, at }) =>
@@ -137,8 +138,8 @@ function Message({ children }: { children: string }) {
 
 function Status({ draft, check: { result, error, isEmpty, isCurrent } }: { draft: Draft; check: Check }) {
   if (isEmpty) return <span className="muted">Write a rule, or add the example.</span>;
-  if (!result || !isCurrent) return <span className="muted">{error ? "Not checked" : "Checking…"}</span>;
-  if (result.problems.length > 0) return <Badge tone="bad">{count(result.problems.length, "problem")}</Badge>;
+  if (!result || !isCurrent) return <span className="muted">{error ? "Not validated" : "Validating…"}</span>;
+  if (result.problems.length > 0) return <Badge tone="bad">{count(result.problems.length, "error")}</Badge>;
   return (
     <>
       {result.warnings.length > 0 ? (
@@ -147,7 +148,7 @@ function Status({ draft, check: { result, error, isEmpty, isCurrent } }: { draft
         <Badge tone="good">valid</Badge>
       )}
       <span className="muted">
-        {count(result.rules ?? 0, "rule")}, {draft.isChanged ? "not in force" : "the same as in force"}
+        {count(result.rules ?? 0, "rule")}, {draft.isChanged ? "not activated" : "same as the active version"}
       </span>
     </>
   );
@@ -162,7 +163,7 @@ function Problems({
 }) {
   if (problems.length === 0) return null;
   return (
-    <ul className="problems" aria-label="Problems">
+    <ul className="problems" aria-label="Validation errors">
       {[...new Map(problems.map((problem) => [JSON.stringify(problem), problem]))].map(([key, problem]) => (
         <li key={key}>
           <button type="button" className="small" onClick={() => onChoose(problem)}>

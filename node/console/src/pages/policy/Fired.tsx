@@ -1,4 +1,4 @@
-// The rules behind most of the last week's verdicts.
+// The table of rules that determined the most verdicts in the last seven days.
 import { Link } from "wouter";
 import { useStats } from "../../api/reads";
 import { Card } from "../../components/Layout";
@@ -15,11 +15,11 @@ const COUNTS = [
   ["Decisions", "decisions"],
   ["Allowed", "allowed"],
   ["Escalated", "escalated"],
-  ["Refused", "blocked"],
+  ["Blocked", "blocked"],
 ] as const;
-/** What the node counts beside rules. */
+/** Labels for the statistics rows that do not correspond to a rule. */
 const OTHERS = new Map([
-  ["(hold)", "A hold"],
+  ["(hold)", "Holds"],
   ["(other)", "Other reasons"],
   ["(none)", "No rule"],
 ]);
@@ -40,7 +40,7 @@ export function Fired() {
     );
   }
   return (
-    <Card title="Rules that fired most in 7 days">
+    <Card title="Top rules, last 7 days">
       <Loaded from={useStats({ tenant, from, by: "rule", limit: ROWS_MAX })}>
         {(stats) => (
           <>
@@ -49,7 +49,7 @@ export function Fired() {
               rows={stats.rows}
               rowKey={(row) => row.rule ?? ""}
               isComplete={isComplete(stats)}
-              empty="No action was decided in the last 7 days."
+              empty="No decisions in the last 7 days."
               columns={[
                 { title: "Rule", kind: "wide", cell: (row) => name(row.rule ?? "(none)") },
                 ...COUNTS.map(([title, field]) => ({
@@ -62,7 +62,8 @@ export function Fired() {
             />
             {stats.rows.length > 0 && (
               <small>
-                A decision counts for each rule behind it.{stats.more && ` Only the first ${ROWS_MAX} are shown.`}
+                A decision is counted once for each rule that determined it.
+                {stats.more && ` Only the top ${ROWS_MAX} rules are shown.`}
               </small>
             )}
           </>

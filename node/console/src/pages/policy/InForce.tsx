@@ -1,4 +1,4 @@
-// The bundle in force, and a canary's verdicts beside its own.
+// Shows the active policy version. While a canary is running, it also compares the verdicts of the two versions.
 import type { Schemas } from "../../api/client";
 import { Badge } from "../../components/Badge";
 import { Card } from "../../components/Layout";
@@ -14,20 +14,20 @@ export function InForce({ active }: { active: Active }) {
   const [tenant, mayChange] = [useTenant(), useMayChange()];
   return (
     <>
-      <Card title="In force" actions={mayChange && active && !active.canary && <RollBackButton active={active} />}>
+      <Card title="Active" actions={mayChange && active && !active.canary && <RollBackButton active={active} />}>
         {active ? (
           <p>
-            <Badge>active</Badge> Bundle <code title={active.digest}>{short(active.digest)}</code> with{" "}
-            <strong>{count(active.policies, "rule")}</strong>. The policy is at revision {active.revision}.
+            <Badge>active</Badge> Version <code title={active.digest}>{short(active.digest)}</code> with{" "}
+            <strong>{count(active.policies, "rule")}</strong> (revision {active.revision}).
           </p>
         ) : (
-          <p>This tenant has no bundle of rules of its own. Only the cluster's rules judge its agents.</p>
+          <p>This tenant has no policy of its own. Only the cluster policy applies to its agents.</p>
         )}
         {tenant && (
           <p className="muted">
-            The cluster's bundle and a tenant's both judge each action, and the stricter verdict wins: a tenant can
-            tighten the rules, and never loosen them. A tenant's bundle needs no <code>permit</code>. Once it has one,
-            all that it does not permit is blocked.
+            Each action is evaluated against both the cluster policy and the tenant policy, and the stricter verdict
+            applies. A tenant can therefore tighten the rules but not loosen them. A tenant policy does not need a{" "}
+            <code>permit</code> rule. If it has one, it blocks every action that it does not permit.
           </p>
         )}
       </Card>
@@ -41,20 +41,20 @@ function Canary({ active, canary }: { active: Schemas["PolicyView"]; canary: Sch
   const buttons = useMayChange() && (
     <>
       <RollBackButton active={active} />
-      <ActivateButton label="Change the share" source={source} percent={canary.percent} />
+      <ActivateButton label="Change percentage" source={source} percent={canary.percent} />
       <ActivateButton label="Activate for all agents" className="primary" source={source} />
     </>
   );
   const sides = [
-    { name: "In force", digest: active.digest, percent: 100 - canary.percent, counts: canary.by_active },
+    { name: "Active", digest: active.digest, percent: 100 - canary.percent, counts: canary.by_active },
     { name: "Canary", digest: canary.digest, percent: canary.percent, counts: canary.by_canary },
   ];
   type Side = (typeof sides)[number];
   return (
     <Card title="Canary" actions={buttons}>
       <p>
-        <Badge>canary</Badge> Bundle <code title={canary.digest}>{short(canary.digest)}</code> decides for{" "}
-        <strong>{canary.percent} % of agents</strong>, since revision {canary.since}.
+        <Badge>canary</Badge> Version <code title={canary.digest}>{short(canary.digest)}</code> has applied to{" "}
+        <strong>{canary.percent}% of agents</strong> since revision {canary.since}.
       </p>
       <Table<Side>
         rows={sides}
@@ -62,19 +62,19 @@ function Canary({ active, canary }: { active: Schemas["PolicyView"]; canary: Sch
         empty=""
         columns={[
           {
-            title: "Bundle",
+            title: "Version",
             kind: "wide",
             cell: (side) => (
               <>
                 <strong>{side.name}</strong>
-                <small>{side.percent} % of agents</small>
+                <small>{side.percent}% of agents</small>
               </>
             ),
           },
           {
             title: "Decisions",
             kind: "number",
-            cell: (side) => (side.counts.decisions ? number(side.counts.decisions) : "none counted"),
+            cell: (side) => (side.counts.decisions ? number(side.counts.decisions) : "none recorded"),
           },
           ...VERDICTS.map((verdict) => ({
             title: verdict.charAt(0).toUpperCase() + verdict.slice(1),
@@ -83,7 +83,9 @@ function Canary({ active, canary }: { active: Schemas["PolicyView"]; canary: Sch
           })),
         ]}
       />
-      <small>There may be more: each node counts since its own start, and one that does not answer is left out.</small>
+      <small>
+        These counts may be too low. A node's counts reset when it restarts, and unreachable nodes are not included.
+      </small>
     </Card>
   );
 }
@@ -93,7 +95,7 @@ function Share({ part, whole }: { part: number; whole: number }) {
   const percent = (100 * part) / whole;
   return (
     <>
-      {part > 0 && percent < 0.1 ? "< 0.1" : percent.toFixed(1)} %<small>{number(part)}</small>
+      {part > 0 && percent < 0.1 ? "< 0.1" : percent.toFixed(1)}%<small>{number(part)}</small>
     </>
   );
 }

@@ -1,4 +1,4 @@
-// Which rules are in force, which fire, and what would a change do?
+// The policy page, where users view the active policy, and edit, test and activate new versions.
 import { useRef } from "react";
 import { Page } from "../../components/Layout";
 import { Loaded } from "../../components/Loaded";
@@ -19,10 +19,10 @@ export function Policy() {
   const tenant = useTenant();
   const lead = tenant ? (
     <>
-      The rules that tenant <Text>{tenant}</Text> adds to those of the cluster.
+      Rules for tenant <Text>{tenant}</Text>, which apply in addition to the cluster policy.
     </>
   ) : (
-    "The rules that judge every action of every tenant. Try a change here before it reaches an agent."
+    "The cluster policy applies to all actions in all tenants. Test a change here before you activate it."
   );
   return (
     <Page title="Policy" lead={lead}>
