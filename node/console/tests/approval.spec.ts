@@ -1,4 +1,4 @@
-// An action waits for a person, who is told by a webhook and answers on a phone.
+// Tests the approval flow: a webhook announces an escalated action, and an approver approves it on a phone.
 import { NODES } from "./support/cluster";
 import { button, card, enter, exportRows, link, press } from "./support/person";
 import { startIssuer, startReceiver } from "./support/servers";
@@ -6,7 +6,7 @@ import { expect, PHONE, test } from "./support/test";
 
 test.use({ viewport: PHONE, colorScheme: "dark" });
 
-test("an approver follows a webhook's link, logs in by OIDC, and lets the agent go on once", async ({
+test("an approver follows a webhook's link, logs in with OIDC, and approves the action for one use", async ({
   cluster,
   page,
 }) => {
@@ -40,29 +40,29 @@ test("an approver follows a webhook's link, logs in by OIDC, and lets the agent 
   await press(button(page, "Log in with corp"));
   await enter(page.getByLabel("Account"), "ann");
   await press(button(page, "Sign in"));
-  await expect(page.getByRole("heading", { name: "clerk asks to run wire" })).toBeVisible();
-  await expect(card(page, "What it would do")).toContainText("Ruritania");
-  await expect(card(page, "Why a person is asked")).toContainText("a person confirms every wire");
+  await expect(page.getByRole("heading", { name: "clerk wants to run wire" })).toBeVisible();
+  await expect(card(page, "Requested action")).toContainText("Ruritania");
+  await expect(card(page, "Why approval is required")).toContainText("a person confirms every wire");
 
   const forged = await page.request.post(new URL(`/v1/approvals/${id}/approve`, address).href, {
     data: { approver: "corp:ben" },
   });
-  expect(forged.status(), "nobody answers in another's name").toBe(403);
+  expect(forged.status(), "a user cannot approve under another user's name").toBe(403);
   expect(await wire(id)).toMatchObject({ allowed: false });
 
   await enter(page.getByLabel("Reason (optional)"), "agreed on the phone");
   await press(button(page, "Approve"));
-  await expect(card(page, "Your answer")).toContainText("Approved.");
+  await expect(card(page, "Review")).toContainText("Approved.");
   expect(await wire(id)).toMatchObject({ allowed: true });
   expect(await wire(id)).toMatchObject({
     allowed: false,
     reasons: expect.arrayContaining([expect.objectContaining({ code: "approval-used" })]),
   });
-  await expect(card(page, "Your answer")).toContainText("the agent has used the approval");
+  await expect(card(page, "Review")).toContainText("the agent has used the approval");
 
   await press(link(page, "← Approvals"));
   await press(link(page, "Used"));
-  await press(link(page, "The audit trail has every answer."));
+  await press(link(page, "View the full history."));
   const [answer, ...others] = await exportRows(page);
   expect(answer).toMatchObject({
     about: id,

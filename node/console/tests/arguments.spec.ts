@@ -1,7 +1,7 @@
-// An approver sees every field and every digit of what an agent asks for, or is told what is missing.
+// Tests that an approver sees every field and digit of an action's arguments, or a warning if a part was not stored.
 import { expect, test } from "./support/test";
 
-test("equal masks hide no field, long numbers keep their digits, and a cut secret is named", async ({
+test("keys with identical masks are all shown, long numbers stay exact, and a redacted secret is flagged", async ({
   cluster,
   page,
 }) => {
@@ -13,7 +13,7 @@ test("equal masks hide no field, long numbers keep their digits, and a cut secre
     const answer = await page.request.post(`${cluster.url()}/v1/decisions`, { headers, data });
     await page.goto(`${cluster.url()}/decisions/${(await answer.json()).decision_id}`);
   }
-  const values = page.getByRole("region", { name: "The action" }).getByRole("definition");
+  const values = page.getByRole("region", { name: "Action", exact: true }).getByRole("definition");
 
   await open(`{"ann@example.com":1,"bob@example.com":1,"eve@example.com":2,"at_ns":0.12345678901234567891}`);
   await expect(values).toHaveText(["1", "1", "2", "0.12345678901234567891"]);
@@ -24,5 +24,5 @@ test("equal masks hide no field, long numbers keep their digits, and a cut secre
 
   const key = "MIIEowIBAAKCAQEA7vQx2LkP9rTzYw4NfBj6HsUa1cVgD8eXoMiR5tKbZ3nWqJhE";
   await open(JSON.stringify({ note: `-----BEGIN RSA PRIVATE KEY-----\n${key}; and more` }));
-  await expect(page.getByText("An agent can hide a further command there")).toBeVisible();
+  await expect(page.getByText("An agent could hide another command in that part")).toBeVisible();
 });

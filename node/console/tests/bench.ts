@@ -1,6 +1,8 @@
-// Measures the console on one node with ten million decisions, or NETHICAL_BENCH_DECISIONS: the first page, a ranking,
-// a report, a feed of 1,000 actions a second, and 5,000 feeds beside readers that do not read. Prints the figures and
-// asserts nothing about time. Give it an optimised binary by NETHICAL_BIN, 10 GB of disk, and `ulimit -n 8192`.
+// Benchmarks the console on one node with ten million decisions (override the number with NETHICAL_BENCH_DECISIONS). It
+// measures the initial page load, the agent ranking, a report, the live feed at 1,000 actions per second, and decision
+// latency with 5,000 open feeds and 100 stalled ones. Timings are printed but not asserted.
+//
+// The benchmark requires an optimised binary in NETHICAL_BIN, 10 GB of disk space and `ulimit -n 8192`.
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, type Page, test } from "@playwright/test";
@@ -15,15 +17,15 @@ const PHASE_S = 20;
 async function load(cluster: Cluster, flags: string) {
   const common = `load --tenant bench --agents 1000 --duration ${PHASE_S} -o json`;
   const { stdout, stderr } = await cluster.run(`${common} ${flags}`.split(" "));
-  // A run that misses a target of latency fails too, but prints its figures.
+  // Ignore the exit code: a run that misses a latency target exits with an error, but still prints its results.
   if (!stdout) throw new Error(stderr);
   return JSON.parse(stdout) as { decided: number; failed: number; latency_ms: { p50: number; p99: number } };
 }
 
 async function timed(what: string, work: () => Promise<unknown>) {
-  const begun = performance.now();
+  const start = performance.now();
   await work();
-  console.log(`${what}: ${Math.round(performance.now() - begun)} ms`);
+  console.log(`${what}: ${Math.round(performance.now() - start)} ms`);
 }
 
 async function firstPage(page: Page, cluster: Cluster) {
@@ -51,7 +53,9 @@ async function fastFeed(page: Page, cluster: Cluster) {
     return Math.round(longest);
   }, PHASE_S);
   const { decided } = await load(cluster, "--rps 1000");
-  console.log(`${decided / PHASE_S} actions a second: the longest time between two frames is ${await longest} ms`);
+  console.log(
+    `${decided / PHASE_S} actions per second: the longest gap between rendered frames was ${await longest} ms`,
+  );
 }
 
 async function manyFeeds(cluster: Cluster) {
@@ -73,13 +77,13 @@ async function manyFeeds(cluster: Cluster) {
   }
   await sleep(2_000);
   for (const reader of readers) reader.frames = 0;
-  await latency(`beside ${FEEDS} feeds and ${STALLED_FEEDS} stalled ones`);
+  await latency(`with ${FEEDS} feeds and ${STALLED_FEEDS} stalled ones`);
   const frames = readers.slice(0, FEEDS).map((reader) => reader.frames);
-  console.log(`each feed got ${Math.min(...frames)} to ${Math.max(...frames)} frames in ${PHASE_S} s`);
+  console.log(`each feed received ${Math.min(...frames)} to ${Math.max(...frames)} frames in ${PHASE_S} s`);
   for (const { socket } of readers) socket.terminate();
 }
 
-test("the console with a large trail and many readers", async ({ page }) => {
+test("console performance with a large audit trail and many open feeds", async ({ page }) => {
   test.setTimeout(0);
   const cluster = await Cluster.start({ args: ["--nodes", "1"] });
   try {
@@ -94,7 +98,7 @@ test("the console with a large trail and many readers", async ({ page }) => {
     const ranking = () => cluster.call<Schemas["StatsView"]>("/v1/stats?by=agent&sort=blocked");
     await timed("ranking of agents", async () => expect((await ranking()).missing_partitions).toBeUndefined());
     const from = new Date(Date.now() - 30 * 86_400_000).toISOString();
-    await timed("a month's report", () => cluster.call("/v1/reports", { tenant: "bench", from }));
+    await timed("report for 30 days", () => cluster.call("/v1/reports", { tenant: "bench", from }));
     await fastFeed(page, cluster);
     await page.close();
     await manyFeeds(cluster);

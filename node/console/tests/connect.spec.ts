@@ -1,4 +1,4 @@
-// The first minutes: from the link that `nethical dev` prints to the first action on the screen.
+// Tests onboarding, from the login link that `nethical dev` prints to the first decision shown in the console.
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { Cluster } from "./support/cluster";
@@ -6,7 +6,7 @@ import { button, card, link, press } from "./support/person";
 import { test as base, DESKTOP, expect } from "./support/test";
 
 const test = base.extend({
-  // biome-ignore lint/correctness/noEmptyPattern: Playwright reads a fixture's needs from this pattern
+  // biome-ignore lint/correctness/noEmptyPattern: Playwright infers fixture dependencies from this pattern
   async cluster({}, use) {
     const cluster = await Cluster.start();
     await use(cluster);
@@ -24,21 +24,21 @@ test("a developer opens the printed link, runs the snippet, and sees the action 
 }) => {
   const answer = await page.goto(cluster.link);
   expect(answer?.headers()["content-security-policy"]).toContain("default-src");
-  await press(button(card(page, "No agent has asked yet"), "Copy"));
+  await press(button(card(page, "No decisions yet"), "Copy"));
   await expect(button(page, "Copied")).toBeVisible();
   const snippet = await page.evaluate(() => navigator.clipboard.readText());
 
   const { stdout } = await promisify(execFile)("sh", ["-c", snippet], { env: cluster.env });
-  await expect(link(card(page, "Newest decisions"), "search")).toBeVisible({ timeout: 2_000 });
+  await expect(link(card(page, "Latest decisions"), "search")).toBeVisible({ timeout: 2_000 });
   expect(JSON.parse(stdout)).toMatchObject({ verdict: "allow" });
 
-  await test.step("the cookie counts on another node, and scripts cannot read it", async () => {
+  await test.step("the login cookie is valid on another node, and scripts cannot read it", async () => {
     await page.goto(cluster.url(2));
-    await expect(link(card(page, "Newest decisions"), "my-agent")).toBeVisible();
+    await expect(link(card(page, "Latest decisions"), "my-agent")).toBeVisible();
     expect(await context.cookies()).toMatchObject([{ httpOnly: true, sameSite: "Strict" }]);
   });
 
-  await test.step("the link works once, and nobody gets another without a credential", async () => {
+  await test.step("the login link works once, and creating another requires a credential", async () => {
     await context.clearCookies();
     await page.goto(cluster.link);
     await expect(page.getByRole("alert")).toContainText("link");

@@ -1,4 +1,4 @@
-// The documentation that a node serves: its search, its links and its Content-Security-Policy.
+// Tests the search, links and Content-Security-Policy of the documentation that a node serves.
 import { DESKTOP, expect, PHONE, test } from "./support/test";
 
 test("the search finds a page, on a phone and a wide screen", async ({ cluster, page }) => {
@@ -25,7 +25,7 @@ test("the search finds a page, on a phone and a wide screen", async ({ cluster, 
 
 test("every link and image leads to a file and an anchor that exist", async ({ cluster, request }) => {
   const bodies = new Map<string, string>();
-  // A set also iterates over the links that are added during the loop.
+  // The loop crawls the whole site, because iterating over a `Set` also visits items that are added during the loop.
   const links = new Set([`${cluster.url()}/docs/`]);
 
   for (const link of links) {

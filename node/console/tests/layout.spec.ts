@@ -1,4 +1,4 @@
-// Every page, with data and very long names: axe finds nothing, and nothing is wider than the screen.
+// Tests that every page, filled with very long names, passes the axe accessibility checks and fits the screen width.
 import { AxeBuilder } from "@axe-core/playwright";
 import type { Page } from "@playwright/test";
 import type { Cluster } from "./support/cluster";
@@ -6,10 +6,10 @@ import { button, loaded, logIn, press } from "./support/person";
 import { startReceiver } from "./support/servers";
 import { DESKTOP, expect, PHONE, test } from "./support/test";
 
-/** A name without a place at which a line could break. */
+/** Returns a long name that contains no line break opportunities. */
 const long = (start: string, length = 64) => start.padEnd(length, "w");
 
-/** Gives every page something to show, and returns their paths. */
+/** Creates data for every page, and returns the paths of the pages. */
 async function fill(cluster: Cluster): Promise<string[]> {
   const [tenant, agent, session, model] = [
     long("tenant"),
@@ -101,17 +101,17 @@ async function fill(cluster: Cluster): Promise<string[]> {
   ];
 }
 
-/** Checks the page as it is loaded, at both widths and in both schemes. */
+/** Checks the current page at phone and desktop widths, in both the light and the dark colour scheme. */
 async function check(page: Page, name: string) {
   for (const viewport of [PHONE, DESKTOP]) {
     await page.setViewportSize(viewport);
     for (const colorScheme of ["light", "dark"] as const) {
       await page.emulateMedia({ colorScheme });
       const where = `${name} at ${viewport.width} px, ${colorScheme}`;
-      // Loading axe takes longer than running it, so a page gets it once.
+      // Injecting axe takes longer than running it, so inject it only once per page.
       const axeSource = (await page.evaluate(() => "axe" in window)) ? ";" : undefined;
-      // The legacy mode opens no second page, and differs only for frames.
-      // The colour scheme changes only colours.
+      // In the dark scheme, run only the rules about colour, because nothing else changes. Legacy mode avoids opening a
+      // second page, and affects the results only for frames.
       const runOnly = colorScheme === "dark" ? ["color-contrast", "link-in-text-block"] : undefined;
       const { violations } = await new AxeBuilder({ page, axeSource })
         .options({ resultTypes: ["violations"], runOnly })
@@ -130,15 +130,15 @@ async function check(page: Page, name: string) {
   }
 }
 
-test("every page is accessible and fits, on a phone and a wide screen, light and dark", async ({ cluster, page }) => {
+test("every page is accessible and fits both screen sizes in both colour schemes", async ({ cluster, page }) => {
   test.slow();
   const paths = await fill(cluster);
   await page.goto(cluster.url());
-  await press(button(page, "Verify a report or a proof"));
+  await press(button(page, "Verify a report or proof"));
   await expect(page.getByLabel("Verifier key")).toBeVisible();
   await check(page, "the login");
 
-  // Of all roles, only the admin token has every button.
+  // Log in with the admin token, because no other role can see every button.
   await logIn(page, cluster.url(), cluster.token);
   for (const path of paths) {
     await page.goto(cluster.url() + path);
@@ -147,7 +147,7 @@ test("every page is accessible and fits, on a phone and a wide screen, light and
     await check(page, path.slice(0, 24));
   }
 
-  await press(button(page, "Stop"));
+  await press(button(page, "Place hold"));
   await expect(page.getByRole("dialog")).toBeVisible();
   await check(page, "a dialog");
 });

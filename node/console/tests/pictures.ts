@@ -1,17 +1,17 @@
-// Takes the pictures in docs/pictures from a cluster with the sample fleet. Run it with `npm run pictures`.
+// Takes the screenshots in docs/pictures, using a cluster that runs the sample agents. Run it with `npm run pictures`.
 import { join } from "node:path";
 import type { Schemas } from "../src/api/client";
 import { Cluster, REPOSITORY } from "./support/cluster";
 import { card, link, loaded, logIn } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
-/** Time in which the live plot fills. */
+/** Time to wait for the live chart to fill, in milliseconds. */
 const RUN_MS = 60_000;
 const PICTURE_BYTES_MAX = 125_000;
 
 test.use({ viewport: DESKTOP, colorScheme: "light", timezoneId: "UTC" });
 
-test("pictures of the overview, and of a hijacked action's approval and session", async ({ page }) => {
+test("screenshots of the overview, and of the approval and session for a prompt injection", async ({ page }) => {
   test.slow();
   async function take(name: string) {
     await loaded(page);
@@ -26,16 +26,16 @@ test("pictures of the overview, and of a hijacked action's approval and session"
 
     const { approvals } = await cluster.call<Schemas["ApprovalList"]>("/v1/approvals?state=pending");
     const hijacked = approvals.find(({ reasons }) => reasons.some(({ detail }) => detail.includes("tainted-targets")));
-    if (!hijacked) throw new Error("no hijacked action of the sample waits for approval");
-    // These pages are mostly text, which takes many bytes.
+    if (!hijacked) throw new Error("the sample has no pending approval for a tainted target");
+    // Use a shorter viewport to stay within the size limit, because screenshots of text compress poorly.
     await page.setViewportSize({ ...DESKTOP, height: 670 });
-    const source = page.getByText("Its target did not come from the user");
+    const source = page.getByText("Possible prompt injection:", { exact: true });
     await page.goto(`${cluster.url()}/approvals/${hijacked.id}`);
     await expect(source).toBeVisible();
     await take("approval");
 
-    await link(page, "The whole session").click();
-    await expect(card(page, "What it did, in order").filter({ has: source })).toBeVisible();
+    await link(page, "View session").click();
+    await expect(card(page, "Timeline").filter({ has: source })).toBeVisible();
     await take("session");
   } finally {
     await cluster.stop();

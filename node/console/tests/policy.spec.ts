@@ -1,4 +1,4 @@
-// An administrator makes the usual first mistake with Cedar, corrects it, and tries the result on some agents.
+// Tests the policy editor: an administrator writes a policy without a `permit` rule, fixes it, and runs it as a canary.
 import { button, card, enter, goTo, link, logIn, press } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
@@ -6,7 +6,7 @@ const FORBID = '@id("no-coupons") forbid (principal, action, resource == Tool::"
 
 test.use({ viewport: DESKTOP, colorScheme: "dark" });
 
-test("a lone forbid draws a warning; corrected, it is replayed, tried as a canary and rolled back", async ({
+test("a forbid-only policy shows a warning, and its fix is replayed, run as a canary and rolled back", async ({
   cluster,
   page,
 }) => {
@@ -14,7 +14,7 @@ test("a lone forbid draws a warning; corrected, it is replayed, tried as a canar
   const verdictOf = async (tool: string) => (await store.act("seller", tool)).verdict;
   for (let order = 0; order < 10; order += 1) await store.act("seller", "search", { order });
   expect(await verdictOf("coupon")).toBe("allow");
-  const { text: inForce } = await cluster.call<{ text: string }>("/v1/policy");
+  const { text: activeText } = await cluster.call<{ text: string }>("/v1/policy");
   await logIn(page, cluster.url(), await cluster.key("carla", "cluster-admin"));
   await goTo(page, "Policy");
 
@@ -27,22 +27,22 @@ test("a lone forbid draws a warning; corrected, it is replayed, tried as a canar
   await enter(editor, FORBID);
   await expect(warning).toBeVisible();
 
-  await enter(editor, `${FORBID}\n${inForce}`);
+  await enter(editor, `${FORBID}\n${activeText}`);
   await expect(draft.getByText("valid", { exact: true })).toBeVisible();
   await expect(warning).toBeHidden();
 
   await press(button(page, "Replay last 7 days"));
-  const flips = card(page, "What would change");
-  await expect(flips).toContainText(/1 of \d+ decisions would change\./);
-  await expect(flips.getByRole("cell")).toHaveText(["allow → block", "1", "no-coupons", "coupon by seller"]);
-  await expect(link(flips, "coupon by seller")).toBeVisible();
+  const impact = card(page, "Impact of the draft");
+  await expect(impact).toContainText(/1 of \d+ decisions would change\./);
+  await expect(impact.getByRole("cell")).toHaveText(["allow → block", "1", "no-coupons", "coupon by seller"]);
+  await expect(link(impact, "coupon by seller")).toBeVisible();
   expect(await verdictOf("coupon"), "a replay changes nothing").toBe("allow");
 
   await press(button(draft, "Start canary"));
-  // No smaller share is certain to have this agent.
-  await enter(dialog.getByLabel("Share of agents"), "100");
-  await press(button(dialog, "Apply to these agents"));
-  await expect(dialog).toContainText("It now decides for 100 % of agents.");
+  // Only 100% guarantees that the canary includes this agent.
+  await enter(dialog.getByLabel("Percentage of agents"), "100");
+  await press(button(dialog, "Apply canary"));
+  await expect(dialog).toContainText("The version is now active for 100% of agents.");
   await press(button(dialog, "Done"));
   expect([await verdictOf("coupon"), await verdictOf("search")]).toEqual(["block", "allow"]);
 

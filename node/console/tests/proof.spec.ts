@@ -1,16 +1,16 @@
-// An auditor checks a report and a proof in a browser that has neither HTTPS nor a way to the cluster.
+// Tests that an auditor can verify a report and a proof in a browser without HTTPS and without a network connection.
 import type { Page } from "@playwright/test";
 import { button, card, enter, goTo, logIn, press, save, tabTo } from "./support/person";
 import { expect, PHONE, test } from "./support/test";
 
-/** A well-formed key of another cluster. */
-const STRANGER = "nethical-dev/p/2/1+62e73dc1+AYUBnTpALDaoVVclM0OzMvkidquCPSOzCoTexuJgD7x5";
+/** A well-formed verifier key that belongs to another cluster. */
+const OTHER_CLUSTER_KEY = "nethical-dev/p/2/1+62e73dc1+AYUBnTpALDaoVVclM0OzMvkidquCPSOzCoTexuJgD7x5";
 
 test.use({ viewport: PHONE, colorScheme: "light" });
 
 /** Verifies a file, and returns the card with the result. */
 async function verify(page: Page, file: string, key: string) {
-  const form = card(page, "Verify a report or a proof");
+  const form = card(page, "Verify a report or proof");
   await tabTo(form.getByLabel("File"));
   await form.getByLabel("File").setInputFiles({ name: "evidence", mimeType: "text/plain", buffer: Buffer.from(file) });
   await enter(form.getByLabel("Verifier key"), key);
@@ -35,15 +35,15 @@ test("a report and a proof verify offline on plain HTTP, and a changed digit or 
   );
   expect(await page.evaluate(() => typeof crypto.subtle)).toBe("undefined");
 
-  await press(button(page, "Prove this entry"));
-  const proof = await save(button(page, "Save the proof"));
+  await press(button(page, "Get proof"));
+  const proof = await save(button(page, "Download proof"));
   await context.setOffline(true);
   await enter(page.getByLabel("Verifier key"), key);
   await press(button(page, "Verify"));
   await expect(card(page, "Proof")).toContainText("Verified.");
 
   await context.setOffline(false);
-  await goTo(page, "Reports and proof");
+  await goTo(page, "Reports and proofs");
   const report = await save(button(page, "Download report"));
   await context.setOffline(true);
   await expect(page.evaluate(() => fetch("/livez"))).rejects.toThrow();
@@ -56,5 +56,5 @@ test("a report and a proof verify offline on plain HTTP, and a changed digit or 
   const changed = before + ((Number(digit) + 1) % 10) + report.slice(before.length + 1);
   await expect(await verify(page, changed, key)).toContainText(`Not verified. The section "${section}" was changed`);
   for (const file of [report, proof])
-    await expect(await verify(page, file, STRANGER)).toContainText(/Not verified\..*sign/);
+    await expect(await verify(page, file, OTHER_CLUSTER_KEY)).toContainText(/Not verified\..*sign/);
 });

@@ -1,18 +1,19 @@
-// Two of three nodes die. The one that is left must say so, also after it has stopped admitting callers.
+// Kills two of three nodes. The remaining node must report the outage, even after it has started refusing API requests
+// because it cannot reach the control group.
 import { button, goTo, loaded, logIn, press, tile } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
-const NOTHING_IS_DECIDED = /nothing is decided/i;
-const TILES = ["Waiting for approval", "Holds in force", "Decisions", "Refused", "Spent"];
+const OUTAGE_MESSAGE = /no decisions can be made/i;
+const TILES = ["Pending approvals", "Active holds", "Decisions", "Blocked", "Spent"];
 
 test.use({ viewport: DESKTOP, colorScheme: "light" });
 
-test("within 15 s, a tenant's operator learns that nothing is decided", async ({ cluster, page }) => {
+test("a tenant's operator sees an outage warning within 15 s of quorum loss", async ({ cluster, page }) => {
   await cluster.tenant("airline");
   const key = await cluster.key("otto", "operator", "airline");
-  const warning = page.getByRole("alert").filter({ hasText: NOTHING_IS_DECIDED });
+  const warning = page.getByRole("alert").filter({ hasText: OUTAGE_MESSAGE });
   const status = () => cluster.run(["status"], key);
-  const outage = { code: 10, stdout: expect.stringMatching(NOTHING_IS_DECIDED) };
+  const outage = { code: 10, stdout: expect.stringMatching(OUTAGE_MESSAGE) };
   async function expectOutage() {
     await expect(warning).toBeVisible();
     for (const label of TILES) await expect(tile(page, label), label).toHaveText("?");
@@ -20,7 +21,7 @@ test("within 15 s, a tenant's operator learns that nothing is decided", async ({
   }
   await logIn(page, cluster.url(), key);
   await expect(page.getByText("All agents are being governed")).toBeVisible();
-  await expect(tile(page, "Refused")).toHaveText("0");
+  await expect(tile(page, "Blocked")).toHaveText("0");
 
   cluster.kill(2);
   cluster.kill(3);

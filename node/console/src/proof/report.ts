@@ -1,5 +1,6 @@
-// Verifies a signed report offline: an HTML file in sections, which ends with a signed note of their SHA-256 digests.
-// cluster/audit/format/src/report.rs defines the format. `nethical audit report verify` does the same.
+// Verifies a signed report offline, like `nethical audit report verify`. A report is an HTML file that is divided into
+// sections and ends with a signed note listing each section's SHA-256 digest. The format is defined in
+// cluster/audit/format/src/report.rs.
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { exceeds, parseNote, type VerifierKey, verifyNote } from "./note.ts";
@@ -10,20 +11,20 @@ const REPORT_BYTES_MAX = 64 * 1024 * 1024;
 const SECTION_START = "<!--section ";
 const NOTE_START = "<!--signed\n";
 const NOTE_END = "-->\n";
-/** Sections that are told apart. The last one has all the rest. */
+/** Maximum number of sections. Any further content is treated as part of the last section. */
 const SECTIONS_MAX = 64;
-const UNSIGNED = 'The section "signature" at the end of the report is missing or was changed, or something follows it.';
+const UNSIGNED = 'The final "signature" section of the report is missing, was changed, or is followed by extra data.';
 
 type Section = { name: string; digest: string };
 
 /**
- * Verifies a report against the key of any log of its cluster. Returns what was signed: percent-encoded facts such as
- * "tenant shop", and the names of the sections in order.
+ * Verifies a report against the verifier key of any of the cluster's logs. Returns the signed metadata lines
+ * (percent-encoded, such as "tenant shop") and the section names in order.
  *
- * `file` must be the exact content. `Blob.text()` drops a byte order mark and replaces invalid bytes, so decode with
- * `new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })`.
+ * `file` must be the exact file content. `Blob.text()` drops a byte order mark and replaces invalid bytes, so decode
+ * the file with `new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })`.
  *
- * Throws if none of `keys` signed it, or names the first section that is not as it was signed.
+ * Throws if none of `keys` signed the report, or if a section was modified. The error names the first modified section.
  */
 export function verifyReport(file: string, keys: VerifierKey[]): { facts: string[]; sections: string[] } {
   if (exceeds(file, REPORT_BYTES_MAX)) throw new Error("This file is too large to be a report.");
@@ -43,12 +44,12 @@ export function verifyReport(file: string, keys: VerifierKey[]): { facts: string
   return { facts: lines.filter((line) => !line.startsWith("section ")), sections: signed.map(({ name }) => name) };
 }
 
-/** Verifies the note, and returns its lines after the format and the number of signatures. */
+/** Verifies the report's signed note, and returns the lines that follow the format line and the signature count. */
 function openManifest(text: string, keys: VerifierKey[]): string[] {
-  // An angle bracket could end the comment, and so show text that nobody signed.
+  // Reject angle brackets, which could close the HTML comment around the note and make unsigned text visible.
   const note = /[<>]/.test(text) ? undefined : parseNote(text);
   if (!note) throw new Error(UNSIGNED);
-  verifyNote(note, KEY_NAME, keys, 'The section "signature" of the report');
+  verifyNote(note, KEY_NAME, keys, "The report");
   const [format, count, ...lines] = note.text.slice(0, -1).split("\n");
   if (format !== FORMAT || count !== `signatures ${note.signatures.length}`) throw new Error(UNSIGNED);
   return lines;

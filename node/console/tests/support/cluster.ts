@@ -16,12 +16,12 @@ export const NODES = [1, 2, 3];
 type Role = "gateway" | "auditor" | "operator" | "tenant-admin" | "cluster-admin";
 
 export class Cluster {
-  /** The link that `nethical dev` has printed. */
+  /** The login link that `nethical dev` printed. */
   link = "";
   token = "";
   isWhole = true;
   private readonly home = mkdtempSync(join(tmpdir(), "nethical-console-"));
-  /** Nothing of whoever runs the tests reaches the commands. */
+  /** A minimal environment, so that the developer's own settings and credentials do not affect the commands. */
   readonly env = { PATH: process.env.PATH, HOME: this.home };
   private readonly dev: ChildProcess;
   private readonly ended: Promise<unknown>;
@@ -39,7 +39,7 @@ export class Cluster {
     process.once("exit", () => this.dev.kill());
   }
 
-  /** With an admin token, every caller needs a credential, as in production. */
+  /** Starts a cluster. If `adminToken` is set, every request requires a credential, as in production. */
   static async start({ args = [], adminToken }: { args?: string[]; adminToken?: string } = {}): Promise<Cluster> {
     if (!existsSync(BINARY)) throw new Error(`${BINARY} is missing: run \`cargo build\`, or set NETHICAL_BIN`);
     const cluster = new Cluster(await freeBase(), args, adminToken);
@@ -58,10 +58,10 @@ export class Cluster {
         if (link) resolve(link);
       };
       for (const output of [this.dev.stdout, this.dev.stderr]) output?.on("data", read);
-      this.ended.then(() => reject(new Error(`nethical dev has ended:\n${this.printed}`)), reject);
+      this.ended.then(() => reject(new Error(`nethical dev exited:\n${this.printed}`)), reject);
     });
     const page = await (await fetch(this.url(), { headers: { accept: "text/html" } })).text();
-    if (!page.includes('id="root"')) throw new Error(`${BINARY} serves no console: ${page}`);
+    if (!page.includes('id="root"')) throw new Error(`${BINARY} does not serve the console: ${page}`);
     this.token = this.adminToken ?? readFileSync(join(this.home, "nethical-data/admin-token"), "utf8").trim();
   }
 
@@ -75,7 +75,7 @@ export class Cluster {
     return `http://127.0.0.1:${this.base + node}`;
   }
 
-  /** Ends a node as a power failure would. */
+  /** Kills a node with SIGKILL to simulate a crash. */
   kill(node: number) {
     const pid = new RegExp(`${this.url(node)} +\\S+ +(\\d+)`).exec(this.printed)?.[1];
     if (!pid) throw new Error(`node ${node} is not in this table:\n${this.printed}`);
@@ -83,7 +83,7 @@ export class Cluster {
     process.kill(Number(pid), "SIGKILL");
   }
 
-  /** Runs a command of `nethical` at the first node. */
+  /** Runs a `nethical` command against the first node. */
   run(args: string[], key = this.token): Promise<{ code: unknown; stdout: string; stderr: string }> {
     const env = { ...this.env, NETHICAL_ENDPOINT: this.url(), NETHICAL_TOKEN: key };
     return new Promise((resolve) =>
@@ -93,21 +93,21 @@ export class Cluster {
     );
   }
 
-  /** Runs a command with the admin token, and returns what it prints. Throws if it fails. */
+  /** Runs a `nethical` command with the admin token and returns its output. Throws if the command fails. */
   async admin(...args: string[]): Promise<string> {
     const { code, stdout, stderr } = await this.run(args);
-    if (code !== 0) throw new Error(`nethical ${args.join(" ")} exits with ${code}:\n${stdout}${stderr}`);
+    if (code !== 0) throw new Error(`nethical ${args.join(" ")} exited with ${code}:\n${stdout}${stderr}`);
     return stdout.trim();
   }
 
-  /** Creates a key. Without a tenant, it is of all tenants. */
+  /** Creates an API key. If `tenant` is omitted, the key is valid for all tenants. */
   async key(name: string, role: Role, tenant?: string): Promise<string> {
     return JSON.parse(
       await this.admin("key", "create", name, "--role", role, ...(tenant ? ["--tenant", tenant] : []), "-o", "json"),
     ).key;
   }
 
-  /** Sends a GET, or a POST if there is a body. Throws if it fails. */
+  /** Sends a GET request, or a POST request if `body` is given. Throws if the response has an error status. */
   async call<T>(path: string, body?: object, key = this.token): Promise<T> {
     const headers = { authorization: `Bearer ${key}`, "content-type": "application/json" };
     const response = await fetch(this.url() + path, {
@@ -115,11 +115,11 @@ export class Cluster {
       headers,
       body: JSON.stringify(body),
     });
-    if (!response.ok) throw new Error(`${path} answers ${response.status}: ${await response.text()}`);
+    if (!response.ok) throw new Error(`${path} returned ${response.status}: ${await response.text()}`);
     return (await response.json()) as T;
   }
 
-  /** Creates a tenant in which the tool `wire` needs a person and `export` is forbidden, and a gateway for it. */
+  /** Creates a tenant and a gateway API key for it. The tenant's policy escalates `wire` and blocks `export`. */
   async tenant(tenant: string) {
     const bundle = join(this.home, "rules.cedar");
     writeFileSync(bundle, RULES);
@@ -127,7 +127,7 @@ export class Cluster {
     await this.admin("policy", "put", bundle, "--tenant", tenant, "--activate");
     const key = await this.key("gateway", "gateway", tenant);
     return {
-      /** Has a tool call decided. `more` has further fields of the request. */
+      /** Requests a decision for a tool call. `more` contains additional request fields. */
       act: (agent_id: string, name: string, args: object = {}, more: object = {}) =>
         this.call<Schemas["Decision"]>("/v1/decisions", { agent_id, kind: "tool_call", name, args, ...more }, key),
     };
@@ -142,7 +142,7 @@ forbid (principal, action, resource == Tool::"wire");
 forbid (principal, action, resource == Tool::"export");
 `;
 
-/** Finds a block of ports below those of the Rust tests and of outgoing connections. */
+/** Finds a block of free ports below the ranges used by the Rust tests and by outgoing connections. */
 async function freeBase(): Promise<number> {
   for (let attempt = 0; attempt < 100; attempt += 1) {
     const base = 12_000 + 130 * randomInt(60);

@@ -1,4 +1,4 @@
-// The other parties of the stories: a receiver of webhooks, an identity provider, and a stranger's site.
+// Helper servers for the tests: a webhook receiver, an OIDC identity provider, and a server for an attacker's site.
 import { once } from "node:events";
 import { createServer, type RequestListener } from "node:http";
 import { createRequire } from "node:module";
@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { Webhook } from "standardwebhooks";
 
-/** Listens on a free port, without keeping the process alive. */
+/** Starts an HTTP server on a free port and returns the port. The server does not keep the process alive. */
 export async function serve(listener: RequestListener): Promise<number> {
   const server = createServer(listener).listen(0, "127.0.0.1").unref();
   await once(server, "listening");
@@ -18,7 +18,7 @@ interface WebhookEvent {
   data: Record<string, string>;
 }
 
-/** Starts a receiver. `events` returns what has arrived, and throws if a signature is wrong. */
+/** Starts a webhook receiver. `events` returns the received events, and throws if a signature is invalid. */
 export async function startReceiver() {
   const requests: { body: string; headers: Record<string, string> }[] = [];
   const port = await serve(async (request, response) => {
@@ -34,12 +34,13 @@ const FORM = `<!doctype html><title>Sign in</title>
 <form method="post"><label>Account <input name="account"></label><button>Sign in</button></form>`;
 
 /**
- * Starts oidc-provider with the public client `console`, and returns its URL. Everybody is in the group `ops`.
+ * Starts oidc-provider with the public client `console`, and returns its URL. Every user is in the group `ops`.
  *
- * It is at `localhost`, which is another site than the nodes' `127.0.0.1`, so the rules of SameSite apply.
+ * The provider runs on `localhost` and the nodes on `127.0.0.1`. Browsers treat these as different sites, so the
+ * SameSite cookie rules apply.
  */
 export async function startIssuer(origins: string[]): Promise<string> {
-  // The package has no types, and warns when it is loaded.
+  // Import the package dynamically, because it has no type definitions and prints warnings when it is loaded.
   const { default: Provider } = await import(createRequire(import.meta.url).resolve("oidc-provider"));
   const port = await serve(async (request, response) => {
     if (!request.url?.startsWith("/interaction/")) return provider.callback()(request, response);

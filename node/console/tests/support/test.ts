@@ -1,4 +1,5 @@
-// What every test gets: a shared cluster with credentials, and a browser in which no page may fail or break its CSP.
+// Playwright fixtures for all tests: a shared cluster that requires credentials, and a browser context that fails the
+// test on any uncaught page error or Content-Security-Policy violation.
 import { randomBytes } from "node:crypto";
 import { test as base, expect } from "@playwright/test";
 import { Cluster } from "./cluster";
@@ -10,7 +11,7 @@ export const PHONE = { width: 390, height: 800 };
 
 export const test = base.extend<{ cluster: Cluster }, { running: { cluster?: Cluster } }>({
   running: [
-    // biome-ignore lint/correctness/noEmptyPattern: Playwright reads a fixture's needs from this pattern
+    // biome-ignore lint/correctness/noEmptyPattern: Playwright infers fixture dependencies from this pattern
     async ({}, use) => {
       const running: { cluster?: Cluster } = {};
       await use(running);
@@ -19,7 +20,8 @@ export const test = base.extend<{ cluster: Cluster }, { running: { cluster?: Clu
     { scope: "worker" },
   ],
 
-  // Tests keep apart by their tenants. The one that kills nodes sorts last, which saves a second start.
+  // Tests share one cluster and use separate tenants. The cluster is restarted after a test kills nodes. That test runs
+  // last in alphabetical order, so a restart is normally not needed.
   async cluster({ running }, use) {
     if (!running.cluster?.isWhole) {
       await running.cluster?.stop();
@@ -35,6 +37,6 @@ export const test = base.extend<{ cluster: Cluster }, { running: { cluster?: Clu
     await context.addInitScript(`addEventListener("securitypolicyviolation", (event) =>
       reportViolation(event.documentURI + ": " + event.blockedURI + " violates " + event.violatedDirective))`);
     await use(context);
-    expect(problems, "errors of pages, and violations of the content security policy").toEqual([]);
+    expect(problems, "page errors and Content-Security-Policy violations").toEqual([]);
   },
 });

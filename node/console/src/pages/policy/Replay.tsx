@@ -1,4 +1,4 @@
-// Judges the last week's decisions again by the draft, and shows which verdicts would change.
+// Re-evaluates the last seven days of decisions against the draft, and shows which verdicts would change.
 import { useEffect, useRef, useState } from "react";
 import { Link } from "wouter";
 import { api, ok, type Schemas } from "../../api/client";
@@ -15,7 +15,7 @@ import { asText, weekAgo } from "./reads";
 const EXAMPLES_MAX = 3;
 const REASONS_MAX = 3;
 
-/** Decisions that change in the same way, by the same rules. */
+/** A group of decisions with the same recorded verdict, the same new verdict and the same determining rules. */
 interface Group {
   key: string;
   count: number;
@@ -24,33 +24,33 @@ interface Group {
 }
 
 interface Run {
-  /** The draft that is replayed. */
+  /** The text of the draft being replayed. */
   text: string;
   state: "running" | "done" | "stopped";
   error?: Error;
   same: number;
   changed: number;
   groups: Group[];
-  lacking: number;
-  /** The first reasons why decisions could not be replayed. */
-  whys: string[];
+  skipped: number;
+  /** The first few distinct reasons why decisions were skipped. */
+  skipReasons: string[];
 }
 
-/** Adds a page to the sums. Only a few decisions are kept, since there may be millions. */
-function added(run: Run, page: Schemas["ReplayPage"]): Run {
+/** Adds a page of results to the totals. Only a few examples are kept, because there may be millions of decisions. */
+function addPage(run: Run, page: Schemas["ReplayPage"]): Run {
   const groups = new Map(run.groups.map((group) => [group.key, group]));
-  for (const flip of page.changed) {
-    const key = JSON.stringify([flip.recorded, flip.candidate, flip.rules]);
-    const { count = 0, examples = [], first = flip } = groups.get(key) ?? {};
-    groups.set(key, { key, first, count: count + 1, examples: [...examples, flip].slice(0, EXAMPLES_MAX) });
+  for (const change of page.changed) {
+    const key = JSON.stringify([change.recorded, change.candidate, change.rules]);
+    const { count = 0, examples = [], first = change } = groups.get(key) ?? {};
+    groups.set(key, { key, first, count: count + 1, examples: [...examples, change].slice(0, EXAMPLES_MAX) });
   }
   return {
     ...run,
     same: run.same + page.unchanged,
     changed: run.changed + page.changed.length,
     groups: [...groups.values()].sort((one, other) => other.count - one.count),
-    lacking: run.lacking + page.skipped.length,
-    whys: [...new Set([...run.whys, ...page.skipped.map(({ reason }) => reason)])].slice(0, REASONS_MAX),
+    skipped: run.skipped + page.skipped.length,
+    skipReasons: [...new Set([...run.skipReasons, ...page.skipped.map(({ reason }) => reason)])].slice(0, REASONS_MAX),
   };
 }
 
@@ -61,20 +61,20 @@ function useReplay() {
   async function start(text: string) {
     current.current = new AbortController();
     const [{ signal }, from] = [current.current, weekAgo()];
-    let sums: Run = { text, state: "running", same: 0, changed: 0, groups: [], lacking: 0, whys: [] };
+    let totals: Run = { text, state: "running", same: 0, changed: 0, groups: [], skipped: 0, skipReasons: [] };
     let cursor: string | undefined;
     try {
       do {
-        setRun(sums);
+        setRun(totals);
         const page = await ok(
           api.POST("/v1/policy/replay", { params: { query: { tenant, from, cursor } }, ...asText(text) }),
         );
         if (signal.aborted) return;
-        [sums, cursor] = [added(sums, page), page.cursor ?? undefined];
+        [totals, cursor] = [addPage(totals, page), page.cursor ?? undefined];
       } while (cursor);
-      setRun({ ...sums, state: "done" });
+      setRun({ ...totals, state: "done" });
     } catch (error) {
-      if (!signal.aborted) setRun({ ...sums, state: "stopped", error: error as Error });
+      if (!signal.aborted) setRun({ ...totals, state: "stopped", error: error as Error });
     }
   }
   function stop() {
@@ -89,16 +89,17 @@ export function Replay({ text, isUsable }: { text: string; isUsable: boolean }) 
   const isRunning = run?.state === "running";
   const button = (
     <button type="button" disabled={!isRunning && !isUsable} onClick={() => (isRunning ? stop() : start(text))}>
-      {isRunning ? "Stop the replay" : "Replay last 7 days"}
+      {isRunning ? "Stop replay" : "Replay last 7 days"}
     </button>
   );
   return (
-    <Card title="What would change" actions={button}>
+    <Card title="Impact of the draft" actions={button}>
       {run ? (
         <Result run={run} isStale={run.text !== text} />
       ) : (
         <p className="muted">
-          A replay judges recorded actions again by the draft, and lists the verdicts that differ. It changes nothing.
+          A replay evaluates recorded actions against the draft and lists the verdicts that would change. Agents are not
+          affected.
         </p>
       )}
     </Card>
@@ -106,30 +107,32 @@ export function Replay({ text, isUsable }: { text: string; isUsable: boolean }) 
 }
 
 function Result({ run, isStale }: { run: Run; isStale: boolean }) {
-  const judged = run.same + run.changed;
+  const replayed = run.same + run.changed;
   const summary =
-    judged > 0 ? `${number(run.changed)} of ${count(judged, "decision")} would change` : "No decision was replayed";
+    replayed > 0
+      ? `${number(run.changed)} of ${count(replayed, "decision")} would change`
+      : "No decisions were replayed";
   return (
     <>
-      {isStale && <Notice tone="warn">This result is stale: the draft has changed since. Replay it again.</Notice>}
-      {run.state === "running" && <progress aria-label="The replay is running" />}
+      {isStale && <Notice tone="warn">The draft has changed since this replay. Run the replay again.</Notice>}
+      {run.state === "running" && <progress aria-label="Replay in progress" />}
       <p className="replay-summary" role="status" aria-busy={run.state === "running"}>
-        {run.state === "running" && judged === 0
+        {run.state === "running" && replayed === 0
           ? "Replaying…"
-          : `${summary}${{ running: " so far", done: "", stopped: " in the part that was read" }[run.state]}.`}
+          : `${summary}${{ running: " so far", done: "", stopped: " (partial result)" }[run.state]}.`}
       </p>
       {run.state === "stopped" && (
-        <Notice tone="warn">The replay was stopped early. Whole agents may be missing from it.</Notice>
+        <Notice tone="warn">The replay was stopped early. Some agents may be missing from the results.</Notice>
       )}
       <Failure error={run.error} />
-      {run.lacking > 0 && (
+      {run.skipped > 0 && (
         <Notice tone="warn">
-          {count(run.lacking, "more decision")} could not be replayed, and may change too:{" "}
-          <Text>{run.whys.join("; ")}</Text>.
+          {count(run.skipped, "more decision")} could not be replayed and might also change:{" "}
+          <Text>{run.skipReasons.join("; ")}</Text>.
         </Notice>
       )}
       {run.groups.length > 0 && <Groups groups={run.groups} />}
-      {judged > 0 && <small>These are the verdicts of policy alone. Limits, holds and risk are not replayed.</small>}
+      {replayed > 0 && <small>Only the policy is re-evaluated. Limits, holds and risk scores are not replayed.</small>}
     </>
   );
 }
@@ -157,8 +160,8 @@ function Groups({ groups }: { groups: Group[] }) {
           ),
         },
         { title: "Decisions", kind: "number", cell: (group) => number(group.count) },
-        { title: "By rule", cell: ({ first }) => <Text>{first.rules.join(", ") || "No rule permits it"}</Text> },
-        { title: "First examples", cell: (group) => group.examples.map(example) },
+        { title: "Rules", cell: ({ first }) => <Text>{first.rules.join(", ") || "No matching permit rule"}</Text> },
+        { title: "Examples", cell: (group) => group.examples.map(example) },
       ]}
     />
   );

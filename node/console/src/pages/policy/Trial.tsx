@@ -1,4 +1,4 @@
-// Tries one action on the draft. The verdict follows the draft as it changes.
+// Evaluates one test action against the draft. The verdict is updated whenever the draft changes.
 import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { Badge, toneOf } from "../../components/Badge";
@@ -9,19 +9,19 @@ import { Text } from "../../components/Text";
 import { useTenant } from "../../lib/caller";
 
 const KINDS = [
-  ["tool_call", "Calls a tool"],
-  ["model_call", "Calls a model"],
-  ["message", "Sends a message"],
-  ["code_execution", "Runs code"],
-  ["data_access", "Reads or writes data"],
-  ["delegation", "Hands work to another agent"],
-  ["lifecycle", "Starts, stops or changes itself"],
-  ["observation", "Is shown content"],
+  ["tool_call", "Tool call"],
+  ["model_call", "Model call"],
+  ["message", "Message"],
+  ["code_execution", "Code execution"],
+  ["data_access", "Data access"],
+  ["delegation", "Delegation to another agent"],
+  ["lifecycle", "Lifecycle (start, stop, self-change)"],
+  ["observation", "Observation (content to read)"],
 ] as const;
 
-interface Asked {
+interface TestInput {
   action: Schemas["TrialAction"];
-  /** JSON as it was typed. */
+  /** The action's arguments, as the JSON text that the user typed. */
   args: string;
 }
 
@@ -33,16 +33,16 @@ function isJsonObject(text: string): boolean {
   }
 }
 
-function judge(tenant: string | undefined, text: string, { action, args }: Asked) {
-  // The arguments go in as they were typed, because JavaScript would round their numbers.
+function evaluate(tenant: string | undefined, text: string, { action, args }: TestInput) {
+  // Insert the arguments as raw text, because parsing them in JavaScript would round long numbers.
   const bodySerializer = () =>
     `{"text":${JSON.stringify(text)},"action":{"args":${args},${JSON.stringify(action).slice(1)}}`;
   return ok(api.POST("/v1/policy/check", { params: { query: { tenant } }, body: { text, action }, bodySerializer }));
 }
 
 export function Trial({ text }: { text: string }) {
-  const [tenant, [asked, setAsked]] = [useTenant(), useState<Asked | Error>()];
-  function ask(values: Values) {
+  const [tenant, [input, setInput]] = [useTenant(), useState<TestInput | Error>()];
+  function submit(values: Values) {
     const action = {
       tenant: values("tenant") || undefined,
       agent: values("agent"),
@@ -50,34 +50,34 @@ export function Trial({ text }: { text: string }) {
       name: values("name"),
     };
     const args = values("args") || "{}";
-    setAsked(
+    setInput(
       isJsonObject(args) ? { action, args } : new Error('The arguments must be a JSON object, such as {"amount": 600}'),
     );
   }
   return (
-    <Card title="Try an action">
-      <form className="stack" onSubmit={submitted(ask)}>
-        {!tenant && <TenantField all="The default tenant" />}
+    <Card title="Test an action">
+      <form className="stack" onSubmit={submitted(submit)}>
+        {!tenant && <TenantField all="Default tenant" />}
         <Input label="Agent" name="agent" required defaultValue="support-bot" />
-        <Select label="Kind" name="kind" options={KINDS} />
+        <Select label="Action type" name="kind" options={KINDS} />
         <Input label="Tool or model" name="name" required defaultValue="refund" />
-        <TextArea label="Arguments as JSON" name="args" defaultValue={'{"amount": 600}'} />
-        <button type="submit">Try it</button>
+        <TextArea label="Arguments (JSON)" name="args" defaultValue={'{"amount": 600}'} />
+        <button type="submit">Evaluate</button>
       </form>
       <div className="stack" aria-live="polite">
-        {asked instanceof Error ? <Failure error={asked} /> : asked && <Outcome text={text} asked={asked} />}
+        {input instanceof Error ? <Failure error={input} /> : input && <Outcome text={text} input={input} />}
         <small>
-          {tenant ? "The draft and the cluster's bundle judge" : "The draft alone judges"} it, as the action of a new
-          agent. Limits and holds take no part, and nothing is recorded.
+          The action is evaluated against {tenant ? "the draft and the cluster policy" : "the draft only"}, as if it
+          came from a new agent. Limits and holds are ignored, and nothing is recorded.
         </small>
       </div>
     </Card>
   );
 }
 
-function Outcome({ text, asked }: { text: string; asked: Asked }) {
+function Outcome({ text, input }: { text: string; input: TestInput }) {
   const tenant = useTenant();
-  const trial = useRead(["policy-trial", tenant, text, asked], () => judge(tenant, text, asked), { every: false });
+  const trial = useRead(["policy-trial", tenant, text, input], () => evaluate(tenant, text, input), { every: false });
   return (
     <Loaded from={trial}>
       {({ verdict, reasons }) =>
@@ -86,19 +86,19 @@ function Outcome({ text, asked }: { text: string; asked: Asked }) {
             <p>
               <Badge>{verdict}</Badge>{" "}
               <strong>
-                <Text>{asked.action.name}</Text>
+                <Text>{input.action.name}</Text>
               </strong>{" "}
-              by <Text>{asked.action.agent}</Text>
+              by <Text>{input.action.agent}</Text>
             </p>
             {reasons.map((reason) => (
               <p key={reason}>
                 <Text>{reason}</Text>
               </p>
             ))}
-            {reasons.length === 0 && verdict === "block" && <p>No rule permits it.</p>}
+            {reasons.length === 0 && verdict === "block" && <p>No rule permits this action.</p>}
           </div>
         ) : (
-          <Notice tone="warn">There is no verdict until the draft's problems are solved.</Notice>
+          <Notice tone="warn">Fix the errors in the draft to get a verdict.</Notice>
         )
       }
     </Loaded>

@@ -1,4 +1,4 @@
-// Colours for Cedar. The node does the parsing; this only tells words apart.
+// Syntax highlighting for Cedar. This file only tokenizes the text; the node parses and validates it.
 import { HighlightStyle, StreamLanguage, syntaxHighlighting } from "@codemirror/language";
 import { tags } from "@lezer/highlight";
 

@@ -1,15 +1,15 @@
-// The text in the editor, which lasts as long as the browser's tab, and what the node says about it.
+// Stores the draft policy for the lifetime of the browser tab, and validates it through the node's API.
 import { useEffect, useState } from "react";
 import { api, ok, useRead } from "../../api/client";
 import { useCaller, useTenant } from "../../lib/caller";
 import type { Active } from "./reads";
 
-/** Milliseconds without typing after which a draft is checked. */
+/** Debounce delay between the last keystroke and validation, in milliseconds. */
 const PAUSE_MS = 400;
 
 interface Saved {
   text: string;
-  /** Digest of the bundle that was in force when the draft was begun. */
+  /** Digest of the policy version that was active when the user started the draft. */
   base: string | undefined;
 }
 
@@ -22,7 +22,7 @@ function load(key: string): Saved | undefined {
   }
 }
 
-/** Returns false if the browser's storage is full or switched off. */
+/** Saves or removes the draft. Returns `false` if it could not be saved because storage is full or disabled. */
 function save(key: string, saved: Saved | undefined): boolean {
   try {
     sessionStorage.removeItem(key);
@@ -35,17 +35,20 @@ function save(key: string, saved: Saved | undefined): boolean {
 
 export type Draft = ReturnType<typeof useDraft>;
 
-/** Without changes, the text follows the bundle in force. The component must have the tenant in its `key`. */
+/**
+ * Manages the draft. Until the user edits it, its text follows the active policy version. The calling component must
+ * use the tenant as its React `key`, so that the state is reset when the tenant changes.
+ */
 export function useDraft(active: Active) {
   const key = JSON.stringify(["policy-draft", useCaller().credential, useTenant() ?? ""]);
   const [[saved, setSaved], [isKept, setKept]] = [useState(() => load(key)), useState(true)];
-  const inForce = active?.text ?? "";
-  if (saved?.text === inForce) setSaved(undefined);
+  const activeText = active?.text ?? "";
+  if (saved?.text === activeText) setSaved(undefined);
   useEffect(() => setKept(save(key, saved)), [key, saved, setKept]);
   return {
-    text: saved?.text ?? inForce,
+    text: saved?.text ?? activeText,
     isChanged: !!saved,
-    /** True if another bundle has come into force since the draft was begun. */
+    /** True if another policy version was activated after the user started the draft. */
     isOvertaken: !!saved && saved.base !== active?.digest,
     isKept,
     set: (text: string) => setSaved((last) => ({ text, base: last ? last.base : active?.digest })),
@@ -55,7 +58,7 @@ export function useDraft(active: Active) {
 
 export type Check = ReturnType<typeof useCheck>;
 
-/** Has a text validated whenever the typing pauses. The last answer stays until there is a new one. */
+/** Validates the draft whenever the user pauses typing. The previous result is kept until the next one arrives. */
 export function useCheck(typed: string) {
   const [tenant, [text, setText]] = [useTenant(), useState(typed)];
   useEffect(() => {
@@ -76,9 +79,9 @@ export function useCheck(typed: string) {
     error: isEmpty ? null : check.error,
     retry: () => check.refetch(),
     isEmpty,
-    /** True if `result` is about the text as it stands. */
+    /** True if `result` is for the text that is currently in the editor. */
     isCurrent: !!result && text === typed && !check.isPlaceholderData,
-    /** False if the node is known to refuse the text. */
+    /** False if the draft is empty or its last validation found errors. */
     isUsable: !isEmpty && !result?.problems.length,
   };
 }

@@ -1,8 +1,9 @@
-// What the parts of the policy page read. All of it is about the chosen tenant's bundles, or else the cluster's.
+// Queries for the policy page. They apply to the selected tenant's policy, or to the cluster policy if no tenant is
+// selected.
 import { ApiError, api, ok, type Schemas, useRead } from "../../api/client";
 import { useCaller, useMay, useTenant } from "../../lib/caller";
 
-/** The bundle in force. Null for a tenant that has none of its own. */
+/** The active policy version, or null for a tenant that has no policy of its own. */
 export type Active = Schemas["PolicyView"] | null;
 
 export async function readActive(tenant: string | undefined): Promise<Active> {
@@ -24,23 +25,23 @@ export function useBundles() {
   return useRead(["policies", tenant], () => ok(api.GET("/v1/policies", { params: { query: { tenant } } })));
 }
 
-/** True if the caller may change the bundles that the page is about. */
+/** Returns `true` if the caller may change the policy that the page shows. */
 export function useMayChange(): boolean {
   const [tenant, own] = [useTenant(), useCaller().tenant];
   return useMay(tenant ? "manage" : "operate") && (!own || own === tenant);
 }
 
-/** The options of a call whose body is a bundle. */
+/** Returns the request options for sending policy text as the request body. */
 export function asText(body: string) {
   return { body, bodySerializer: () => body, headers: { "Content-Type": "text/plain; charset=utf-8" } };
 }
 
-/** The beginning of a digest, by which people tell bundles apart. */
+/** Shortens a digest to the 12 characters that identify a policy version in the console. */
 export function short(digest: string): string {
   return digest.slice(0, 12);
 }
 
-/** The whole hour that began seven days ago. */
+/** Returns the time seven days ago, rounded down to the hour, in RFC 3339 format. */
 export function weekAgo(): string {
   const HOUR_MS = 3_600_000;
   return new Date((Math.floor(Date.now() / HOUR_MS) - 7 * 24) * HOUR_MS).toISOString().replace(".000", "");

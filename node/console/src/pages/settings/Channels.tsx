@@ -1,4 +1,4 @@
-// Where notifications go, and whether they arrive.
+// Settings for notification channels (webhook, Slack and email), with the delivery status of each channel.
 import { useState } from "react";
 import { Link } from "wouter";
 import { api, ok, type Schemas, useRead } from "../../api/client";
@@ -18,37 +18,37 @@ type Channel = Schemas["ChannelView"];
 type Kind = Schemas["ChannelKind"];
 
 const KINDS: Record<Kind, { label: string; field: string; example: string }> = {
-  webhook: { label: "Webhook", field: "Address of the receiver", example: "https://ops.example.org/nethical" },
+  webhook: { label: "Webhook", field: "Webhook URL", example: "https://ops.example.org/nethical" },
   slack: {
     label: "Slack",
-    field: "Address of Slack's incoming webhook",
+    field: "Slack incoming webhook URL",
     example: "https://hooks.slack.com/services/…",
   },
-  mail: { label: "Mail", field: "Address of the mail server", example: "smtp://user:password@host:587" },
+  mail: { label: "Email", field: "SMTP server URL", example: "smtp://user:password@host:587" },
 };
 
 const EVENTS: Record<Exclude<Schemas["EventType"], "channel.test">, string> = {
-  "approval.opened": "An approval waits",
-  "approval.expiring": "An approval expires soon",
-  "approval.decided": "An approval was answered",
-  "approval.expired": "An approval has expired",
-  "hold.placed": "A hold was placed",
-  "hold.lifted": "A hold was lifted",
-  "agent.quarantined": "An agent was stopped",
-  "agent.terminated": "An agent was terminated",
-  "agent.released": "An agent was released",
-  "limit.warning": "A budget is nearly spent",
-  "limit.exhausted": "A budget is spent",
-  "alarm.raised": "An alarm was raised",
-  "policy.activated": "A policy came into force",
-  "action.notify": "A rule asks to notify",
-  "cluster.degraded": "The cluster is degraded",
-  "cluster.recovered": "The cluster has recovered",
+  "approval.opened": "Approval requested",
+  "approval.expiring": "Approval about to expire",
+  "approval.decided": "Approval decided",
+  "approval.expired": "Approval expired",
+  "hold.placed": "Hold placed",
+  "hold.lifted": "Hold lifted",
+  "agent.quarantined": "Agent quarantined",
+  "agent.terminated": "Agent terminated",
+  "agent.released": "Agent released",
+  "limit.warning": "Budget nearly exhausted",
+  "limit.exhausted": "Budget exhausted",
+  "alarm.raised": "Alarm raised",
+  "policy.activated": "Policy activated",
+  "action.notify": "Notify rule matched",
+  "cluster.degraded": "Cluster degraded",
+  "cluster.recovered": "Cluster recovered",
 };
 
 const COUNTS = [
   ["Delivered", "delivered"],
-  ["Waiting", "waiting"],
+  ["Pending", "waiting"],
   ["Failed", "failed"],
 ] as const;
 
@@ -59,9 +59,9 @@ function list(tenant: string | undefined) {
 async function put(values: Values, data: FormData, old?: Channel) {
   const [name, tenant] = [old?.name ?? values("name"), old?.tenant ?? values("tenant")];
   const events = data.getAll("events") as Schemas["EventType"][];
-  if (!values("all") && events.length === 0) throw new Error("Choose at least one event");
+  if (!values("all") && events.length === 0) throw new Error("Select at least one event");
   if (!old && (await list(tenant || undefined)).channels.some((each) => each.name === name && each.tenant === tenant))
-    throw new Error("A channel of this name exists");
+    throw new Error("A channel with this name already exists");
   const receiver = {
     kind: values("kind") as Kind,
     url: values("url"),
@@ -76,19 +76,19 @@ async function put(values: Values, data: FormData, old?: Channel) {
     approvers: listOf(values("approvers")),
     arguments: !!values("arguments"),
   };
-  const answer = await ok(api.PUT("/v1/channels", { body }));
-  if (!answer.secret) return unacknowledged(answer);
+  const response = await ok(api.PUT("/v1/channels", { body }));
+  if (!response.secret) return unacknowledged(response);
   return (
     <>
-      <Notice tone="warn">Copy the secret now. Nobody can see it again.</Notice>
-      <Snippet label="The webhook's secret">{answer.secret}</Snippet>
+      <Notice tone="warn">Copy the secret now. It will not be shown again.</Notice>
+      <Snippet label="Webhook signing secret">{response.secret}</Snippet>
       <p>
-        With it, the receiver checks that a request comes from this cluster.{" "}
+        The receiver uses this secret to verify that requests come from this cluster.{" "}
         <a href="/docs/how-to/notifications.html#webhooks" target="_blank" rel="noreferrer">
-          How to check
+          How to verify signatures
         </a>
       </p>
-      {unacknowledged(answer)}
+      {unacknowledged(response)}
     </>
   );
 }
@@ -102,20 +102,19 @@ export function Channels() {
     </ChangeButton>
   );
   return (
-    <Card title="Channels" actions={button}>
+    <Card title="Notification channels" actions={button}>
       <p className="muted">
-        A channel tells people or programs that an approval waits, an agent was stopped or a budget ends.
+        A channel sends notifications by webhook, Slack or email, for example when an action requires approval, an agent
+        is quarantined or a budget is exhausted.
       </p>
       <Loaded from={channels}>
-        {(answer) => (
+        {(response) => (
           <>
-            <Incomplete of={[answer]} />
+            <Incomplete of={[response]} />
             <Table
-              rows={answer.channels}
+              rows={response.channels}
               rowKey={(channel) => JSON.stringify([channel.tenant, channel.name])}
-              empty={
-                tenant ? "This tenant has no channel of its own." : "There is no channel yet, so nobody is notified."
-              }
+              empty={tenant ? "This tenant has no channels." : "No channels yet, so no notifications are sent."}
               columns={[
                 {
                   title: "Channel",
@@ -131,12 +130,16 @@ export function Channels() {
                   ),
                 },
                 { title: "Events", cell: (channel) => <Events {...channel} /> },
-                { title: "State", cell: (channel) => <State channel={channel} isKnown={isComplete(answer)} /> },
+                { title: "Status", cell: (channel) => <State channel={channel} isKnown={isComplete(response)} /> },
                 ...COUNTS.map(([title, field]) => ({
                   title,
                   kind: "number" as const,
                   cell: (channel: Channel) =>
-                    isComplete(answer) ? number(channel[field]) : channel[field] ? `≥ ${number(channel[field])}` : "?",
+                    isComplete(response)
+                      ? number(channel[field])
+                      : channel[field]
+                        ? `≥ ${number(channel[field])}`
+                        : "?",
                 })),
                 mayManage && { title: "Actions", kind: "actions", cell: (channel) => <Buttons channel={channel} /> },
               ]}
@@ -162,7 +165,7 @@ function Events({ events, tenant, approvers }: Channel) {
         </details>
       )}
       <small>
-        of <Text>{tenant || "all tenants"}</Text>
+        from <Text>{tenant || "all tenants"}</Text>
       </small>
       {approvers.length > 0 && (
         <small>
@@ -176,18 +179,18 @@ function Events({ events, tenant, approvers }: Channel) {
 function State({ channel: { disabled, error, delivered, failures }, isKnown }: { channel: Channel; isKnown: boolean }) {
   const tenant = useTenant();
   const [word, tone] = disabled
-    ? (["switched off", "bad"] as const)
+    ? (["disabled", "bad"] as const)
     : error
       ? (["failing", "bad"] as const)
       : !isKnown
-        ? (["not known", "plain"] as const)
+        ? (["unknown", "plain"] as const)
         : delivered > 0
           ? (["working", "good"] as const)
-          : (["no event yet", "plain"] as const);
+          : (["no events yet", "plain"] as const);
   return (
     <>
       <Badge tone={tone}>{word}</Badge>
-      {disabled && <small>The receiver says that it is gone. Nothing is sent until the channel is saved again.</small>}
+      {disabled && <small>The receiver returned HTTP 410 (Gone). Save the channel again to resume delivery.</small>}
       {error && (
         <small>
           <Text>{error}</Text>
@@ -195,7 +198,7 @@ function State({ channel: { disabled, error, delivered, failures }, isKnown }: {
       )}
       {failures.length > 0 && (
         <details>
-          <summary>Last failures</summary>
+          <summary>Recent failures</summary>
           <ul className="list">
             {[...new Map(failures.map((failure) => [failure.entry, failure])).values()].map(({ entry, at, error }) => (
               <li key={entry}>
@@ -219,14 +222,14 @@ function Buttons({ channel }: { channel: Channel }) {
   const params = { path: { name }, query: { tenant: channel.tenant || undefined } };
   async function test() {
     const { delivered, error } = await ok(api.POST("/v1/channels/{name}/test", { params }));
-    if (!delivered) throw new Error(`The test did not arrive: ${error ?? "the reason is not known"}`);
-    return <Notice tone="good">The receiver has accepted the test.</Notice>;
+    if (!delivered) throw new Error(`The test event was not delivered: ${error ?? "unknown error"}`);
+    return <Notice tone="good">The test event was delivered.</Notice>;
   }
   return (
     <>
       <ChangeButton label="Send test" className="small" title={`Test channel ${name}`} confirm="Send now" change={test}>
         <p>
-          The cluster sends a test event to <Text>{host}</Text>, and waits for the answer.
+          The cluster will send a test event to <Text>{host}</Text> and wait for the response.
         </p>
       </ChangeButton>
       <ChangeButton
@@ -246,7 +249,7 @@ function Buttons({ channel }: { channel: Channel }) {
         isDangerous
         change={async () => unacknowledged(await ok(api.DELETE("/v1/channels/{name}", { params })))}
       >
-        <p>It gets no more events. Those that wait for it are dropped.</p>
+        <p>This channel will receive no more events, and its undelivered events will be discarded.</p>
       </ChangeButton>
     </>
   );
@@ -255,13 +258,13 @@ function Buttons({ channel }: { channel: Channel }) {
 function ChannelFields({ channel }: { channel?: Channel }) {
   const [kind, setKind] = useState(channel?.kind ?? "webhook");
   const kinds = Object.entries(KINDS).map(([name, { label }]) => [name, label] as const);
-  const hint = `It is stored encrypted and never shown again${channel ? ", so enter it once more" : ""}.`;
+  const hint = `The URL is stored encrypted and is never displayed${channel ? ", so you must enter it again" : ""}.`;
   return (
     <>
       {!channel && <Input label="Name" name="name" required placeholder="on-call" />}
-      {!channel && <TenantField all="All tenants, and the cluster itself" />}
+      {!channel && <TenantField all="All tenants and cluster events" />}
       <Select
-        label="Kind"
+        label="Type"
         name="kind"
         value={kind}
         options={kinds}
@@ -269,16 +272,16 @@ function ChannelFields({ channel }: { channel?: Channel }) {
       />
       <Input label={KINDS[kind].field} name="url" type="url" required placeholder={KINDS[kind].example} hint={hint} />
       {kind === "mail" && <Input label="Sender" name="from" required placeholder="nethical@example.org" />}
-      {kind === "mail" && <Input label="Recipients" name="to" required hint="Put commas between several." />}
+      {kind === "mail" && <Input label="Recipients" name="to" required hint="Separate addresses with commas." />}
       <EventFields chosen={channel?.events ?? []} />
       <Input
-        label="Groups of approvers"
+        label="Approver groups"
         name="approvers"
         defaultValue={channel?.approvers.join(", ")}
-        hint="Optional. It then gets only the approvals that rules leave to these groups."
+        hint="Optional. If set, the channel receives approval events only for these groups."
       />
       <Checkbox name="arguments" defaultChecked={channel?.arguments}>
-        Include the arguments of actions, with secrets and personal data masked
+        Include action arguments, with secrets and personal data masked
       </Checkbox>
     </>
   );

@@ -1,4 +1,4 @@
-// Erases the records of an agent or a person for good, and shows how far each erasure has come.
+// Settings for permanently erasing the audit records of an agent or a person, with the progress of each erasure.
 import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { Badge } from "../../components/Badge";
@@ -12,22 +12,22 @@ import { useTenant } from "../../lib/caller";
 import { count } from "../../lib/format";
 import { useMayOperate } from "./shared";
 
-/** The node lists this many of the newest erasures. */
+/** Maximum number of erasures that the node returns. It returns the newest ones. */
 const LISTED_MAX = 1_000;
 
 const STATES: Record<Schemas["ErasureView"]["state"], string> = {
   pending: "Some of the records may still be readable.",
-  erasing: "Nobody can read the records. Some disks may still hold a key to them.",
-  erased: "Every key to the records is destroyed.",
+  erasing: "The records can no longer be read, but their encryption keys may remain on some disks.",
+  erased: "All encryption keys for the records have been destroyed.",
 };
 
 async function erase(values: Values) {
-  if (values("name") !== values("again")) throw new Error("The two names differ. Nothing was erased");
+  if (values("name") !== values("again")) throw new Error("The names do not match. Nothing was erased");
   const body = { tenant: values("tenant"), [values("kind")]: values("name"), reason: values("reason") };
   const { id, state } = await ok(api.POST("/v1/audit/erasures", { body }));
   return (
     <Notice tone={state === "pending" ? "warn" : "good"}>
-      Erasure {id} is recorded. {STATES[state]}
+      Erasure {id} was requested. {STATES[state]}
     </Notice>
   );
 }
@@ -40,7 +40,7 @@ export function Erasure() {
       label="Erase records"
       className="danger"
       title="Erase records"
-      confirm="Erase for good"
+      confirm="Erase permanently"
       isDangerous
       change={erase}
     >
@@ -50,8 +50,8 @@ export function Erasure() {
   return (
     <Card title="Erasures" actions={button}>
       <p className="muted">
-        An erasure destroys the keys to what an agent did, or to what was recorded about a person. Proofs of the audit
-        trail stay valid. The list has no names, since these are erased too.
+        An erasure destroys the encryption keys for the audit records of an agent or a person. Audit proofs remain
+        valid. This list shows no names, because names are erased too.
       </p>
       <Loaded from={erasures}>
         {(all) => (
@@ -60,18 +60,18 @@ export function Erasure() {
               rows={all.filter((erasure) => !tenant || erasure.tenant === tenant)}
               rowKey={(erasure) => erasure.id}
               isComplete={all.length < LISTED_MAX}
-              empty={tenant ? "Nothing of this tenant was erased." : "Nothing was erased."}
+              empty={tenant ? "No erasures in this tenant." : "No erasures."}
               columns={[
-                { title: "Number", kind: "tight", cell: ({ id }) => id },
-                { title: "Asked for", kind: "tight", cell: ({ at_ns }) => <Time at={at_ns} /> },
+                { title: "ID", kind: "tight", cell: ({ id }) => id },
+                { title: "Requested", kind: "tight", cell: ({ at_ns }) => <Time at={at_ns} /> },
                 {
                   title: "Subject",
                   cell: ({ kind, tenant, subject }) => (
                     <>
                       <Text>
                         {kind === "tenant"
-                          ? `All of ${tenant}`
-                          : `${kind === "agent" ? "An agent" : "A person"} of ${tenant}`}
+                          ? `Entire tenant ${tenant}`
+                          : `${kind === "agent" ? "Agent" : "Person"} in ${tenant}`}
                       </Text>
                       <small>
                         <code title={subject}>{subject.slice(0, 12)}</code>
@@ -100,7 +100,7 @@ function Progress({ state, awaiting = [] }: Schemas["ErasureView"]) {
       <small>{STATES[state]}</small>
       {awaiting.length > 0 && (
         <details>
-          <summary>Waits for {count(awaiting.length, "partition")}</summary>
+          <summary>Waiting for {count(awaiting.length, "partition")}</summary>
           {awaiting.map(({ partition, step, nodes }) => (
             <small key={partition + step}>
               Partition {partition}: <Text>{step}</Text>
@@ -118,11 +118,11 @@ function ErasureFields() {
   return (
     <>
       <Notice tone="warn">
-        This cannot be undone. It does not reach copies that were exported, or notifications that were sent.
+        This cannot be undone. Data that was already exported or sent in notifications is not erased.
       </Notice>
       <TenantField />
       <Select
-        label="Erase"
+        label="Records to erase"
         name="kind"
         value={kind}
         options={[
@@ -132,17 +132,17 @@ function ErasureFields() {
         onChange={(event) => setKind(event.target.value)}
       />
       <Input
-        label={`Name of the ${kind}`}
+        label={kind === "agent" ? "Agent name" : "Person's identifier"}
         name="name"
         required
-        hint={kind === "person" && "Exactly as actions name the person in context.data_subject."}
+        hint={kind === "person" && "Must exactly match the value of context.data_subject in the actions."}
       />
-      <Input label="Type the name again" name="again" required />
+      <Input label="Type it again to confirm" name="again" required />
       <Input
         label="Reason"
         name="reason"
         maxLength={256}
-        hint="A ticket or a legal basis. Name nobody here: the reason is kept for good."
+        hint="A ticket number or legal basis. Do not include names, because the reason is stored permanently."
       />
     </>
   );

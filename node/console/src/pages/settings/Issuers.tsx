@@ -1,4 +1,4 @@
-// The identity providers whose tokens count, and the roles that their tokens give.
+// Single sign-on (SSO) settings: the trusted OIDC identity providers, and the grants that map token claims to roles.
 import { ArrowUp } from "lucide-react";
 import { useRef, useState } from "react";
 import { api, ok, type Schemas, useRead } from "../../api/client";
@@ -27,20 +27,20 @@ function claimsOf(text: string): Grant["if"] {
     .filter((line) => line.trim())
     .map((line) => {
       const at = line.indexOf("=");
-      if (at < 1) throw new Error(`Write "${line.trim()}" as claim=value, such as groups=platform`);
+      if (at < 1) throw new Error(`Invalid condition "${line.trim()}". Use claim=value, such as groups=platform`);
       return [line.slice(0, at).trim(), line.slice(at + 1).trim()] as const;
     });
   if (new Map(pairs).size < pairs.length)
-    throw new Error("A grant can name each claim once. Add a grant for each further value");
+    throw new Error("A claim can appear only once in a grant. Add a separate grant for each value");
   return Object.fromEntries(pairs);
 }
 
-/** Reads a list from its field. An untouched one stays as it was, even if an item has a comma. */
+/** Parses a comma-separated field. If it was not edited, the old list is kept, because an item may contain a comma. */
 function listFrom(text: string, old: string[] = []): string[] {
   return text === old.join(", ") ? old : listOf(text);
 }
 
-/** Reads the fields of a grant, whose names begin with its number. */
+/** Builds a grant from the form fields whose names start with the index `at`, such as `0.role`. */
 function grantOf(values: Values, at: number, old: Grant | undefined): Grant {
   const field = (name: string) => values(`${at}.${name}`).replaceAll("\r", "");
   return {
@@ -52,11 +52,11 @@ function grantOf(values: Values, at: number, old: Grant | undefined): Grant {
   };
 }
 
-/** A declaration replaces the old one whole, so what the form does not show is sent back as it was. */
+/** Saves an identity provider. The request replaces all settings, so those not in the form are resent unchanged. */
 async function put(values: Values, data: FormData, old?: Issuer) {
   const name = old?.name ?? values("name");
   if (!old && (await ok(api.GET("/v1/issuers"))).issuers.some((issuer) => issuer.name === name))
-    throw new Error("An issuer of this name exists");
+    throw new Error("An identity provider with this name already exists");
   const { keys: _keys, problem: _problem, ...kept } = old ?? {};
   const grants = data
     .getAll("grant")
@@ -76,25 +76,26 @@ async function put(values: Values, data: FormData, old?: Issuer) {
 export function Issuers() {
   const issuers = useRead(["issuers"], () => ok(api.GET("/v1/issuers")));
   const button = (
-    <ChangeButton label="Add issuer" className="primary" title="Add an issuer" confirm="Add" change={put}>
+    <ChangeButton label="Add provider" className="primary" title="Add an identity provider" confirm="Add" change={put}>
       <IssuerFields />
     </ChangeButton>
   );
   return (
     <>
-      <Card title="Issuers" actions={button}>
+      <Card title="Identity providers" actions={button}>
         <p className="muted">
-          Let people and workloads in with your identity provider (OpenID Connect), so that they need no key.
+          With single sign-on (SSO), people and workloads authenticate through your OpenID Connect (OIDC) provider
+          instead of using API keys.
         </p>
         <Loaded from={issuers}>
           {({ issuers }) => (
             <Table
               rows={issuers}
               rowKey={(issuer) => issuer.name ?? ""}
-              empty="There is no issuer yet, so everybody needs a key."
+              empty="No identity providers yet. Add one to enable single sign-on."
               columns={[
                 {
-                  title: "Issuer",
+                  title: "Provider",
                   cell: ({ name, url, client_id }) => (
                     <>
                       <strong>
@@ -103,11 +104,11 @@ export function Issuers() {
                       <small>
                         <Text>{url}</Text>
                       </small>
-                      <small>{client_id ? "People can log in" : "Tokens only, no login"}</small>
+                      <small>{client_id ? "Login enabled" : "Tokens only, no login"}</small>
                     </>
                   ),
                 },
-                { title: "Its keys", cell: (issuer) => <KeyState {...issuer} /> },
+                { title: "Signing keys", cell: (issuer) => <KeyState {...issuer} /> },
                 {
                   title: "Grants",
                   cell: ({ grants = [] }) =>
@@ -116,7 +117,7 @@ export function Issuers() {
                         <Text>{grants.map(describe).join("\n")}</Text>
                       </pre>
                     ) : (
-                      "None, so all are refused"
+                      "None (all tokens are rejected)"
                     ),
                 },
                 { title: "Actions", kind: "actions", cell: (issuer) => <Buttons issuer={issuer} /> },
@@ -127,9 +128,10 @@ export function Issuers() {
       </Card>
       <Card title="Redirect URI">
         <p className="muted">
-          For logins to this console, register a public client with PKCE at the issuer, and give it this address.
+          To enable console login, register a public client with PKCE at your identity provider, using this redirect
+          URI.
         </p>
-        <Snippet label="The address to register">{REDIRECT_URI}</Snippet>
+        <Snippet label="Redirect URI to register">{REDIRECT_URI}</Snippet>
       </Card>
     </>
   );
@@ -137,21 +139,21 @@ export function Issuers() {
 
 function describe({ if: claims, role, tenant, agents, groups }: Grant, at: number): string {
   const rights = [
-    role ? roleName(role) : "refused",
+    role ? roleName(role) : "rejected",
     tenant && `of ${tenant}`,
     agents?.length && `for ${agents.join(", ")}`,
     groups?.length && `in ${groups.join(", ")}`,
   ];
-  return `${at + 1}. ${linesOf(claims).join(" and ") || "anybody"} → ${rights.filter(Boolean).join(" ")}`;
+  return `${at + 1}. ${linesOf(claims).join(" and ") || "any token"} → ${rights.filter(Boolean).join(" ")}`;
 }
 
 function KeyState({ keys, problem }: Issuer) {
   return (
     <>
       {keys > 0 ? (
-        <Badge tone={problem ? "warn" : "good"}>{`${count(keys, "key")} known`}</Badge>
+        <Badge tone={problem ? "warn" : "good"}>{`${count(keys, "key")} loaded`}</Badge>
       ) : (
-        <Badge tone={problem ? "bad" : "warn"}>{problem ? "cannot be fetched" : "not fetched yet"}</Badge>
+        <Badge tone={problem ? "bad" : "warn"}>{problem ? "fetch failed" : "not fetched yet"}</Badge>
       )}
       {problem && (
         <small className="issuer-problem">
@@ -165,7 +167,7 @@ function KeyState({ keys, problem }: Issuer) {
 function Buttons({ issuer }: { issuer: Issuer }) {
   const name = issuer.name ?? "";
   const warning = useCaller().issuer === name && (
-    <Notice tone="warn">You are logged in through this issuer, and can lock yourself out.</Notice>
+    <Notice tone="warn">You are logged in through this provider, so this change could lock you out.</Notice>
   );
   async function remove(values: Values) {
     const answer = await ok(
@@ -173,14 +175,14 @@ function Buttons({ issuer }: { issuer: Issuer }) {
         params: { path: { name }, query: { keep_children: !!values("keep_children") } },
       }),
     );
-    return <Revoked answer={answer}>Removed. No node admits its tokens any more.</Revoked>;
+    return <Revoked answer={answer}>The provider was removed. Its tokens are no longer accepted.</Revoked>;
   }
   return (
     <>
       <ChangeButton
         label="Edit"
         className="small"
-        title={`Edit issuer ${name}`}
+        title={`Edit provider ${name}`}
         confirm="Save"
         change={(values, data) => put(values, data, issuer)}
       >
@@ -190,13 +192,16 @@ function Buttons({ issuer }: { issuer: Issuer }) {
       <ChangeButton
         label="Remove"
         className="small"
-        title={`Remove issuer ${name}`}
+        title={`Remove provider ${name}`}
         confirm="Remove now"
         isDangerous
         change={remove}
       >
-        <p>Its tokens stop working at once. All keys that their bearers created are revoked too.</p>
-        {warning || <Checkbox name="keep_children">Keep those keys</Checkbox>}
+        <p>
+          Tokens from this provider will stop working immediately. All API keys that were created with those tokens will
+          also be revoked.
+        </p>
+        {warning || <Checkbox name="keep_children">Keep those API keys</Checkbox>}
       </ChangeButton>
     </>
   );
@@ -211,74 +216,79 @@ function IssuerFields({ issuer }: { issuer?: Issuer }) {
           name="name"
           required
           placeholder="corp"
-          hint="A short name. Records show it before the names of its people."
+          hint="A short name. Audit records use it as a prefix for user names, as in corp:ann."
         />
       )}
       <Input
-        label="Address"
+        label="Issuer URL"
         name="url"
         type="url"
         required
         placeholder="https://login.example.org"
         defaultValue={issuer?.url}
-        hint="Exactly as its tokens have it in the claim iss."
+        hint="Must exactly match the iss claim in the provider's tokens."
       />
       <Input
         label="Audiences"
         name="audience"
         required
         defaultValue={issuer?.audience.join(", ") ?? "nethical"}
-        hint="A token must be meant for one of them. Put commas between several."
+        hint="A token's aud claim must match one of these values. Separate them with commas."
       />
       <Input
-        label="Client id"
+        label="Client ID"
         name="client_id"
         defaultValue={issuer?.client_id}
-        hint={`Needed for people to log in. Its redirect URI is ${REDIRECT_URI}`}
+        hint={`Required for login. Register this redirect URI for the client: ${REDIRECT_URI}`}
       />
       <Input
-        label="Claim that names a person"
+        label="Username claim"
         name="name_claim"
         placeholder="sub"
         defaultValue={issuer?.name_claim}
-        hint="Choose one that people cannot change themselves."
+        hint="Use a claim that users cannot change themselves."
       />
       <Grants grants={issuer?.grants ?? []} isNew={!issuer} />
     </>
   );
 }
 
-/** Grants are numbered as they were; new ones get the numbers after them. The hidden fields `grant` have their order. */
+/**
+ * Edits the ordered list of grants. Each existing grant keeps its original index in the field names, and new grants get
+ * the following indexes. The hidden `grant` fields submit the indexes in their current order.
+ */
 function Grants({ grants, isNew }: { grants: Grant[]; isNew: boolean }) {
   const [order, setOrder] = useState(isNew ? [0] : [...grants.keys()]);
   const [next, add] = [useRef(order.length), useRef<HTMLButtonElement>(null)];
-  function remove(place: number) {
-    setOrder(order.toSpliced(place, 1));
+  function remove(position: number) {
+    setOrder(order.toSpliced(position, 1));
     add.current?.focus();
   }
   return (
     <>
       <div>
         <h3>Grants</h3>
-        <small>The first grant that fits a token gives its role. A token that fits none is refused.</small>
+        <small>
+          The first grant that matches a token determines its role. A token that matches no grant is rejected.
+        </small>
       </div>
-      {order.map((at, place) => (
+      {order.map((at, position) => (
         <fieldset key={at} className="grant">
-          <legend>Grant {place + 1}</legend>
+          <legend>Grant {position + 1}</legend>
           <input type="hidden" name="grant" value={at} />
           <GrantFields at={at} grant={grants[at]} />
           <div className="row end">
-            {place > 0 && (
+            {position > 0 && (
               <button
                 type="button"
                 className="small"
-                onClick={() => setOrder(order.toSpliced(place, 1).toSpliced(place - 1, 0, at))}
+                onClick={() => setOrder(order.toSpliced(position, 1).toSpliced(position - 1, 0, at))}
               >
                 <ArrowUp aria-hidden size={15} />
                 Move up
               </button>
             )}
-            <button type="button" className="small" onClick={() => remove(place)}>
+            <button type="button" className="small" onClick={() => remove(position)}>
               Remove grant
             </button>
           </div>
@@ -293,25 +303,25 @@ function Grants({ grants, isNew }: { grants: Grant[]; isNew: boolean }) {
 
 function GrantFields({ at, grant }: { at: number; grant: Grant | undefined }) {
   const [role, setRole] = useState<string>(grant ? (grant.role ?? "") : "auditor");
-  const asks = role === "agent" || role === "gateway";
+  const requestsDecisions = role === "agent" || role === "gateway";
   const approves = role === "operator" || role === "tenant_admin";
-  const isAsBefore = role === grant?.role;
+  const isRoleUnchanged = role === grant?.role;
   return (
     <>
       <TextArea
-        label="If the token has"
+        label="Required claims"
         name={`${at}.if`}
         rows={2}
         required={!grant}
         placeholder="groups=platform"
         defaultValue={linesOf(grant?.if).join("\n")}
-        hint="One claim=value a line, and all must fit. * stands for any text."
+        hint="Enter one claim=value per line. All lines must match. Use * as a wildcard."
       />
       <Select
         label="Role"
         name={`${at}.role`}
         value={role}
-        options={[...ROLES, ["", "None: refuse the token"]]}
+        options={[...ROLES, ["", "None: reject the token"]]}
         onChange={(event) => setRole(event.target.value)}
       />
       {role && role !== "cluster_admin" && (
@@ -320,23 +330,23 @@ function GrantFields({ at, grant }: { at: number; grant: Grant | undefined }) {
           name={`${at}.tenant`}
           required={role === "agent" || role === "tenant_admin"}
           defaultValue={grant?.tenant}
-          hint="A name, or {claim} to take it from the token. Empty for all tenants."
+          hint="A tenant name, or {claim} to read it from the token. Leave empty for all tenants."
         />
       )}
-      {(asks || (isAsBefore && !!grant.agents?.length)) && (
+      {(requestsDecisions || (isRoleUnchanged && !!grant.agents?.length)) && (
         <Input
           label="Agents"
           name={`${at}.agents`}
           defaultValue={grant?.agents?.join(", ")}
-          hint="Names with commas between them, or {claim}. Empty for all."
+          hint="Comma-separated agent names, or {claim}. Leave empty for all agents."
         />
       )}
-      {(approves || (isAsBefore && !!grant.groups?.length)) && (
+      {(approves || (isRoleUnchanged && !!grant.groups?.length)) && (
         <Input
-          label="Groups of approvers"
+          label="Approver groups"
           name={`${at}.groups`}
           defaultValue={grant?.groups?.join(", ")}
-          hint="Optional. Names with commas between them, or {claim}."
+          hint="Optional. Comma-separated group names, or {claim}."
         />
       )}
     </>

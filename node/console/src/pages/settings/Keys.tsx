@@ -1,4 +1,4 @@
-// The keys with which programs and people reach the cluster. A key is shown once, when it is made.
+// Settings for creating, rotating and revoking API keys. A key's secret is shown only once, when the key is created.
 import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { Badge } from "../../components/Badge";
@@ -15,23 +15,23 @@ type Key = Schemas["KeyView"];
 
 const LIFETIMES = [
   ["0", "Never"],
-  ["86400", "In a day"],
+  ["86400", "In 1 day"],
   ["2592000", "In 30 days"],
   ["7776000", "In 90 days"],
-  ["31536000", "In a year"],
+  ["31536000", "In 1 year"],
 ] as const;
 const OVERLAPS = [
-  ["3600", "In an hour"],
-  ["86400", "In a day"],
-  ["604800", "In a week"],
-  ["0", "At once"],
+  ["3600", "In 1 hour"],
+  ["86400", "In 1 day"],
+  ["604800", "In 1 week"],
+  ["0", "Immediately"],
 ] as const;
 
 function shownOnce({ key, ack }: Schemas["NewKey"]) {
   return (
     <>
-      <Notice tone="warn">Copy the key now. Nobody can see it again.</Notice>
-      <Snippet label="The new key">{key ?? ""}</Snippet>
+      <Notice tone="warn">Copy the API key now. It will not be shown again.</Notice>
+      <Snippet label="New API key">{key ?? ""}</Snippet>
       {unacknowledged(ack)}
     </>
   );
@@ -54,22 +54,22 @@ export function Keys() {
   const [tenant, { credential }, mayOperate] = [useTenant(), useCaller(), useMayOperate()];
   const keys = useRead(["keys", tenant], () => ok(api.GET("/v1/keys", { params: { query: { tenant } } })));
   const button = (
-    <ChangeButton label="Create key" className="primary" title="Create a key" confirm="Create" change={create}>
+    <ChangeButton label="Create API key" className="primary" title="Create an API key" confirm="Create" change={create}>
       <KeyFields />
     </ChangeButton>
   );
   return (
-    <Card title="Keys" actions={button}>
+    <Card title="API keys" actions={button}>
       <p className="muted">
-        A key lets a program or a person in, with one role. Give each their own, so that the audit trail tells them
-        apart.
+        An API key authenticates a program or a person and grants one role. Create a separate key for each caller, so
+        that the audit trail shows who did what.
       </p>
       <Loaded from={keys}>
         {({ credentials }) => (
           <Table
             rows={credentials}
             rowKey={(key) => key.id}
-            empty={tenant ? "This tenant has no key." : "There is no key yet."}
+            empty={tenant ? "This tenant has no API keys." : "No API keys yet."}
             columns={[
               {
                 title: "Name",
@@ -78,7 +78,7 @@ export function Keys() {
                     <strong>
                       <Text>{key.name}</Text>
                     </strong>{" "}
-                    {key.id === credential && <Badge tone="note">yours</Badge>}
+                    {key.id === credential && <Badge tone="note">your key</Badge>}
                     <small>
                       <code>{key.id}</code>
                     </small>
@@ -102,7 +102,7 @@ export function Keys() {
                 ),
               },
               {
-                title: "Ends",
+                title: "Expires",
                 kind: "tight",
                 cell: (key) => (key.until_ns ? <Relative at={key.until_ns} /> : "never"),
               },
@@ -152,7 +152,7 @@ function KeyFields() {
   const [[role, setRole], mayOperate] = [useState("gateway"), useMayOperate()];
   return (
     <>
-      <Input label="Name" name="name" required hint="The program or person that will use it." />
+      <Input label="Name" name="name" required hint="The program or person that will use this key." />
       <Select
         label="Role"
         name="role"
@@ -168,23 +168,23 @@ function KeyFields() {
           label="Agents"
           name="agents"
           required={role === "agent"}
-          hint={`Names with commas between them; * stands for any text.${role === "gateway" ? " Empty for all." : ""}`}
+          hint={`Comma-separated names. Use * as a wildcard.${role === "gateway" ? " Leave empty for all." : ""}`}
         />
       )}
       {(role === "operator" || role === "tenant_admin") && (
         <Input
-          label="Groups of approvers"
+          label="Approver groups"
           name="groups"
-          hint="Optional. For rules that leave approvals to a group, such as finance."
+          hint="Optional. Needed when a rule requires approval from a specific group, such as finance."
         />
       )}
-      <Select label="Ends" name="ttl_s" options={LIFETIMES} />
+      <Select label="Expires" name="ttl_s" options={LIFETIMES} />
     </>
   );
 }
 
 function RotateButton({ of: { id, name } }: { of: Key }) {
-  // The end of the caller's own key would log them out before they have copied the new one.
+  // The caller's own key cannot expire immediately, because that would log them out before they copy the new key.
   const isOwn = useCaller().credential === id;
   const rotate = async (values: Values) =>
     shownOnce(
@@ -199,13 +199,13 @@ function RotateButton({ of: { id, name } }: { of: Key }) {
     <ChangeButton
       label="Rotate"
       className="small"
-      title={`Rotate the key of ${name}`}
-      confirm="Make a new key"
+      title={`Rotate API key ${name}`}
+      confirm="Rotate now"
       change={rotate}
     >
-      <p>A new key with the same rights takes its place. If the key was stolen, revoke it instead.</p>
+      <p>A new key with the same permissions will replace this key. If this key was compromised, revoke it instead.</p>
       <Select
-        label="The old key ends"
+        label="Old key expires"
         name="overlap_s"
         options={OVERLAPS.filter(([seconds]) => !isOwn || seconds !== "0")}
       />
@@ -213,7 +213,7 @@ function RotateButton({ of: { id, name } }: { of: Key }) {
   );
 }
 
-/** The keys that a key created, and theirs in turn. */
+/** Returns the API keys that were created with the key `id`, directly or indirectly. */
 function descendants(id: string, keys: Key[]): Key[] {
   const ids = new Set([id]);
   for (const parent of ids) for (const key of keys) if (key.by === parent) ids.add(key.id);
@@ -222,31 +222,31 @@ function descendants(id: string, keys: Key[]): Key[] {
 
 function RevokeButton({ of: { id, name }, among }: { of: Key; among: Key[] }) {
   const [{ credential }, children] = [useCaller(), descendants(id, among)];
-  const takesOwn = id === credential || children.some((key) => key.id === credential);
+  const revokesOwnKey = id === credential || children.some((key) => key.id === credential);
   async function revoke(values: Values) {
     const answer = await ok(
       api.DELETE("/v1/keys/{id}", { params: { path: { id }, query: { keep_children: !!values("keep_children") } } }),
     );
-    return <Revoked answer={answer}>Revoked. No node admits the key any more.</Revoked>;
+    return <Revoked answer={answer}>The API key was revoked and is no longer accepted.</Revoked>;
   }
   return (
     <ChangeButton
       label="Revoke"
       className="small"
-      title={`Revoke the key of ${name}`}
+      title={`Revoke API key ${name}`}
       confirm="Revoke now"
       isDangerous
       change={revoke}
     >
       <p>
-        It stops working at once and for good. So do all keys that were created with it or with a key that it replaced,
-        and theirs in turn{children.length > 0 ? ". Among them:" : "."}
+        This key will stop working immediately and permanently. Keys that were created with it or with a key that it
+        replaced, directly or indirectly, will also be revoked{children.length > 0 ? ". These include:" : "."}
       </p>
       {children.length > 0 && <KeyNames keys={children} />}
-      {takesOwn ? (
-        <Notice tone="warn">This ends the key with which you are logged in.</Notice>
+      {revokesOwnKey ? (
+        <Notice tone="warn">This will revoke the API key that you are logged in with.</Notice>
       ) : (
-        <Checkbox name="keep_children">Keep those keys: this one was not stolen</Checkbox>
+        <Checkbox name="keep_children">Keep those keys (this key was not compromised)</Checkbox>
       )}
     </ChangeButton>
   );

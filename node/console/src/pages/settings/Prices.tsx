@@ -1,4 +1,5 @@
-// What models cost. The node counts in millionths of a currency, and so does this page: no price becomes a fraction.
+// Settings for model prices. Like the node, this page represents prices as integer millionths of a currency unit, which
+// avoids floating-point rounding.
 import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { ChangeButton, Input, unacknowledged, type Values } from "../../components/Form";
@@ -21,7 +22,7 @@ const RATES = [
   { name: "cache_write", label: "Cache write", isRequired: false },
 ] as const;
 
-/** 75000 becomes "0.075", and 2500000 becomes "2.50". */
+/** Formats millionths as a decimal string. For example, 75000 becomes "0.075" and 2500000 becomes "2.50". */
 function decimalOf(micros: number): string {
   const digits = String(micros).padStart(7, "0");
   return `${digits.slice(0, -6)}.${digits.slice(-6).replace(/0{1,4}$/, "")}`;
@@ -29,7 +30,7 @@ function decimalOf(micros: number): string {
 
 function microsOf(text: string): number {
   const [match, whole = "", fraction = ""] = /^(?=\.?\d)(\d{0,7})(?:\.(\d{0,6}))?$/.exec(text) ?? [];
-  if (!match) throw new Error(`Write "${text}" as a number with a point and at most six digits after it, such as 0.15`);
+  if (!match) throw new Error(`Invalid price "${text}". Enter a number with at most six decimal places, such as 0.15`);
   return Number(whole + fraction.padEnd(6, "0"));
 }
 
@@ -41,7 +42,7 @@ async function change(body: Schemas["PriceChange"]) {
   return unacknowledged(await ok(api.POST("/v1/prices", { body })));
 }
 
-/** A price is replaced whole, so what the form does not show is sent back as it was. */
+/** Saves a model's price. The request replaces the whole price, so fields not in the form are resent unchanged. */
 function set(model: string, values: Values, old?: Price) {
   const rates = RATES.filter(({ name }) => values(name)).map(({ name }) => [name, microsOf(values(name))]);
   return change({ set: { [model]: { unit: DOLLARS, ...old, per_million: Object.fromEntries(rates) } } });
@@ -50,7 +51,7 @@ function set(model: string, values: Values, old?: Price) {
 async function add(values: Values) {
   const { prices } = await ok(api.GET("/v1/prices"));
   if (Object.hasOwn(prices, values("model")))
-    throw new Error("This model has a price. Search for it, and edit it there");
+    throw new Error("This model already has a price. Find it in the list and select Edit");
   return set(values("model"), values);
 }
 
@@ -58,22 +59,23 @@ export function Prices() {
   const [[search, setSearch], mayOperate] = [useState(""), useMayOperate()];
   const prices = useRead(["prices"], () => ok(api.GET("/v1/prices")), { every: 60_000 });
   const button = mayOperate && (
-    <ChangeButton label="Set a price" className="primary" title="Set the price of a model" confirm="Save" change={add}>
+    <ChangeButton label="Add price" className="primary" title="Add a model price" confirm="Save" change={add}>
       <Input
         label="Model"
         name="model"
         required
         defaultValue={search.trim()}
-        hint="Its name as agents call it, such as gpt-4o-mini."
+        hint="The model name that agents use, such as gpt-4o-mini."
       />
       <RateFields />
     </ChangeButton>
   );
   return (
     <>
-      <Card title="Prices for a million tokens" actions={button}>
+      <Card title="Prices per million tokens" actions={button}>
         <p className="muted">
-          Prices turn tokens into money, for all tenants. A budget of money refuses a model that has no price.
+          Prices convert token usage into cost for all tenants. A monetary budget denies calls to models that have no
+          price.
         </p>
         <Input label="Search models" type="search" value={search} onChange={(event) => setSearch(event.target.value)} />
         <Loaded from={prices}>
@@ -81,12 +83,12 @@ export function Prices() {
         </Loaded>
       </Card>
       {mayOperate && (
-        <Card title="Import many prices">
+        <Card title="Import prices">
           <p className="muted">
-            This command reads the list of prices from LiteLLM's repository, once you have downloaded it. Prices do not
-            update themselves.
+            Download the price list from the LiteLLM repository, and then import it with this command. Prices are not
+            updated automatically.
           </p>
-          <Snippet label="The command that imports prices">
+          <Snippet label="Price import command">
             nethical limit price import model_prices_and_context_window.json
           </Snippet>
         </Card>
@@ -97,7 +99,7 @@ export function Prices() {
 
 function PriceTable({ all, search }: { all: Row[]; search: string }) {
   const mayOperate = useMayOperate();
-  // The very name comes first, since no longer search could single it out.
+  // Sort an exact match first. Otherwise, longer names that contain it could push it out of the visible rows.
   const isExact = ([model]: Row) => Number(model.toLowerCase() === search);
   const found = all
     .filter(([model]) => model.toLowerCase().includes(search))
@@ -106,13 +108,13 @@ function PriceTable({ all, search }: { all: Row[]; search: string }) {
     <>
       <small role="status">
         {found.length > ROWS_MAX
-          ? `The first ${ROWS_MAX} of ${count(found.length, "model")}. Search to find the others.`
+          ? `Showing ${ROWS_MAX} of ${count(found.length, "model")}. Search to find the others.`
           : found.length > 0 && count(found.length, "model")}
       </small>
       <Table
         rows={found.slice(0, ROWS_MAX)}
         rowKey={([model]) => model}
-        empty={all.length > 0 ? "No model with a price has this in its name." : "No model has a price yet."}
+        empty={all.length > 0 ? "No matching models." : "No prices yet."}
         columns={[
           {
             title: "Model",
@@ -120,7 +122,9 @@ function PriceTable({ all, search }: { all: Row[]; search: string }) {
             cell: ([model, { long_context }]) => (
               <>
                 <Text>{model}</Text>
-                {long_context && <small>Other prices above {number(long_context.above_tokens)} input tokens</small>}
+                {long_context && (
+                  <small>Different prices apply above {number(long_context.above_tokens)} input tokens</small>
+                )}
               </>
             ),
           },
@@ -141,7 +145,7 @@ function PriceTable({ all, search }: { all: Row[]; search: string }) {
 }
 
 function Rate({ micros, unit }: { micros: number | null | undefined; unit: string }) {
-  if (typeof micros !== "number") return <span className="muted">as input</span>;
+  if (typeof micros !== "number") return <span className="muted">same as input</span>;
   return unit === DOLLARS ? `$${decimalOf(micros)}` : `${decimalOf(micros)} ${currencyOf(unit)}`;
 }
 
@@ -166,7 +170,7 @@ function Buttons({ model, price }: { model: string; price: Price }) {
         change={() => change({ remove: [model] })}
       >
         <p>
-          Budgets of money refuse calls of a model that has no price. If the model is free, give it the price 0 instead.
+          Monetary budgets deny calls to models that have no price. If the model is free, set its price to 0 instead.
         </p>
       </ChangeButton>
     </>
@@ -183,7 +187,7 @@ function RateFields({ price }: { price?: Price }) {
         name={name}
         inputMode="decimal"
         required={isRequired}
-        placeholder={isRequired ? undefined : "As input"}
+        placeholder={isRequired ? undefined : "Same as input"}
         defaultValue={typeof micros === "number" ? decimalOf(micros) : ""}
       />
     );
@@ -191,11 +195,13 @@ function RateFields({ price }: { price?: Price }) {
   return (
     <>
       <fieldset>
-        <legend>{!price || price.unit === DOLLARS ? "Dollars" : currencyOf(price.unit)} for a million tokens</legend>
+        <legend>{!price || price.unit === DOLLARS ? "Dollars" : currencyOf(price.unit)} per million tokens</legend>
         <div className="answers">{RATES.map(field)}</div>
       </fieldset>
       {price?.long_context && (
-        <small>The prices above {number(price.long_context.above_tokens)} input tokens stay as they are.</small>
+        <small>
+          Prices for calls with more than {number(price.long_context.above_tokens)} input tokens will not change.
+        </small>
       )}
     </>
   );

@@ -1,4 +1,4 @@
-// What an administrator sets up once: one section at a time, among those that the caller's role may read.
+// The settings page. It shows a tab for each section that the caller's role is allowed to view.
 import { useParams } from "wouter";
 import { Notice, Page, Tabs } from "../../components/Layout";
 import { address } from "../../lib/address";
@@ -11,20 +11,23 @@ import { Prices } from "./Prices";
 import { Tenants } from "./Tenants";
 import "./settings.css";
 
-/** `permission` is needed to read a section. One that is `ofCluster` also needs a credential of all tenants. */
+/**
+ * The sections. Viewing one requires its `permission`. If `isClusterWide` is set, it also requires a credential that is
+ * not restricted to one tenant.
+ */
 const SECTIONS = [
-  { name: "tenants", label: "Tenants", Section: Tenants, permission: "read", ofCluster: false },
-  { name: "keys", label: "Keys", Section: Keys, permission: "manage", ofCluster: false },
-  { name: "issuers", label: "Issuers", Section: Issuers, permission: "operate", ofCluster: true },
-  { name: "channels", label: "Channels", Section: Channels, permission: "read", ofCluster: false },
-  { name: "prices", label: "Prices", Section: Prices, permission: "read", ofCluster: false },
-  { name: "erasure", label: "Erasure", Section: Erasure, permission: "read", ofCluster: true },
+  { name: "tenants", label: "Tenants", Section: Tenants, permission: "read", isClusterWide: false },
+  { name: "keys", label: "API keys", Section: Keys, permission: "manage", isClusterWide: false },
+  { name: "issuers", label: "Single sign-on", Section: Issuers, permission: "operate", isClusterWide: true },
+  { name: "channels", label: "Notifications", Section: Channels, permission: "read", isClusterWide: false },
+  { name: "prices", label: "Prices", Section: Prices, permission: "read", isClusterWide: false },
+  { name: "erasure", label: "Erasure", Section: Erasure, permission: "read", isClusterWide: true },
 ] as const;
 
 export function Settings() {
   const [{ section = "tenants" }, caller, tenant] = [useParams<{ section?: string }>(), useCaller(), useTenant()];
   const readable = SECTIONS.filter(
-    ({ permission, ofCluster }) => caller.permissions.includes(permission) && !(ofCluster && caller.tenant),
+    ({ permission, isClusterWide }) => caller.permissions.includes(permission) && !(isClusterWide && caller.tenant),
   );
   const current = readable.find(({ name }) => name === section);
   const tabs = readable.map(({ name, label }) => ({
@@ -33,15 +36,15 @@ export function Settings() {
     isCurrent: name === section,
   }));
   return (
-    <Page title="Settings" lead="Who has access, who is notified, what models cost, and how long records are kept.">
+    <Page title="Settings" lead="Manage access, notifications, model prices and data retention.">
       <Tabs label="Settings" tabs={tabs} />
       {current ? (
         <current.Section />
       ) : (
         <Notice tone="note">
           {SECTIONS.some(({ name }) => name === section)
-            ? "Your role may not see this section."
-            : "There is no such section."}
+            ? "You do not have permission to view this section."
+            : "This section does not exist."}
         </Notice>
       )}
     </Page>

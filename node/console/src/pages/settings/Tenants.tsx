@@ -1,4 +1,4 @@
-// The tenants, where their records are, and how long and how fully these are kept.
+// Tenant settings: where each tenant's audit records are stored, how long they are retained, and what is redacted.
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { useTenants } from "../../api/reads";
 import { ChangeButton, Input, Select, unacknowledged, type Values } from "../../components/Form";
@@ -10,17 +10,17 @@ import { Checkbox, useMayOperate } from "./shared";
 
 type Tenant = Schemas["TenantSpec"];
 
-/** The classes of records, with the node's default times. */
+/** The retention classes of audit records, with the node's default retention periods. */
 const CLASSES = [
-  { name: "routine", label: "Allowed actions", usual: "365d" },
-  { name: "notable", label: "Other actions", usual: "7y" },
-  { name: "administrative", label: "What people did", usual: "7y" },
+  { name: "routine", label: "Allowed actions", fallback: "365d" },
+  { name: "notable", label: "Other actions", fallback: "7y" },
+  { name: "administrative", label: "Admin events", fallback: "7y" },
 ] as const;
 
 const REDACTIONS = [
-  ["none", "None: actions are stored whole"],
+  ["none", "None: store actions in full"],
   ["minimal", "Minimal: cards, account numbers, secrets"],
-  ["standard", "Standard: also mail, phone and host addresses"],
+  ["standard", "Standard: also email, phone and host addresses"],
   ["aggressive", "Aggressive: also all long numbers"],
 ] as const;
 
@@ -28,15 +28,15 @@ function put(tenant: string, body: Tenant) {
   return ok(api.PUT("/v1/tenants/{tenant}", { params: { path: { tenant } }, body }));
 }
 
-/** The settings that differ from what the form began with. The node keeps those that are absent. */
+/** Returns the settings that the user changed in the form. The node keeps the current value of an omitted setting. */
 function changes(values: Values, old: Tenant): Tenant {
   const changed = (name: string, before: string) => (values(name) === before ? undefined : values(name));
-  const ages = CLASSES.map(({ name, usual }) => [name, changed(name, old.retention?.[name] ?? usual)]).filter(
+  const ages = CLASSES.map(({ name, fallback }) => [name, changed(name, old.retention?.[name] ?? fallback)]).filter(
     ([, age]) => age,
   );
   const text_search = !!values("text_search");
   return {
-    // An absent placement is not kept: it stands for the default, and would be refused.
+    // Always send the placement. The node treats an omitted placement as the default, and refuses to change it.
     placement: old.placement,
     retention: ages.length > 0 ? Object.fromEntries(ages) : undefined,
     storage_redaction: changed("storage_redaction", old.storage_redaction ?? "none") as
@@ -49,7 +49,8 @@ function changes(values: Values, old: Tenant): Tenant {
 
 async function create(values: Values) {
   const tenants = await ok(api.GET("/v1/tenants"));
-  if (tenants.some(({ tenant }) => tenant === values("name"))) throw new Error("A tenant of this name exists");
+  if (tenants.some(({ tenant }) => tenant === values("name")))
+    throw new Error("A tenant with this name already exists");
   return unacknowledged(await put(values("name"), { ...changes(values, {}), home: values("home") || undefined }));
 }
 
@@ -57,20 +58,20 @@ export function Tenants() {
   const mayOperate = useMayOperate();
   const button = mayOperate && (
     <ChangeButton label="Create tenant" className="primary" title="Create a tenant" confirm="Create" change={create}>
-      <Input label="Name" name="name" required hint="It cannot be changed later." />
+      <Input label="Name" name="name" required hint="The name cannot be changed later." />
       <HomeField />
       <TenantFields tenant={{}} />
     </ChangeButton>
   );
   return (
     <Card title="Tenants" actions={button}>
-      <p className="muted">A tenant is a team or a customer, with agents, limits and records of its own.</p>
+      <p className="muted">A tenant is a team or customer with its own agents, limits and audit records.</p>
       <Loaded from={useTenants()}>
         {(tenants) => (
           <Table
             rows={tenants.toSorted((one, other) => (one.tenant ?? "").localeCompare(other.tenant ?? ""))}
             rowKey={({ tenant }) => tenant ?? ""}
-            empty="There is no tenant yet."
+            empty="No tenants yet."
             columns={[
               {
                 title: "Tenant",
@@ -81,7 +82,7 @@ export function Tenants() {
                 ),
               },
               { title: "Home", cell: (tenant) => <Homes {...tenant} /> },
-              { title: "Records are kept", cell: (tenant) => <Retention {...tenant} /> },
+              { title: "Retention", cell: (tenant) => <Retention {...tenant} /> },
               { title: "Redaction", cell: (tenant) => tenant.storage_redaction ?? "none" },
               { title: "Time zone", cell: (tenant) => <Text>{tenant.time_zone ?? "UTC"}</Text> },
               mayOperate && { title: "Actions", kind: "actions", cell: (tenant) => <EditButton tenant={tenant} /> },
@@ -107,9 +108,9 @@ function Homes({ home, agent_homes }: Tenant) {
 }
 
 function Retention({ retention }: Tenant) {
-  return CLASSES.map(({ name, label, usual }) => (
+  return CLASSES.map(({ name, label, fallback }) => (
     <div key={name}>
-      <span className="muted">{label}:</span> {retention?.[name] ?? usual}
+      <span className="muted">{label}:</span> {retention?.[name] ?? fallback}
     </div>
   ));
 }
@@ -119,7 +120,8 @@ function EditButton({ tenant }: { tenant: Tenant }) {
   return (
     <ChangeButton label="Edit" className="small" title={`Edit tenant ${tenant.tenant}`} confirm="Save" change={change}>
       <Notice tone="warn">
-        A shorter time makes older records unreadable at once. A longer one does not bring them back.
+        Shortening a retention period immediately makes older records unreadable. Extending it later does not restore
+        them.
       </Notice>
       <TenantFields tenant={tenant} />
     </ChangeButton>
@@ -134,8 +136,8 @@ function HomeField() {
       <Select
         label="Home"
         name="home"
-        options={[["", "The one in this node's region"], ...homes]}
-        hint="Where its records are. It cannot be changed later."
+        options={[["", "Default for this node's region"], ...homes]}
+        hint="The home determines where the tenant's records are stored. It cannot be changed later."
       />
       <Failure error={error} />
     </>
@@ -146,10 +148,10 @@ function TenantFields({ tenant }: { tenant: Tenant }) {
   return (
     <>
       <fieldset>
-        <legend>How long records are kept, such as 36h, 30d, 7y or forever</legend>
+        <legend>Retention periods, such as 36h, 30d, 7y or forever</legend>
         <div className="thirds">
-          {CLASSES.map(({ name, label, usual }) => (
-            <Input key={name} label={label} name={name} required defaultValue={tenant.retention?.[name] ?? usual} />
+          {CLASSES.map(({ name, label, fallback }) => (
+            <Input key={name} label={label} name={name} required defaultValue={tenant.retention?.[name] ?? fallback} />
           ))}
         </div>
       </fieldset>
@@ -158,17 +160,17 @@ function TenantFields({ tenant }: { tenant: Tenant }) {
         name="storage_redaction"
         options={REDACTIONS}
         defaultValue={tenant.storage_redaction ?? "none"}
-        hint="What is masked before an action is stored, from now on. Its home may mask more."
+        hint="Data to redact from new actions before they are stored. The tenant's home may require more redaction."
       />
       <Input
         label="Time zone"
         name="time_zone"
         required
         defaultValue={tenant.time_zone ?? "UTC"}
-        hint="For rules about hours and days, such as Europe/Berlin."
+        hint="Used by rules that depend on the time or day. Example: Europe/Berlin."
       />
       <Checkbox name="text_search" defaultChecked={!!tenant.text_search}>
-        Index the words of its records for search
+        Enable full-text search of audit records
       </Checkbox>
     </>
   );

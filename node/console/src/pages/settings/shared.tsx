@@ -1,4 +1,4 @@
-// What several sections of the settings have in common.
+// Components and helpers that are used by several settings sections.
 import type { ComponentProps } from "react";
 import type { Schemas } from "../../api/client";
 import { unacknowledged } from "../../components/Form";
@@ -8,10 +8,10 @@ import { useCaller, useMay } from "../../lib/caller";
 import { count } from "../../lib/format";
 
 export const ROLES = [
-  ["gateway", "Gateway: asks for decisions on behalf of agents"],
-  ["agent", "Agent: asks for its own decisions"],
-  ["auditor", "Auditor: only reads"],
-  ["operator", "Operator: stops agents, answers approvals"],
+  ["gateway", "Gateway: requests decisions for agents"],
+  ["agent", "Agent: requests decisions for itself"],
+  ["auditor", "Auditor: read-only access"],
+  ["operator", "Operator: places holds, reviews approvals"],
   ["tenant_admin", "Tenant admin: manages one tenant"],
   ["cluster_admin", "Cluster admin: manages the cluster"],
 ] as const;
@@ -20,7 +20,7 @@ export function roleName(role: string): string {
   return role.replace("_", " ");
 }
 
-/** True if the caller may change what concerns all tenants. */
+/** Returns `true` if the caller may change cluster-wide settings. */
 export function useMayOperate(): boolean {
   const [may, { tenant }] = [useMay("operate"), useCaller()];
   return may && !tenant;
@@ -43,22 +43,22 @@ export function KeyNames({ keys }: { keys: Schemas["KeyView"][] }) {
           <strong>
             <Text>{name}</Text>
           </strong>
-          , <Text>{roleName(role) + (tenant ? ` of ${tenant}` : "")}</Text> <code>{id}</code>
+          , <Text>{roleName(role) + (tenant ? ` (${tenant})` : "")}</Text> <code>{id}</code>
         </li>
       ))}
     </ul>
   );
 }
 
-/** Says that a key or an issuer is shut out, and which keys went with it. */
+/** Confirms that an API key or identity provider was revoked, and lists the API keys that were revoked with it. */
 export function Revoked({ answer, children }: { answer: Schemas["Revocation"]; children: string }) {
   return (
     <>
       {unacknowledged(answer) ?? <Notice tone="good">{children}</Notice>}
       <p>
         {answer.revoked.length > 0
-          ? `${count(answer.revoked.length, "other key")} went with it:`
-          : "No other key went with it."}
+          ? `Also revoked ${count(answer.revoked.length, "other API key")}:`
+          : "No other API keys were revoked."}
       </p>
       {answer.revoked.length > 0 && <KeyNames keys={answer.revoked} />}
     </>
