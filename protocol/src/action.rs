@@ -1,7 +1,8 @@
-//! An action, decoded and checked against its bounds. Both protocols give the same form.
+//! The decoded form of an action, and the validation of its size limits.
 //!
-//! Clients write subject, action, resource and context (AuthZEN). Frames carry this flat form. This
-//! module decides nothing.
+//! Clients describe an action as a subject, action, resource and context (AuthZEN). The HTTP and
+//! QUIC APIs both produce the flat [`Action`] type, which is also the form that is sent in frames.
+//! This module does not evaluate actions.
 
 use std::borrow::Cow;
 
@@ -16,7 +17,7 @@ pub mod money;
 pub mod price;
 
 word_enum! {
-    /// Kind of the action.
+    /// The kind of operation that an agent wants to perform.
     #[derive(Default)]
     pub enum ActionKind {
         /// The agent calls a tool.
@@ -30,38 +31,40 @@ word_enum! {
         CodeExecution = "code_execution",
         /// The agent reads or writes data.
         DataAccess = "data_access",
-        /// The agent hands work to another agent.
+        /// The agent delegates work to another agent.
         Delegation = "delegation",
-        /// The agent starts, stops or changes itself.
+        /// The agent starts, stops or modifies itself.
         Lifecycle = "lifecycle",
-        /// The agent is shown content: words of its user, or what a tool, a page or a mail says.
+        /// The agent reads content, such as a user prompt, a tool result, a web page or an email.
         Observation = "observation",
     }
 }
 
-/// An amount of one unit, for quotas. Integers only.
+/// An integer amount of one unit that an action consumes. Costs are counted against limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Cost {
-    /// `requests`, `tokens.input`, `usd_micros` …
+    /// Name of the unit, such as `requests`, `tokens.input` or `usd_micros`.
     pub unit: String,
-    /// Units. An action costs at least one of `requests`, also if it says 0.
+    /// Number of units. Every action costs at least 1 in the unit `requests`, even if it specifies
+    /// 0.
     pub amount: u64,
-    /// 0: charged at once. Otherwise reserved for at most this many seconds, until the client
-    /// reports the outcome.
+    /// Number of seconds for which the amount stays reserved unless the client reports the outcome
+    /// first. If 0, the amount is charged immediately.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,
 }
 
 impl Cost {
-    /// A cost that is charged at once.
+    /// Creates a cost that is charged immediately, without a reservation.
     pub fn charged(unit: impl Into<String>, amount: u64) -> Self {
         Self { unit: unit.into(), amount, ttl_s: 0 }
     }
 
-    /// The same cost in the unit in which it is counted: 5 `usd` are 5,000,000 `usd_micros`.
+    /// Converts the cost to the unit that limits count in. For example, 5 `usd` becomes 5,000,000
+    /// `usd_micros`.
     ///
     /// # Errors
-    /// As [`money::amount`].
+    /// Returns the same errors as [`money::amount`].
     pub fn counted(self) -> Result<Self, Problem> {
         match money::counted(&self.unit) {
             Cow::Borrowed(_) => Ok(self),
@@ -72,58 +75,61 @@ impl Cost {
     }
 }
 
-/// One action, decoded and bounded. Every text is UTF-8; `args_json` and `context_json` hold one
-/// JSON object each.
+/// A decoded action. `args_json` and `context_json` each contain one JSON object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Action {
     /// The idempotency key.
     pub request_id: String,
-    /// False if this node made the id. A resend is then a new action.
+    /// Whether the client chose the request id. If the node generated it, a retry is treated as a
+    /// new action.
     pub client_chosen: bool,
-    /// The time inside the id (UUIDv7, ULID) or stated beside it, in milliseconds since 1970. 0 if
-    /// there is none.
+    /// Time of the request in milliseconds since the Unix epoch, or 0 if unknown. It is taken from
+    /// the request id (UUIDv7 or ULID) or sent alongside the id.
     pub issued_at_ms: u64,
-    /// The tenant, from the credential. A development cluster reads it from the body.
+    /// The tenant, taken from the caller's credential. A development cluster takes it from the
+    /// request body.
     pub tenant: String,
-    /// The agent that acts.
+    /// Name of the agent that performs the action.
     pub agent: String,
-    /// The session; empty for none.
+    /// The agent's session, or empty if there is none.
     pub session: String,
-    /// The cohort; empty for none.
+    /// The agent's cohort, or empty if there is none.
     pub cohort: String,
-    /// The region that the client names; empty for the node's own.
+    /// The region specified by the client. If empty, the node's region is used.
     pub region: String,
     /// Kind of the action.
     pub kind: ActionKind,
-    /// Name of the tool, message channel, model …
+    /// Name of the tool, message channel, model or other target that the agent calls.
     pub name: String,
-    /// Type of the resource; empty for none.
+    /// Type of the resource, or empty if there is none.
     pub resource_type: String,
-    /// Id of the resource; empty for none.
+    /// Id of the resource, or empty if there is none.
     pub resource_id: String,
-    /// The arguments: one JSON object.
+    /// The arguments, as one JSON object.
     pub args_json: String,
-    /// The context: one JSON object.
+    /// The context, as one JSON object.
     pub context_json: String,
-    /// Costs beside the implicit `requests: 1`.
+    /// Costs in addition to the implicit `requests: 1`.
     pub cost: Vec<Cost>,
-    /// True if the answer must list risk factors and matching rules.
+    /// Whether the response must list the risk factors and matching rules.
     pub explain: bool,
-    /// Decision id of the approval that the action claims; empty for none. The approval itself does
-    /// not cover this field.
+    /// Id of the approval that the action wants to use, or empty if there is none. This field is
+    /// ignored when the action is compared with the approved action.
     pub approval: String,
-    /// True if the action may use the part of a limit that is reserved for critical actions.
+    /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,
-    /// True if the answer must prove that the decision is in the log. Does not influence the
-    /// decision.
+    /// Whether the response must include a proof that the decision is in the audit log. This does
+    /// not affect the decision.
     pub wants_receipt: bool,
 }
 
-/// Name of the one text among the names that may be anything, such as a command.
+/// Label of the resource id in error messages. Unlike the other names, a resource id may contain
+/// control characters, because it can be arbitrary text such as a command.
 const RESOURCE_ID: &str = "resource id";
 
 impl Action {
-    /// Bytes of all texts of the action, for bounds and batching.
+    /// Returns the total size in bytes of the action's strings and costs. Used for size limits and
+    /// batching.
     pub fn text_bytes(&self) -> usize {
         [
             &self.request_id,
@@ -145,8 +151,8 @@ impl Action {
             + self.cost.iter().map(|cost| cost.unit.len() + 8).sum::<usize>()
     }
 
-    /// Checks every bound of [`limits`]. Each protocol calls this before anything else sees the
-    /// action.
+    /// Checks the action against the size limits in [`limits`]. Each API calls this before it
+    /// passes the action on.
     pub fn check_bounds(&self) -> Result<(), Problem> {
         let named: [(&str, &str, usize, bool); 9] = [
             ("request_id", &self.request_id, limits::REQUEST_ID_BYTES_MAX, true),
@@ -168,13 +174,13 @@ impl Action {
                 return Err(Problem::new(Code::TooLarge, detail));
             }
             if what != RESOURCE_ID && text.contains(char::is_control) {
-                let detail = format!("{what} has a control character, which no name needs");
+                let detail = format!("{what} must not contain a control character");
                 return Err(Problem::new(Code::MalformedRequest, detail));
             }
         }
         if self.cost.len() > limits::COSTS_PER_ACTION_MAX {
             let detail =
-                format!("{} cost units; at most {} are accepted", self.cost.len(), limits::COSTS_PER_ACTION_MAX);
+                format!("cost has {} units; at most {} are accepted", self.cost.len(), limits::COSTS_PER_ACTION_MAX);
             return Err(Problem::new(Code::TooLarge, detail));
         }
         if self.cost.iter().any(|cost| cost.unit.is_empty() || cost.unit.len() > limits::NAME_BYTES_MAX) {
@@ -193,8 +199,8 @@ impl Action {
         Ok(())
     }
 
-    /// Refuses reserved costs with different times: an action makes one reservation, which ends as
-    /// a whole.
+    /// Checks that all reserved costs have the same TTL and that it is within the maximum. An
+    /// action creates a single reservation, so all of its reserved costs expire together.
     fn check_reserved(&self) -> Result<(), Problem> {
         let mut times = self.cost.iter().map(|cost| cost.ttl_s).filter(|ttl_s| *ttl_s > 0);
         let Some(ttl_s) = times.next() else { return Ok(()) };
@@ -205,7 +211,7 @@ impl Action {
             ));
         }
         if ttl_s > limits::RESERVATION_TTL_S_MAX {
-            let detail = format!("ttl_s is {ttl_s}; at most {} are accepted", limits::RESERVATION_TTL_S_MAX);
+            let detail = format!("ttl_s is {ttl_s}; the maximum is {}", limits::RESERVATION_TTL_S_MAX);
             return Err(Problem::new(Code::TooLarge, detail));
         }
         Ok(())

@@ -1,6 +1,7 @@
-//! The operations of the administration API, with their requests and responses as plain data.
+//! The operations of the administration API, with their request and response types.
 //!
-//! Each file has the operations of one feature. `operation.rs` says how they are declared.
+//! Each file declares the operations of one feature. `operation.rs` explains the declaration
+//! syntax.
 
 #[macro_use]
 mod operation;
@@ -59,7 +60,7 @@ pub use stats::*;
 pub use status::*;
 pub use tenant::*;
 
-/// Shows every operation to a visitor, in the order of the reference page.
+/// Calls the visitor once for every operation, in the order used by the API reference page.
 pub fn visit_operations(visitor: &mut impl Visitor) {
     tenant::visit(visitor);
     limit::visit(visitor);

@@ -1,38 +1,40 @@
-//! Amounts with a fraction, in costs and limits: `12.34` of `usd` are 12,340,000 `usd_micros`.
+//! Parsing and formatting of decimal amounts in costs and limits. For example, 12.34 `usd` is
+//! counted as 12,340,000 `usd_micros`.
 //!
-//! All counting is in integers. A currency is therefore counted in millionths of its whole unit,
-//! under a unit of that name, however people write it. Other units have no fractions. A limit
-//! with more digits than its unit is refused. A cost is rounded up, because it was spent anyway.
+//! Limits count in integers only, so a currency is always counted in millionths, in a unit with the
+//! suffix `_micros`. Other units cannot have fractions. A limit with more decimal places than its
+//! unit supports is rejected. A cost is rounded up instead, because it has already been spent.
 
 use std::borrow::Cow;
 
 use crate::error::{Code, Problem};
 use crate::fields::shown;
 
-/// Ending of the unit in which a currency is counted.
+/// Suffix of the unit in which a currency is counted.
 const MICROS: &str = "_micros";
-/// Digits behind the point in such a unit.
+/// Number of decimal places that a `_micros` unit can represent.
 const DIGITS: usize = 6;
 
-/// Codes of the currencies that are used most, sorted. Those that are words or names, such as PHP
-/// and TRY, are left out.
+/// Sorted codes of the most widely used currencies. Codes that are also common words or names, such
+/// as PHP and TRY, are omitted.
 pub const CURRENCIES: [&str; 38] = [
     "aed", "ars", "aud", "bgn", "brl", "cad", "chf", "clp", "cny", "cop", "czk", "dkk", "egp", "eur", "gbp", "hkd",
     "huf", "idr", "ils", "inr", "jpy", "krw", "mxn", "myr", "ngn", "nok", "nzd", "pln", "rmb", "ron", "sar", "sek",
     "sgd", "thb", "twd", "usd", "vnd", "zar",
 ];
 
-/// True for one of [`CURRENCIES`].
+/// Returns `true` if `word` is one of [`CURRENCIES`].
 pub fn is_currency(word: &str) -> bool {
     CURRENCIES.binary_search(&word).is_ok()
 }
 
-/// True for a unit in which a currency is counted, such as `usd_micros`.
+/// Returns `true` if `unit` counts millionths of a currency, such as `usd_micros`.
 pub fn is_money(unit: &str) -> bool {
     unit.strip_suffix(MICROS).is_some_and(is_currency)
 }
 
-/// Unit in which an amount is counted: `usd_micros` for `usd` and `USD`, and others as they are.
+/// Returns the unit in which amounts of `unit` are counted. `usd` and `USD` become `usd_micros`.
+/// Units that are not currencies are returned unchanged.
 pub fn counted(unit: &str) -> Cow<'_, str> {
     match unit.len() == 3 && is_currency(&unit.to_ascii_lowercase()) {
         true => Cow::Owned(unit.to_ascii_lowercase() + MICROS),
@@ -40,18 +42,20 @@ pub fn counted(unit: &str) -> Cow<'_, str> {
     }
 }
 
-/// Reads an amount as people write it, `12` or `12.34`, into the unit in which it is counted.
+/// Parses a decimal amount such as `12` or `12.34` and converts it to the unit returned by
+/// [`counted`].
 ///
 /// # Errors
-/// `malformed-request` if it is not a number, has more digits than the unit, or is too large.
+/// Returns `malformed-request` if the amount is not a number, has more decimal places than the unit
+/// supports, or is too large.
 pub fn amount(unit: &str, written: &str) -> Result<u64, Problem> {
     parse(unit, written, false)
 }
 
-/// Like [`amount`], for a cost. A fraction of the smallest unit counts as a whole one.
+/// Parses a cost like [`amount`], but rounds excess decimal places up instead of rejecting them.
 ///
 /// # Errors
-/// `malformed-request` if it is not a number, or is too large.
+/// Returns `malformed-request` if the amount is not a number or is too large.
 pub fn cost(unit: &str, written: &str) -> Result<u64, Problem> {
     parse(unit, written, true)
 }
@@ -63,23 +67,23 @@ fn parse(unit: &str, written: &str, rounds_up: bool) -> Result<u64, Problem> {
     let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, "0"));
     let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
     if !is_number(whole) || !is_number(fraction) {
-        return Err(refuse("an amount is a number such as 12 or 12.34, without a sign".to_owned()));
+        return Err(refuse("expected a number such as 12 or 12.34, without a sign".to_owned()));
     }
     let digits = if matches!(counted(unit), Cow::Owned(_)) { DIGITS } else { 0 };
     let fraction = fraction.trim_end_matches('0');
     let (fraction, beyond) = fraction.split_at(digits.min(fraction.len()));
     if !beyond.is_empty() && !rounds_up {
         return Err(refuse(match digits {
-            0 => "this unit is counted in whole numbers".to_owned(),
-            _ => format!("money has at most {DIGITS} digits behind the point"),
+            0 => "this unit only supports whole numbers".to_owned(),
+            _ => format!("money supports at most {DIGITS} digits after the decimal point"),
         }));
     }
     let counted = format!("{whole}{fraction:0<digits$}").parse::<u64>().ok();
     let rounded = counted.and_then(|counted| counted.checked_add(u64::from(!beyond.is_empty())));
-    rounded.ok_or_else(|| refuse("it is too large".to_owned()))
+    rounded.ok_or_else(|| refuse("the amount is too large".to_owned()))
 }
 
-/// Writes out a number such as `5e-05`, which is how Python sends 0.00005.
+/// Converts scientific notation to a plain decimal. For example, Python sends 0.00005 as `5e-05`.
 fn without_exponent(written: &str) -> Option<String> {
     let (number, exponent) = written.split_once(['e', 'E'])?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -90,7 +94,8 @@ fn without_exponent(written: &str) -> Option<String> {
     Some(format!("{whole}.{fraction}"))
 }
 
-/// An amount as people write it, with its unit: `12.34` and `usd` for 12,340,000 `usd_micros`.
+/// Formats an amount for display and returns it with its display unit. For example, 12,340,000
+/// `usd_micros` gives `12.34` and `usd`.
 pub fn written(unit: &str, amount: u64) -> (String, &str) {
     let Some(code) = unit.strip_suffix(MICROS).filter(|code| is_currency(code)) else {
         return (amount.to_string(), unit);
@@ -103,7 +108,7 @@ pub fn written(unit: &str, amount: u64) -> (String, &str) {
     }
 }
 
-/// Like [`written`], for a sum that may be negative, and without the unit.
+/// Formats a signed amount like [`written`], without the unit.
 pub fn format_signed(unit: &str, amount: i64) -> String {
     format!("{}{}", if amount < 0 { "-" } else { "" }, written(unit, amount.unsigned_abs()).0)
 }
@@ -160,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn every_counted_amount_can_be_written_and_read_again() {
+    fn formatted_amounts_parse_back_to_the_same_value() {
         for amount in [0, 1, 10, 999_999, 1_000_000, 12_340_000, u64::MAX] {
             for unit in ["usd_micros", "tokens", "credits_micros"] {
                 let (text, of) = written(unit, amount);

@@ -1,7 +1,8 @@
-//! Prices of models, and the units in which model calls are counted.
+//! Model prices, and the units in which model calls are counted.
 //!
-//! Token counts follow OpenTelemetry's conventions for generative AI: cached tokens are a part of the
-//! input, and reasoning is a part of the output. All arithmetic is in integers, and rounds up once.
+//! Token counts follow the OpenTelemetry semantic conventions for generative AI: input tokens
+//! include cached tokens, and output tokens include reasoning tokens. Costs are computed with
+//! integers and rounded up once, at the end.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -9,30 +10,30 @@ use utoipa::ToSchema;
 
 use super::money;
 
-/// Unit of all tokens of a call.
+/// Unit for the total number of tokens in a call.
 pub const TOKENS: &str = "tokens";
-/// Unit of input tokens, cached ones included.
+/// Unit for input tokens, including cached tokens.
 pub const INPUT: &str = "tokens.input";
-/// Unit of output tokens.
+/// Unit for output tokens.
 pub const OUTPUT: &str = "tokens.output";
-/// Unit of the input tokens that were read from the provider's cache.
+/// Unit for input tokens that were read from the provider's cache.
 pub const CACHE_READ: &str = "tokens.cache_read";
-/// Unit of the input tokens that were written to the provider's cache.
+/// Unit for input tokens that were written to the provider's cache.
 pub const CACHE_WRITE: &str = "tokens.cache_write";
-/// Unit that a caller reserves to say that it will report the end of the action.
+/// Unit that a caller reserves to indicate that it will report when the action finishes.
 pub const IN_FLIGHT: &str = "in_flight";
-/// All of these units.
+/// All units defined in this module.
 pub const UNITS: [&str; 6] = [TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE, IN_FLIGHT];
 
-/// Input tokens reserved for a call without a bound of its own, if the table has none.
+/// Number of input tokens to reserve if neither the call nor the price table specifies a maximum.
 pub const INPUT_TOKENS_DEFAULT: u64 = 200_000;
-/// The same for output tokens.
+/// Number of output tokens to reserve if neither the call nor the price table specifies a maximum.
 pub const OUTPUT_TOKENS_DEFAULT: u64 = 32_768;
-/// Highest price of a million tokens: a million whole units of the currency.
+/// Maximum price per million tokens, in millionths. It equals one million units of the currency.
 const RATE_MAX: u64 = 1_000_000_000_000;
 const MILLION: u128 = 1_000_000;
 
-/// What a million tokens of each kind cost, in millionths of a currency: 150,000 for $0.15.
+/// Prices per million tokens, in millionths of a currency unit. For example, 150,000 means $0.15.
 #[skip_serializing_none]
 #[derive(
     Debug,
@@ -50,17 +51,17 @@ const MILLION: u128 = 1_000_000;
 )]
 #[serde(deny_unknown_fields)]
 pub struct Rates {
-    /// Input tokens that no cache takes part in.
+    /// Price of uncached input tokens.
     pub input: u64,
-    /// Output tokens.
+    /// Price of output tokens.
     pub output: u64,
-    /// Input tokens that are read from the cache. Default: as `input`.
+    /// Price of input tokens that are read from the cache. Defaults to `input`.
     pub cache_read: Option<u64>,
-    /// Input tokens that are written to the cache. Default: as `input`.
+    /// Price of input tokens that are written to the cache. Defaults to `input`.
     pub cache_write: Option<u64>,
 }
 
-/// Other rates for all tokens of a call with a long input.
+/// Alternative prices for calls with a long input. They apply to all tokens of such a call.
 #[derive(
     Debug,
     Clone,
@@ -76,9 +77,9 @@ pub struct Rates {
 )]
 #[serde(deny_unknown_fields)]
 pub struct LongContext {
-    /// The rates apply to calls with more input tokens than this.
+    /// These prices apply to calls with more than this number of input tokens.
     pub above_tokens: u64,
-    /// The rates.
+    /// Prices per million tokens.
     pub per_million: Rates,
 }
 
@@ -89,45 +90,47 @@ pub struct LongContext {
 )]
 #[serde(deny_unknown_fields)]
 pub struct Price {
-    /// The unit of the rates, such as `usd_micros`.
+    /// Currency unit of the prices, such as `usd_micros`.
     pub unit: String,
-    /// The rates.
+    /// Prices per million tokens.
     pub per_million: Rates,
-    /// The rates of calls with a long input, if they differ.
+    /// Prices for calls with a long input, if the model charges differently for them.
     pub long_context: Option<LongContext>,
-    /// The most input tokens that the model accepts.
+    /// Maximum number of input tokens that the model accepts.
     pub input_tokens_max: Option<u64>,
-    /// The most output tokens that it writes.
+    /// Maximum number of output tokens that the model generates.
     pub output_tokens_max: Option<u64>,
 }
 
-/// The tokens of one call.
+/// Token counts of one model call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tokens {
-    /// All input tokens.
+    /// Number of input tokens, including cached tokens.
     pub input: u64,
-    /// All output tokens.
+    /// Number of output tokens.
     pub output: u64,
-    /// The part of the input that was read from the cache.
+    /// Number of input tokens that were read from the cache.
     pub cache_read: u64,
-    /// The part of the input that was written to the cache.
+    /// Number of input tokens that were written to the cache.
     pub cache_write: u64,
 }
 
 impl Tokens {
-    /// Reads the tokens from amounts by unit. A missing unit counts as 0.
+    /// Builds the token counts by calling `amount` with each unit name. A missing unit is treated
+    /// as 0.
     pub fn of(amount: impl Fn(&str) -> Option<u64>) -> Self {
         let [input, output, cache_read, cache_write] =
             [INPUT, OUTPUT, CACHE_READ, CACHE_WRITE].map(|unit| amount(unit).unwrap_or(0));
         Self { input, output, cache_read, cache_write }
     }
 
-    /// Input and output together.
+    /// Returns the sum of input and output tokens.
     pub fn total(&self) -> u64 {
         self.input.saturating_add(self.output)
     }
 
-    /// Input tokens that no cache took part in. `None` if the cached ones are more than the input.
+    /// Returns the number of uncached input tokens, or `None` if the cached tokens exceed the input
+    /// tokens.
     pub fn uncached(&self) -> Option<u64> {
         self.input.checked_sub(self.cache_read)?.checked_sub(self.cache_write)
     }
@@ -144,7 +147,7 @@ impl Rates {
 }
 
 impl Price {
-    /// What a call with these tokens costs.
+    /// Returns the cost of a call with these token counts, in [`Price::unit`].
     pub fn of(&self, tokens: Tokens) -> u64 {
         let rates = self.rates_at(tokens.input);
         let [input, cache_read, cache_write] = rates.of_input();
@@ -156,12 +159,14 @@ impl Price {
         ])
     }
 
-    /// The most that a call with at most these tokens can cost.
+    /// Returns the maximum cost of a call with at most `input` input tokens and `output` output
+    /// tokens.
     pub fn most(&self, input: u64, output: u64) -> u64 {
         self.per_million.most(input, output).max(self.rates_at(input).most(input, output))
     }
 
-    /// The most that tokens of unknown kinds can cost.
+    /// Returns the maximum cost of `tokens` tokens when it is not known how many are input and how
+    /// many are output.
     pub fn max_cost_of_total(&self, tokens: u64) -> u64 {
         self.most(tokens, 0).max(self.most(0, tokens)).max(self.rates_at(tokens).most(0, tokens))
     }
@@ -173,35 +178,36 @@ impl Price {
             .map_or(&self.per_million, |long| &long.per_million)
     }
 
-    /// Says what the main rates are: `0.15 in, 0.6 out (usd a million tokens)`.
+    /// Formats the standard prices, for example as
+    /// `0.15 input, 0.6 output (usd per million tokens)`.
     pub fn describe(&self) -> String {
         let (input, currency) = money::written(&self.unit, self.per_million.input);
         format!(
-            "{input} in, {} out ({currency} a million tokens)",
+            "{input} input, {} output ({currency} per million tokens)",
             money::written(&self.unit, self.per_million.output).0
         )
     }
 
-    /// Checks the unit and the ranges of the numbers.
+    /// Checks that the unit is a currency and that the prices and token limits are in range.
     ///
     /// # Errors
-    /// What is wrong, as the end of a sentence.
+    /// Returns a description of the invalid value, for use at the end of an error message.
     pub fn check(&self) -> Result<(), String> {
         if !money::is_money(&self.unit) {
-            return Err(format!("{:?} is no unit of money, such as usd_micros", crate::fields::shown(&self.unit)));
+            return Err(format!("{:?} is not a currency unit like usd_micros", crate::fields::shown(&self.unit)));
         }
         let tiers = [self.per_million].into_iter().chain(self.long_context.map(|long| long.per_million));
         if tiers.flat_map(|rates| rates.of_input().into_iter().chain([rates.output])).any(|rate| rate > RATE_MAX) {
-            return Err("a million tokens cost more than a million of the currency".to_owned());
+            return Err("prices must not exceed 1,000,000 currency units per million tokens".to_owned());
         }
         match [self.input_tokens_max, self.output_tokens_max].contains(&Some(0)) {
-            true => Err("a maximum of 0 tokens would reserve nothing".to_owned()),
+            true => Err("input_tokens_max and output_tokens_max must be at least 1".to_owned()),
             false => Ok(()),
         }
     }
 }
 
-/// Sums (tokens, price of a million), and rounds up.
+/// Returns the total cost of `(tokens, price per million)` pairs, rounded up.
 fn sum<const N: usize>(parts: [(u64, u64); N]) -> u64 {
     let exact = parts.into_iter().map(|(tokens, rate)| u128::from(tokens) * u128::from(rate));
     u64::try_from(exact.fold(0, u128::saturating_add).div_ceil(MILLION)).unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! Agents and the state of their limits in the administration API.
+//! Administration API for listing agents and inspecting their state.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -11,100 +11,105 @@ use crate::is_default;
 operations! {
     "administration";
 
-    /// Agents of all partitions; risk and counts move, so an agent may be on two pages or on none.
+    /// List the agents of all partitions.
+    ///
+    /// Risk scores and counts keep changing while you page through the list, so an agent may appear
+    /// on two pages or on none.
     ListAgents: GET "/v1/agents" query: AgentQuery, -> AgentList, Read in (query.tenant);
 
     /// Show an agent's state.
     GetAgent: GET "/v1/agents/{tenant}/{agent}" (tenant: String, agent: String) -> AgentView, Read in (tenant);
 }
 
-/// One agent.
+/// The current state of an agent, with its risk score and action counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentView {
-    /// Its tenant.
+    /// The tenant that the agent belongs to.
     pub tenant: String,
-    /// Its name.
+    /// The name of the agent.
     pub agent: String,
-    /// Its partition.
+    /// The partition that stores the agent's state.
     #[serde(rename = "partition")]
     pub group: u32,
     /// False if the partition has no record of the agent yet.
     pub known: bool,
-    /// State of the agent.
+    /// The current state of the agent.
     pub state: AgentStatus,
-    /// Epoch of the agent's state. Every change of state raises it.
+    /// A counter that increases every time the agent's state changes.
     pub epoch: u64,
-    /// Risk 0..1000, decayed to now.
+    /// The agent's current risk score, from 0 to 1000. The score decays over time.
     pub risk: u16,
-    /// Tier of that risk.
+    /// The risk tier that the score falls into.
     pub tier: String,
-    /// Actions decided.
+    /// Number of the agent's actions that received a decision.
     pub actions: u64,
-    /// Of those, not allowed.
+    /// Number of the agent's actions that were not allowed.
     pub denied: u64,
-    /// Actions with violations.
+    /// Number of the agent's actions that had a violation.
     pub violations: u64,
 }
 
 word_enum! {
-    /// Order of listed agents.
+    /// The sort order of an agent list.
     #[derive(Default)]
     pub enum AgentSort {
-        /// Highest risk first.
+        /// Agents with the highest risk score come first.
         #[default]
         Risk = "risk",
-        /// Most denied actions first.
+        /// Agents with the most denied actions come first.
         Denied = "denied",
-        /// Latest action first.
+        /// The most recently active agents come first.
         Last = "last",
-        /// By name. Agents without a known name come last.
+        /// Agents are sorted by name. Agents whose name is unknown come last.
         Name = "name",
     }
 }
 
-/// Filter for agents.
+/// Query parameters for listing agents.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AgentQuery {
-    /// Only agents of this tenant.
+    /// Return only agents of this tenant.
     pub tenant: Option<String>,
-    /// Only this home. Default: all that the node may read; the answer names the others.
+    /// Return only agents in this home. By default, all homes that the node may read are included,
+    /// and the other homes are listed in `remote_homes`.
     pub home: Option<String>,
-    /// Only agents in this state.
+    /// Return only agents in this state.
     pub state: Option<AgentStatus>,
-    /// Highest risk, most denied actions or latest action first, or by name.
+    /// The sort order: by risk score, number of denied actions, most recent action, or name.
     pub sort: AgentSort,
-    /// Cursor from the previous page.
+    /// The cursor returned with the previous page.
     pub cursor: Option<String>,
-    /// At most this many, up to 200.
+    /// Maximum number of agents to return, up to 200.
     #[schema(default = 50)]
     pub limit: Option<usize>,
 }
 
-/// Some agents.
+/// One page of an agent list.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentList {
-    /// The agents, in the order asked for.
+    /// The agents, in the requested order.
     pub agents: Vec<ListedAgent>,
-    /// Partitions that did not answer. Their agents are missing.
+    /// Partitions that did not respond. Their agents are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that this node may not read.
+    /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
-    /// Pass it as `cursor` for the next page. Absent at the end.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     pub cursor: Option<String>,
 }
 
 /// An agent in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ListedAgent {
-    /// The agent. Without a known name it has its keyed id, as in audit leaves.
+    /// The agent's state. If its name is unknown, the agent is identified by its keyed id, the
+    /// pseudonym used in the audit trail.
     #[serde(flatten)]
     pub agent: AgentView,
-    /// True if no name is known.
+    /// True if the agent's name is unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unnamed: bool,
-    /// Log time of its last action or hold, nanoseconds since 1970.
+    /// Log time of the agent's most recent action or hold, in nanoseconds since 1970.
     pub last_ns: u64,
 }

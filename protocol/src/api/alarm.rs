@@ -1,4 +1,4 @@
-//! Alarms over many agents in the administration API.
+//! Administration API for alarms, which report suspicious patterns across many agents.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,55 +8,57 @@ use crate::schema;
 operations! {
     "administration";
 
-    /// List alarms about unusual behaviour of many agents together, oldest first. Alarms change no
-    /// verdict.
+    /// List alarms about anomalous behaviour across many agents, oldest first.
+    ///
+    /// Alarms do not affect verdicts.
     ListAlarms: GET "/v1/alarms" query: AlarmQuery, -> AlarmList, Read in (query.tenant);
 }
 
-/// Filter for alarms.
+/// Query parameters for listing alarms.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AlarmQuery {
-    /// One tenant.
+    /// Return only alarms of this tenant.
     pub tenant: Option<String>,
 }
 
-/// Alarms of all nodes.
+/// The alarms raised by all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlarmList {
-    /// Oldest first.
+    /// The alarms, oldest first.
     pub alarms: Vec<AlarmView>,
-    /// Nodes that did not answer. Alarms that only they raised are missing.
+    /// Nodes that did not respond. Alarms raised only by these nodes are missing from the list.
     pub missing_nodes: Vec<u64>,
 }
 
-/// One alarm.
+/// An alarm about a suspicious pattern in the behaviour of a tenant's agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlarmView {
-    /// The tenant's name, or its keyed id if this node does not know the name.
+    /// The tenant's name, or its keyed id (a pseudonym) if this node does not know the name.
     pub tenant: String,
-    /// Name of the pattern.
+    /// The name of the detected pattern.
     #[schema(value_type = schema::AlarmPattern)]
     pub pattern: String,
-    /// The pattern in a sentence, with its numbers.
+    /// A human-readable description of the pattern, including the observed numbers.
     pub explanation: String,
-    /// Length of the window in seconds.
+    /// Length of the observation window, in seconds.
     pub window_s: u32,
-    /// 0..1000, by the distance from the usual number.
+    /// Severity from 0 to 1000, based on how far the observed number is from the baseline.
     #[schema(maximum = 1000)]
     pub severity: u16,
-    /// Number of agents concerned, as far as counted.
+    /// Number of agents involved. This includes only the agents that were counted.
     pub agents: u64,
-    /// Names of some of these agents. Without a known name: the keyed id, as in audit leaves.
+    /// The names of some of the agents involved. An agent whose name is unknown is identified by
+    /// its keyed id, the pseudonym used in the audit trail.
     pub sample: Vec<String>,
-    /// Usual number of such agents in a window.
+    /// Number of agents that normally show this behaviour within one window.
     pub baseline: u64,
-    /// Number of agents that raises the alarm.
+    /// Number of agents at which the alarm is raised.
     pub threshold: u64,
-    /// Log time of the alarm, nanoseconds since 1970.
+    /// Log time at which the alarm was raised, in nanoseconds since 1970.
     pub first_ns: u64,
-    /// Log time of the latest action that belongs to the alarm, nanoseconds since 1970.
+    /// Log time of the most recent action that contributed to the alarm, in nanoseconds since 1970.
     pub last_ns: u64,
-    /// Nodes that raised it.
+    /// The nodes that raised the alarm.
     pub nodes: Vec<u64>,
 }

@@ -1,4 +1,4 @@
-//! Approvals in the administration API.
+//! Administration API for approvals, which request human review of an escalated action.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -15,138 +15,152 @@ use crate::schema;
 operations! {
     "administration";
 
-    /// List approvals of every partition, in order of their ids.
+    /// List the approvals of all partitions, ordered by id.
     ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Read in (query.tenant);
 
-    /// Show an approval with its exact action.
+    /// Show an approval and the exact action under review.
     GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Read in [decision_id];
 
-    /// Approve an action. The first answer counts.
+    /// Approve an action.
+    ///
+    /// If an approval is answered more than once, the first answer takes precedence.
     ApproveAction: POST "/v1/approvals/{decision_id}/approve" (decision_id: DecisionId)
         body: Json ApproveRequest, -> ApprovalView, Approve in [decision_id];
 
-    /// Deny an action. The first answer counts.
+    /// Deny an action.
+    ///
+    /// If an approval is answered more than once, the first answer takes precedence.
     DenyAction: POST "/v1/approvals/{decision_id}/deny" (decision_id: DecisionId)
         body: Json DenyRequest, -> ApprovalView, Approve in [decision_id];
 }
 
-/// A person's approval of an action.
+/// A request to approve an escalated action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApproveRequest {
-    /// The person's name. It must be that of the credential, which is the default.
+    /// The approver's name. It defaults to the name of the caller's credential, and must match that
+    /// name if given.
     #[serde(default)]
     pub approver: String,
-    /// Reason, for the audit trail. At most 1,024 bytes.
+    /// The reason for approving, which is recorded in the audit trail. At most 1,024 bytes.
     #[serde(default)]
     pub reason: String,
-    /// What the approval covers.
+    /// The actions that the approval allows.
     #[serde(flatten)]
     pub scope: ApprovalScope,
 }
 
-/// A person's denial of an action.
+/// A request to deny an escalated action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DenyRequest {
-    /// The person's name. It must be that of the credential, which is the default.
+    /// The approver's name. It defaults to the name of the caller's credential, and must match that
+    /// name if given.
     #[serde(default)]
     pub approver: String,
-    /// Reason, for the audit trail. At most 1,024 bytes.
+    /// The reason for denying, which is recorded in the audit trail. At most 1,024 bytes.
     #[serde(default)]
     pub reason: String,
 }
 
-/// Filter for approvals.
+/// Query parameters for listing approvals.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ApprovalQuery {
-    /// One tenant.
+    /// Return only approvals of this tenant.
     pub tenant: Option<String>,
-    /// Only this home. Default: all that the node may read; the answer names the others.
+    /// Return only approvals in this home. By default, all homes that the node may read are
+    /// included, and the other homes are listed in `remote_homes`.
     pub home: Option<String>,
-    /// One state.
+    /// Return only approvals in this state.
     #[schema(value_type = Option<schema::ApprovalState>)]
     pub state: Option<String>,
-    /// Cursor from the previous page.
+    /// The cursor returned with the previous page.
     pub cursor: Option<String>,
-    /// At most this many, up to 200.
+    /// Maximum number of approvals to return, up to 200.
     #[schema(default = 50)]
     pub limit: Option<usize>,
 }
 
-/// Some approvals.
+/// One page of an approval list.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalList {
-    /// In order of their ids.
+    /// The approvals, ordered by id.
     pub approvals: Vec<ApprovalView>,
-    /// Partitions that did not answer. Their approvals are missing.
+    /// Partitions that did not respond. Their approvals are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that this node may not read.
+    /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
-    /// Pass it as `cursor` for the next page. Absent at the end.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     pub cursor: Option<String>,
 }
 
-/// One approval.
+/// A request for human review of an action, with its current state.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalView {
-    /// Its id: that of the decision that escalated.
+    /// The approval's id, which is the id of the decision that escalated the action.
     pub id: DecisionId,
-    /// `pending`, `approved`, `denied`, `expired`, `used` or `closed`.
+    /// The approval's state: `pending`, `approved`, `denied`, `expired`, `used` or `closed`.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
-    /// True if the policy has changed since. Approving it would not allow the action.
+    /// True if the policy has changed since the approval was created. Approving it would then not
+    /// allow the action.
     #[serde(default, skip_serializing_if = "is_default")]
     pub invalidated: bool,
-    /// The agent's tenant; absent if this node cannot open the body.
+    /// The agent's tenant. Absent if this node cannot decrypt the body of the audit record.
     pub tenant: Option<String>,
-    /// The agent that asks.
+    /// The agent that requested the action.
     pub agent: Option<String>,
-    /// The exact action, as an audit entry's body shows it.
+    /// The exact action under review, in the same format as the body of an audit entry.
     #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,
-    /// Reasons of the escalation.
+    /// The reasons why the action was escalated.
     pub reasons: Vec<Reason>,
-    /// Log time at which it was opened, nanoseconds since 1970.
+    /// Log time at which the approval was created, in nanoseconds since 1970.
     pub opened_at_ns: u64,
-    /// Log time at which it expires, nanoseconds since 1970.
+    /// Log time at which the approval expires, in nanoseconds since 1970.
     pub expires_at_ns: u64,
-    /// Record of the approver's answer.
+    /// Id of the audit record of the approver's answer.
     pub decided_in: Option<DecisionId>,
-    /// Decision that used the approval, or record of its expiry.
+    /// Id of the decision that used the approval, or of the audit record of its expiry.
     pub ended_in: Option<DecisionId>,
     /// Name of the approver.
     pub approver: Option<String>,
     /// The approver's reason.
     pub reason: Option<String>,
-    /// Reach that the approver gave it. Absent if it covers one exact action once.
+    /// The scope that the approver granted. Absent if the approval allows only this exact action,
+    /// once.
     pub scope: Option<ApprovalScope>,
-    /// Actions that it may still let through. Absent unless it is approved.
+    /// Number of actions that the approval can still allow. Present only in the state `approved`.
     pub uses_left: Option<u32>,
-    /// True if the same answer was given before. `decided_in` is then its record.
+    /// True if the request repeated an earlier answer. `decided_in` then refers to the audit record
+    /// of the earlier answer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replayed: bool,
 }
 
-/// Reach of an approval. By default it covers one exact action, once.
+/// The actions that an approval allows. By default, it allows only the exact action under review,
+/// once.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 #[serde(default)]
 pub struct ApprovalScope {
-    /// Number of actions that it may let through.
+    /// Maximum number of actions that the approval allows.
     #[schema(minimum = 1, maximum = 100)]
     pub uses: u32,
-    /// Seconds from the answer until it expires. 0 keeps the time at which it expires anyway.
+    /// Seconds from the approver's answer until the approval expires. 0 keeps the original expiry
+    /// time.
     #[serde(skip_serializing_if = "is_default")]
     #[schema(maximum = 86400)]
     pub ttl_s: u64,
-    /// True if it covers every call of the tool by the agent in the session, with any arguments.
+    /// If true, the approval covers every call of this tool by the same agent in the same session,
+    /// with any arguments.
     #[serde(skip_serializing_if = "is_default")]
     pub for_session: bool,
-    /// Names of arguments that may have any value. Everything else stays as it was approved.
+    /// Names of arguments that may have any value. The rest of the action must match the approved
+    /// action exactly.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 4)]
     pub variable_args: Vec<String>,
@@ -159,25 +173,26 @@ impl Default for ApprovalScope {
 }
 
 impl ApprovalScope {
-    /// True if it covers other actions than the approved one.
+    /// Returns `true` if the scope covers more than the exact action that was approved.
     pub fn is_wide(&self) -> bool {
         self.for_session || !self.variable_args.is_empty()
     }
 
-    /// Checks the bounds.
+    /// Validates the scope.
     ///
     /// # Errors
-    /// `malformed-request` with the member.
+    /// Returns `malformed-request`, naming the field, if a value is out of range or conflicts with
+    /// another field.
     pub fn check(&self) -> Result<(), Problem> {
         let is_named = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
         let wrong = if !(1..=APPROVAL_USES_MAX).contains(&self.uses) {
             format!("uses is {}; it must be from 1 to {APPROVAL_USES_MAX}", self.uses)
         } else if self.ttl_s > APPROVAL_TTL_S_MAX {
-            format!("ttl_s is {}; an approval lives for {APPROVAL_TTL_S_MAX} s at most", self.ttl_s)
+            format!("ttl_s is {}; it must be at most {APPROVAL_TTL_S_MAX} seconds", self.ttl_s)
         } else if self.for_session && !self.variable_args.is_empty() {
-            "for_session covers any arguments: leave out `variable_args`".to_owned()
+            "`for_session` already allows any arguments; omit `variable_args`".to_owned()
         } else if self.variable_args.len() > APPROVAL_ANY_MAX || !self.variable_args.iter().all(is_named) {
-            format!("variable_args takes the names of up to {APPROVAL_ANY_MAX} arguments")
+            format!("variable_args must list at most {APPROVAL_ANY_MAX} names of 1 to {NAME_BYTES_MAX} bytes each")
         } else {
             return Ok(());
         };

@@ -1,4 +1,5 @@
-//! The backup in the administration API, and an operator's confirmations after a restart.
+//! Administration API for the backup status, and for the safety confirmations that an operator
+//! gives after a restart.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,48 +9,52 @@ use crate::ids::GroupId;
 operations! {
     "administration";
 
-    /// Show how much of each partition the backup has.
+    /// Show how much of each partition has been backed up.
     ///
-    /// With `wait`, an answer with `ok` confirms that all decisions and orders that were
-    /// acknowledged before the call are in the backup.
+    /// With `wait`, a response with `ok: true` confirms that the backup contains all decisions and
+    /// administrative operations that were acknowledged before the call.
     GetBackup: GET "/v1/backup" query: BackupQuery, -> BackupStatus, Read in cluster;
 
-    /// Let partitions decide that have restarted and cannot reach the backup.
+    /// Allow restarted partitions to resume decisions when the backup is unreachable.
     ///
-    /// The caller vouches that no disk was put back from a copy. Refused if the backup has shown
-    /// the opposite. A restarted cluster knows no credential but the admin token.
+    /// The caller confirms that no data directory was restored from an older copy. The request is
+    /// refused if the backup has already shown that a data directory was rolled back. Until it
+    /// resumes, a restarted cluster accepts only the admin token.
     ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster;
 
-    /// Let partitions decide whose nodes' clocks are far ahead of the last log time.
+    /// Allow partitions to resume decisions after a large forward clock jump.
     ///
-    /// The caller vouches that the clocks are right. Log time never goes back afterwards.
+    /// The caller confirms that the nodes' clocks are correct, although they are far ahead of the
+    /// last log time. Log time cannot be moved back afterwards.
     ConfirmClock: POST "/v1/cluster/confirm/clock" -> Confirmed, Operate in cluster;
 }
 
-/// Options of the backup's status.
+/// Query parameters for the backup status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupQuery {
-    /// Back up all that is committed first. Waits for up to six seconds.
+    /// If true, back up all committed data before responding. The request waits for up to six
+    /// seconds.
     pub wait: bool,
 }
 
 /// Status of the backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
-    /// True if every partition has a backup that is kept up to date, and is current after a wait.
+    /// True if every partition is being backed up continuously. With `wait`, the backup of every
+    /// partition must also be current.
     pub ok: bool,
-    /// The main store. Null if the node that was asked has no backup in its settings.
+    /// URL of the main backup store. Null if no backup is configured on the responding node.
     pub url: Option<String>,
-    /// The cluster's era: 1, and one more for each restore.
+    /// The cluster's era, which starts at 1 and increases by one with each restore.
     pub era: u32,
-    /// Time of the last `nethical backup verify` without a fault, in nanoseconds since 1970.
+    /// Time of the last successful `nethical backup verify`, in nanoseconds since 1970.
     pub verified_ns: Option<u64>,
-    /// The control group and the partitions.
+    /// The backup status of the control group and of each partition.
     pub partitions: Vec<PartitionBackup>,
 }
 
-/// The backup of one partition.
+/// The backup status of one partition.
 #[derive(
     Debug,
     Clone,
@@ -64,27 +69,29 @@ pub struct BackupStatus {
     rkyv::Deserialize,
 )]
 pub struct PartitionBackup {
-    /// The partition.
+    /// The partition's id.
     pub partition: u32,
-    /// The node that leads it and writes its backup.
+    /// The node that leads the partition and writes its backup.
     pub leader: Option<u64>,
-    /// Number of its audit entries that the backup has.
+    /// Number of the partition's audit entries in the backup.
     pub entries: u64,
-    /// Revision of the rules that the backup has.
+    /// The control revision that the backup contains.
     pub revision: u64,
-    /// Time up to which the backup has everything, in nanoseconds since 1970. Null without a backup.
+    /// Time up to which the backup is complete, in nanoseconds since 1970. Null if there is no
+    /// backup.
     pub until_ns: Option<u64>,
-    /// True if the backup has all that the leader had applied when it was asked.
+    /// True if the backup contains everything that the leader had applied at the time of the
+    /// request.
     pub current: bool,
-    /// True if no store is within the residency of its home.
+    /// True if the partition is not backed up because no store is within the residency of its home.
     pub excluded: bool,
-    /// Reason why the backup is not kept up to date.
+    /// The reason why the backup is not being kept up to date.
     pub problem: Option<String>,
 }
 
 /// Result of an operator's confirmation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Confirmed {
-    /// The partitions that had waited for it.
+    /// The partitions that were waiting for the confirmation.
     pub partitions: Vec<GroupId>,
 }

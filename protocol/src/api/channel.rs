@@ -1,4 +1,4 @@
-//! Channels, through which people and programs are told of events.
+//! Administration API for notification channels, which send events by webhook, Slack or email.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -12,111 +12,119 @@ use crate::schema;
 operations! {
     "administration";
 
-    /// List channels with the state of their deliveries.
+    /// List notification channels with their delivery status.
     ListChannels: GET "/v1/channels" query: TenantQuery, -> ChannelList, Read in (query.tenant);
 
-    /// Create a channel, or replace one. Events that wait for it stay.
+    /// Create or replace a notification channel.
+    ///
+    /// Undelivered events are kept when a channel is replaced.
     PutChannel: PUT "/v1/channels" body: Json ChannelRequest, -> ChannelAck,
         Manage in (body.tenant), pending if |answer| answer.ack.is_pending();
 
-    /// Send a test event through a channel, and wait for the receiver's answer.
+    /// Send a test event through a channel and wait for the receiver's response.
     TestChannel: POST "/v1/channels/{name}/test" (name: String) query: TenantQuery, -> ChannelTest, Manage in (query.tenant);
 
-    /// Remove a channel. Events that wait for it are dropped.
+    /// Remove a notification channel.
+    ///
+    /// Its undelivered events are dropped.
     RemoveChannel: DELETE "/v1/channels/{name}" (name: String) query: TenantQuery, -> ControlAck,
         Manage in (query.tenant), pending if ControlAck::is_pending;
 }
 
 word_enum! {
-    /// What a notification is about.
+    /// The type of event that a notification reports.
     pub enum EventType {
-        /// An action waits for a person.
+        /// An action is waiting for human approval.
         ApprovalOpened = "approval.opened",
-        /// It still waits, and a fifth of its time is left.
+        /// An approval is still pending, and only a fifth of its lifetime remains.
         ApprovalExpiring = "approval.expiring",
-        /// It was approved, denied, or answered at the agent's keyboard.
+        /// An approval was approved, denied, or answered by the user at the agent's own prompt.
         ApprovalDecided = "approval.decided",
-        /// Its time is over.
+        /// An approval expired.
         ApprovalExpired = "approval.expired",
-        /// A hold on more than one agent was placed.
+        /// A hold was placed on more than one agent.
         HoldPlaced = "hold.placed",
-        /// It was lifted.
+        /// A hold on more than one agent was lifted.
         HoldLifted = "hold.lifted",
-        /// A person or a rule has stopped an agent.
+        /// An administrator or a quarantine rule quarantined an agent.
         AgentQuarantined = "agent.quarantined",
-        /// Policy has terminated an agent.
+        /// A policy terminated an agent.
         AgentTerminated = "agent.terminated",
         /// An agent was released.
         AgentReleased = "agent.released",
-        /// 80 % or 95 % of a budget are spent.
+        /// A budget is 80% or 95% spent.
         LimitWarning = "limit.warning",
-        /// A budget has ended.
+        /// A budget is exhausted.
         LimitExhausted = "limit.exhausted",
         /// An alarm was raised.
         AlarmRaised = "alarm.raised",
-        /// A policy bundle came into force.
+        /// A policy bundle was activated.
         PolicyActivated = "policy.activated",
-        /// A rule with the obligation `notify` has decided about an action.
+        /// An action was decided by a rule that has the `notify` obligation.
         ActionNotify = "action.notify",
-        /// Nodes are missing, or nothing is decided. Only channels of the cluster get it.
+        /// Nodes are unreachable, or the cluster is not making decisions. Only cluster-wide
+        /// channels receive this event.
         ClusterDegraded = "cluster.degraded",
-        /// That is over.
+        /// The cluster is no longer degraded.
         ClusterRecovered = "cluster.recovered",
-        /// Somebody tests the channel.
+        /// An administrator sent a test event through the channel.
         ChannelTest = "channel.test",
     }
 }
 
 word_enum! {
-    /// How a channel delivers.
+    /// The delivery method of a channel.
     pub enum ChannelKind {
-        /// One signed request for each event (standardwebhooks.com).
+        /// Sends one signed HTTP request per event, as specified by standardwebhooks.com.
         Webhook = "webhook",
-        /// A message to an incoming webhook of Slack.
+        /// Posts a message to a Slack incoming webhook.
         Slack = "slack",
-        /// A mail by SMTP.
+        /// Sends an email over SMTP.
         Mail = "mail",
     }
 }
 
-/// A channel as an administrator writes it.
+/// A request to create or replace a notification channel.
 #[skip_serializing_none]
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChannelRequest {
-    /// Its tenant. Absent for the caller's own, or else the cluster: it then gets all tenants' events.
+    /// The channel's tenant. Defaults to the caller's tenant. If the caller has no tenant, the
+    /// channel is cluster-wide and receives the events of all tenants.
     pub tenant: Option<String>,
-    /// Its name, unique within the tenant.
+    /// The channel's name, which is unique within the tenant.
     #[schema(value_type = schema::Name)]
     pub name: String,
-    /// Its kind.
+    /// The delivery method.
     pub kind: ChannelKind,
-    /// The receiver: `https://…`, or for mail `smtp://user:password@host:port` or `smtps://…`. It is
-    /// stored encrypted, and only its host is shown again.
+    /// The receiver's URL: `https://…`, or for email `smtp://user:password@host:port` or
+    /// `smtps://…`. The URL is stored encrypted, and later responses show only its host.
     pub url: String,
-    /// Secret that signs webhooks: `whsec_` and 24 to 64 bytes in base64. If absent, a channel keeps
-    /// its secret, and a new channel gets one. A replaced secret signs too for a day.
+    /// The secret used to sign webhooks: `whsec_` followed by 24 to 64 bytes in base64. If absent,
+    /// an existing channel keeps its secret, and a secret is generated for a new channel. After the
+    /// secret is replaced, webhooks are signed with both secrets for one day.
     pub secret: Option<String>,
-    /// Sender of mails.
+    /// The sender address of emails.
     pub from: Option<String>,
-    /// Recipients of mails.
+    /// The recipient addresses of emails.
     #[serde(default)]
     #[schema(max_items = 16)]
     pub to: Vec<String>,
-    /// The events that it gets. Empty for all.
+    /// The event types that the channel receives. An empty list selects all types.
     #[serde(default)]
     pub events: Vec<EventType>,
-    /// Groups of approvers that it reaches. It then gets only the approvals that rules leave to them.
+    /// The approver groups that the channel notifies. If set, the channel receives only the
+    /// approvals that rules assign to these groups.
     #[serde(default)]
     #[schema(max_items = 16)]
     pub approvers: Vec<String>,
-    /// True to include the arguments of actions, with secrets and personal data masked. No erasure
-    /// reaches a message that was sent.
+    /// If true, messages include the arguments of actions, with secrets and personal data masked. A
+    /// later erasure does not affect messages that were already sent.
     #[serde(default)]
     pub arguments: bool,
 }
 
-/// Leaves the secrets out.
+/// Omits the URL and the signing secret.
 impl std::fmt::Debug for ChannelRequest {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
@@ -127,85 +135,86 @@ impl std::fmt::Debug for ChannelRequest {
     }
 }
 
-/// All of a channel that is no secret.
+/// The settings of a channel, excluding its secrets.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct ChannelSpec {
-    /// Its tenant; empty for the cluster.
+    /// The channel's tenant. Empty for a cluster-wide channel.
     pub tenant: String,
-    /// Its name.
+    /// The channel's name.
     pub name: String,
-    /// Its kind.
+    /// The delivery method.
     pub kind: ChannelKind,
-    /// Host of its receiver.
+    /// The host part of the receiver's URL.
     pub host: String,
-    /// The events that it gets. Empty for all.
+    /// The event types that the channel receives. An empty list selects all types.
     pub events: Vec<EventType>,
-    /// Groups of approvers that it reaches.
+    /// The approver groups that the channel notifies.
     pub approvers: Vec<String>,
     /// True if messages include the arguments of actions.
     pub arguments: bool,
 }
 
-/// The answer to a change of a channel.
+/// The response to creating or replacing a channel.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelAck {
-    /// The change.
+    /// The acknowledgement status of the change.
     #[serde(flatten)]
     pub ack: ControlAck,
-    /// The secret that the cluster has made for a new webhook. It is never shown again.
+    /// The signing secret that the cluster generated for a new webhook. It is shown only once.
     pub secret: Option<String>,
 }
 
-/// The result of a test.
+/// The result of sending a test event.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelTest {
-    /// True if the receiver has accepted the event.
+    /// True if the receiver accepted the event.
     pub delivered: bool,
-    /// Why it has not.
+    /// The reason why the delivery failed.
     pub error: Option<String>,
 }
 
-/// Channels in order of tenant and name.
+/// A list of channels, ordered by tenant and name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelList {
     /// The channels.
     pub channels: Vec<ChannelView>,
-    /// Partitions that did not answer. Their deliveries are not counted.
+    /// Partitions that did not respond. Their deliveries are missing from the counts.
     pub missing_partitions: Vec<u32>,
 }
 
-/// A channel with the state of its deliveries, as of a few seconds ago.
+/// A channel and its delivery status. The status may be a few seconds old.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelView {
-    /// The channel.
+    /// The channel's settings.
     #[serde(flatten)]
     pub spec: ChannelSpec,
-    /// Events delivered.
+    /// Number of events delivered.
     pub delivered: u64,
-    /// Events that are known to wait.
+    /// Number of events known to be waiting for delivery.
     pub waiting: u64,
-    /// Events given up.
+    /// Number of events whose delivery was abandoned.
     pub failed: u64,
-    /// The newest of them.
+    /// The most recent abandoned deliveries.
     pub failures: Vec<FailedDelivery>,
-    /// Why deliveries fail at present.
+    /// The reason why deliveries are currently failing.
     pub error: Option<String>,
-    /// True if the receiver has answered 410. Nothing is sent until the channel is put again.
+    /// True if the receiver responded with HTTP 410 Gone. The channel sends nothing until it is
+    /// replaced with a `PUT` request.
     pub disabled: bool,
 }
 
-/// A delivery that was given up.
+/// A delivery that failed and is no longer retried.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailedDelivery {
-    /// The audit entry of the event.
+    /// Id of the event's audit entry.
     pub entry: DecisionId,
-    /// Its log time in RFC 3339.
+    /// Log time of the audit entry, in RFC 3339 format.
     pub at: String,
-    /// Why the last attempt failed.
+    /// The reason why the last attempt failed.
     pub error: String,
 }

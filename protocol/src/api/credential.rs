@@ -1,4 +1,4 @@
-//! Credentials, issuers and blocked addresses in the administration API.
+//! Administration API for credentials, OIDC identity providers (issuers) and the IP block list.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -13,84 +13,85 @@ use crate::is_default;
 operations! {
     "administration";
 
-    /// List the credentials in force, without their keys.
+    /// List the active credentials, without their API keys.
     ListKeys: GET "/v1/keys" query: TenantQuery, -> KeyList, Manage in (query.tenant);
 
     /// Create a credential.
     ///
-    /// The answer has its key, which nobody can see again.
+    /// The response contains the API key, which is shown only once.
     CreateKey: POST "/v1/keys" body: Json KeySpec, -> NewKey,
         Manage in (body), status 201, pending if |key| key.ack.is_pending();
 
-    /// Create a key in place of another one, with the same rights.
+    /// Rotate an API key, replacing it with a new key that has the same permissions.
     RotateKey: POST "/v1/keys/{id}/rotate" (id: String) body: OptionalJson RotateKeySpec, -> NewKey,
         Manage in any, status 201, pending if |key| key.ack.is_pending();
 
     /// Revoke a credential.
     ///
-    /// After an acknowledged answer no node admits it.
+    /// Once the response reports the change as acknowledged, no node accepts the credential.
     RevokeKey: DELETE "/v1/keys/{id}" (id: String) query: RevokeSpec, -> Revocation,
         Manage in any, pending if |revocation| revocation.ack.is_pending();
 
-    /// Show who the caller is for this node, and what it may do.
+    /// Show the caller's identity and permissions, as seen by this node.
     ///
-    /// Without a credential, the role is `public`.
+    /// A caller without a credential has the role `public`.
     GetCaller: GET "/v1/whoami" -> WhoAmI, Open in any;
 
-    /// List the issuers at which people can log in.
+    /// List the identity providers that users can log in with.
     ///
-    /// `nethical auth login` asks for them.
+    /// `nethical auth login` uses this list.
     ListLogins: GET "/v1/login" -> LoginProviderList, Open in any;
 
-    /// List the issuers whose tokens count, with the state of their keys on this node.
+    /// List the trusted token issuers, with the status of their signing keys on this node.
     ListIssuers: GET "/v1/issuers" -> IssuerList, Operate in cluster;
 
-    /// Declare an issuer of OpenID Connect tokens, or replace its declaration.
+    /// Add or replace a trusted issuer of OpenID Connect tokens.
     ///
-    /// Nodes fetch its keys beside their other work.
-    /// [Callers and their keys](../how-to/authentication.md#tokens-of-your-identity-provider) explains the
-    /// grants.
+    /// Nodes fetch the issuer's signing keys in the background.
+    /// The [SSO guide](../how-to/sso.md#map-claims-to-roles)
+    /// explains how to configure grants.
     PutIssuer: PUT "/v1/issuers/{name}" (name: String) body: Json IssuerSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
-    /// Remove an issuer.
+    /// Remove a token issuer.
     ///
-    /// After an acknowledged answer no node admits its tokens.
+    /// Once the response reports the change as acknowledged, no node accepts the issuer's tokens.
     RemoveIssuer: DELETE "/v1/issuers/{name}" (name: String) query: RevokeSpec, -> Revocation,
         Operate in cluster, pending if |revocation| revocation.ack.is_pending();
 
     /// List the blocked networks.
     ListBlockedAddresses: GET "/v1/blocked-addresses" -> Vec<BlockedNetwork>, Operate in cluster;
 
-    /// Block a network, or replace the reason for its block.
+    /// Block a network, or update the reason for an existing block.
     ///
-    /// A network that overlaps `listener.proxies` of the asked node is refused.
+    /// The request is refused if the network overlaps `listener.proxies` on the node that receives
+    /// it.
     BlockAddresses: PUT "/v1/blocked-addresses" body: Json BlockSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
     /// Remove a network from the block list.
     ///
-    /// The answer is `not-found` unless exactly this network is listed.
+    /// Returns `not-found` unless the list contains exactly this network.
     UnblockAddresses: DELETE "/v1/blocked-addresses" query: NetworkQuery, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 }
 
-/// Asks to block a network.
+/// A request to block a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlockSpec {
-    /// An address, or a network in CIDR notation.
+    /// An IP address, or a network in CIDR notation.
     pub network: String,
-    /// Reason, for other administrators.
+    /// The reason for the block, shown to other administrators.
     #[serde(default)]
     pub reason: String,
 }
 
-/// Selects a network of the block list.
+/// Query parameters that select a network on the block list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkQuery {
-    /// An address, or a network in CIDR notation.
+    /// An IP address, or a network in CIDR notation.
     pub network: String,
 }
 
@@ -99,15 +100,15 @@ pub struct NetworkQuery {
 pub struct BlockedNetwork {
     /// The network in canonical CIDR notation.
     pub network: String,
-    /// Reason, as given.
+    /// The reason given for the block.
     pub reason: String,
-    /// Id of the credential that blocked it.
+    /// Id of the credential that blocked the network.
     pub by: String,
-    /// Time of the block, nanoseconds since 1970.
+    /// Time at which the network was blocked, in nanoseconds since 1970.
     pub since_ns: u64,
 }
 
-/// A key without a tenant belongs to the caller's own.
+/// If the request specifies no tenant, the credential belongs to the caller's tenant.
 impl TenantScope for KeySpec {
     fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
         let named = Some(self.tenant.clone()).filter(|tenant| !tenant.is_empty());
@@ -116,40 +117,42 @@ impl TenantScope for KeySpec {
     }
 }
 
-/// Asks for a new credential.
+/// A request to create a credential.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeySpec {
-    /// Name of the person or program that will use it.
+    /// Name of the person or program that will use the credential.
     pub name: String,
-    /// Its role. No credential has the role `public` or `root`.
+    /// The credential's role. The roles `public` and `root` cannot be assigned.
     pub role: Role,
-    /// Its tenant; empty for all tenants.
+    /// The tenant that the credential is restricted to. Empty for all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// Agents for which it may ask; empty for all of its tenant.
+    /// The agents that the credential may request decisions for. Empty for all agents of its
+    /// tenant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
-    /// Groups of approvers, as `@approvers` names them, to which the holder belongs.
+    /// The approver groups that the credential's owner belongs to, as named in `@approvers`
+    /// annotations.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub groups: Vec<String>,
-    /// Home of these agents, whichever credential asks for them. It is added to the tenant's
-    /// `agent_homes` for ever, which only a `cluster_admin` may do.
+    /// The home to assign these agents to, regardless of which credential they use. The assignment
+    /// is added permanently to the tenant's `agent_homes`, which requires the `cluster_admin` role.
     pub home: Option<String>,
-    /// Seconds until it ends; 0 for never.
+    /// Seconds until the credential expires. 0 means that it never expires.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,
-    /// URI or DNS name of a client certificate that takes the place of a key.
+    /// The URI or DNS name in a client certificate to authenticate with, instead of an API key.
     pub certificate: Option<String>,
 }
 
-/// Replaces a key by a new one.
+/// A request to rotate an API key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RotateKeySpec {
-    /// Seconds for which the old key stays valid beside the new one.
+    /// Seconds for which the old API key remains valid alongside the new key.
     pub overlap_s: u64,
 }
 
@@ -157,44 +160,46 @@ pub struct RotateKeySpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RevokeSpec {
-    /// True to keep the credentials that it created. By default they are revoked with it.
+    /// If true, keep the credentials that were created with the revoked credential or issuer. By
+    /// default, they are revoked too.
     pub keep_children: bool,
 }
 
 /// Result of revoking a credential or removing an issuer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Revocation {
-    /// The change.
+    /// The acknowledgement status of the change.
     #[serde(flatten)]
     pub ack: ControlAck,
-    /// Other credentials that were in force and were revoked with it.
+    /// Other active credentials that were revoked as a result.
     pub revoked: Vec<KeyView>,
 }
 
-/// A credential, without its key.
+/// A credential, without its API key.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyView {
-    /// Its id.
+    /// The credential's id.
     pub id: String,
-    /// Name of the person or program.
+    /// Name of the person or program that uses the credential.
     pub name: String,
-    /// Its role.
+    /// The credential's role.
     pub role: Role,
-    /// Its tenant; absent for all tenants.
+    /// The tenant that the credential is restricted to. Absent if it applies to all tenants.
     pub tenant: Option<String>,
-    /// Agents for which it may ask; empty for all of its tenant.
+    /// The agents that the credential may request decisions for. Empty for all agents of its
+    /// tenant.
     pub agents: Vec<String>,
-    /// Groups of approvers to which the holder belongs.
+    /// The approver groups that the credential's owner belongs to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Name in the client certificate that it stands for; absent for a key.
+    /// The name that the client certificate must contain. Absent for an API key.
     pub certificate: Option<String>,
-    /// Time at which it was created, nanoseconds since 1970.
+    /// Time at which the credential was created, in nanoseconds since 1970.
     pub since_ns: u64,
-    /// Time at which it ends, nanoseconds since 1970; absent for never.
+    /// Time at which the credential expires, in nanoseconds since 1970. Absent if it never expires.
     pub until_ns: Option<u64>,
-    /// Credential that created it.
+    /// The credential that was used to create this credential.
     pub by: String,
 }
 
@@ -211,47 +216,49 @@ impl From<Credential> for KeyView {
     }
 }
 
-/// A new credential. Nobody can see its key again.
+/// A newly created credential. Its API key is shown only once.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewKey {
-    /// The key; absent for a certificate.
+    /// The API key. Absent if the credential is a client certificate.
     pub key: Option<String>,
-    /// The credential.
+    /// The details of the credential.
     pub credential: KeyView,
-    /// The change.
+    /// The acknowledgement status of the change.
     pub ack: ControlAck,
 }
 
-/// Credentials in force.
+/// A list of active credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyList {
-    /// By tenant and name.
+    /// The credentials, ordered by tenant and name.
     pub credentials: Vec<KeyView>,
 }
 
-/// A caller as the node sees it, and everything that it may do.
+/// The caller's identity and permissions, as seen by the responding node.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhoAmI {
-    /// Id of the credential. Records of administrative changes have it.
+    /// Id of the caller's credential. It appears in the audit records of the caller's
+    /// administrative changes.
     pub credential: String,
-    /// Name under which the caller's word counts.
+    /// The name that the caller's operations are attributed to, for example as an approver.
     pub name: String,
-    /// Role.
+    /// The caller's role.
     pub role: Role,
-    /// Tenant; absent for all tenants.
+    /// The tenant that the caller is restricted to. Absent if the caller has access to all tenants.
     pub tenant: Option<String>,
-    /// Agents for which the caller may ask; empty for all of its tenant.
+    /// The agents that the caller may request decisions for. Empty for all agents of its tenant.
     pub agents: Vec<String>,
-    /// Groups of approvers to which the holder belongs.
+    /// The approver groups that the caller belongs to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Sorts of requests that the role may make.
+    /// The permissions that the caller's role grants.
     pub permissions: Vec<Permission>,
-    /// Issuer of the caller's token; absent without a token.
+    /// Issuer of the caller's OIDC token. Absent if the caller did not present a token.
     pub issuer: Option<String>,
-    /// Time at which the token ends, nanoseconds since 1970; absent without a token.
+    /// Time at which the token expires, in nanoseconds since 1970. Absent if the caller did not
+    /// present a token.
     pub until_ns: Option<u64>,
 }
 
@@ -264,40 +271,41 @@ impl From<&Caller> for WhoAmI {
     }
 }
 
-/// Issuers at which people can log in.
+/// The identity providers that users can log in with.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LoginProviderList {
-    /// By name.
+    /// The identity providers, ordered by name.
     pub issuers: Vec<LoginProvider>,
 }
 
-/// An issuer at which people can log in.
+/// An identity provider that users can log in with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LoginProvider {
-    /// Its short name.
+    /// The provider's short name.
     pub name: String,
-    /// Its address.
+    /// The provider's issuer URL.
     pub url: String,
-    /// Client for the login.
+    /// The OAuth client id to use for the login.
     pub client_id: String,
 }
 
-/// An issuer of tokens, and the state of its keys.
+/// A token issuer and the status of its signing keys.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerView {
-    /// The declaration.
+    /// The issuer's configuration.
     #[serde(flatten)]
     pub spec: IssuerSpec,
-    /// Number of its keys that the answering node knows.
+    /// Number of the issuer's signing keys that the responding node has.
     pub keys: usize,
-    /// Reason why the answering node could not fetch them last time; absent if it could.
+    /// The reason why the responding node's last attempt to fetch the keys failed. Absent if it
+    /// succeeded.
     pub problem: Option<String>,
 }
 
-/// Issuers in force.
+/// A list of trusted token issuers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerList {
-    /// By name.
+    /// The issuers, ordered by name.
     pub issuers: Vec<IssuerView>,
 }

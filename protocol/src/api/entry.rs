@@ -1,4 +1,4 @@
-//! Queries to the audit trail, their answers, and receipts.
+//! Administration API for querying the audit trail and fetching receipts.
 
 use std::collections::BTreeMap;
 
@@ -17,229 +17,243 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Find audit entries of all partitions, newest first by default.
+    /// Search the audit entries of all partitions, newest first by default.
     ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant);
 
     /// Show one audit entry.
     GetEntry: GET "/v1/audit/entries/{decision_id}" (decision_id: DecisionId) -> EntryView, Read in [decision_id];
 
-    /// Show an entry without masks, and record who has seen it.
+    /// Show an unmasked audit entry, and record who viewed it.
     ///
-    /// All other operations mask personal data for a browser's session. The record is a notice with
-    /// the outcome `revealed`; repeats by one credential within a minute share it.
+    /// All other operations mask personal data for browser login sessions. The access is recorded
+    /// as a notice with the outcome `revealed`. Repeated requests with the same credential within
+    /// one minute share one notice.
     RevealEntry: POST "/v1/audit/entries/{decision_id}/reveal" (decision_id: DecisionId) -> EntryView,
         Read in [decision_id];
 
-    /// Prove a decision against a published checkpoint, with a signature of every replica that
-    /// holds it.
+    /// Get a receipt that proves that a decision is included in a published checkpoint.
+    ///
+    /// The checkpoint is cosigned by every replica that stores the decision.
     GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
 
-    /// Get leaves and encrypted bodies as stored, from an index on.
+    /// Get a range of audit leaves and their encrypted bodies, exactly as stored.
     GetRawLeaves: GET "/v1/audit/raw/{partition}" (partition: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
 }
 
-/// Selects consecutive leaves of one log.
+/// Query parameters that select consecutive leaves of one audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RawLeavesQuery {
     /// Index of the first leaf.
     pub from: u64,
-    /// Number of leaves: 256 by default, and at most 1,024.
+    /// Number of leaves to return. The default is 256, and the maximum is 1,024.
     pub count: Option<u64>,
 }
 
-/// Filter for audit entries. An entry must match every field that is given. Agents, sessions and
-/// tools can be named only together with their tenant.
+/// Query parameters for searching audit entries. An entry must match all given filters. Filtering
+/// by agent, session, tool or text also requires `tenant`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntryQuery {
-    /// One partition, or all.
+    /// Return only entries of this partition. By default, all partitions are searched.
     #[serde(rename = "partition")]
     pub group: Option<u32>,
-    /// One tenant.
+    /// Return only entries of this tenant.
     pub tenant: Option<String>,
-    /// Only this home. Default: all that the node may read; the answer names the others.
+    /// Return only entries in this home. By default, all homes that the node may read are included,
+    /// and the other homes are listed in `remote_homes`.
     pub home: Option<String>,
-    /// One agent of that tenant.
+    /// Return only entries of this agent. Requires `tenant`.
     pub agent: Option<String>,
-    /// One session of that tenant.
+    /// Return only entries of this session. Requires `tenant`.
     pub session: Option<String>,
-    /// One action name of that tenant.
+    /// Return only entries with this action name. Requires `tenant`.
     pub tool: Option<String>,
-    /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    /// Start of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub from_ns: Option<u64>,
-    /// End of the log time, excluded: a date, RFC 3339, or nanoseconds since 1970.
+    /// End of the log time range, exclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub to_ns: Option<u64>,
-    /// One verdict.
+    /// Return only entries with this verdict.
     #[schema(value_type = Option<Verdict>)]
     pub verdict: Option<String>,
-    /// Lowest risk, 0..=1000.
+    /// Minimum risk score, inclusive, from 0 to 1000.
     #[schema(maximum = 1000)]
     pub risk_min: Option<u16>,
-    /// Highest risk, included.
+    /// Maximum risk score, inclusive, from 0 to 1000.
     #[schema(maximum = 1000)]
     pub risk_max: Option<u16>,
-    /// Name of a rule that took part in the decision.
+    /// Return only decisions that this rule contributed to.
     pub rule: Option<String>,
-    /// One kind of entry.
+    /// Return only entries of this kind.
     #[schema(value_type = Option<schema::EntryKind>)]
     pub kind: Option<String>,
-    /// Words that the body must contain: all of them, a phrase `"in a row"`, or a beginning
-    /// `refun*`. The tenant must have text search. An entry with an unreadable body is returned as
-    /// `unavailable`, because it may match.
+    /// Full-text search terms, all of which must occur in the body. Use quotes for a phrase
+    /// (`"in a row"`) and `*` for a prefix (`refun*`). Text search must be enabled for the tenant.
+    /// An entry whose body cannot be read is returned as `unavailable`, because it might match.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 256)]
     pub text: Option<String>,
-    /// `desc`, newest first, or `asc`. Default: `desc`.
+    /// The sort order: `desc` (newest first, the default) or `asc` (oldest first).
     #[schema(value_type = Option<schema::SortOrder>)]
     pub order: Option<String>,
-    /// Cursor from an earlier page of the same query.
+    /// The cursor returned with an earlier page of the same query.
     pub cursor: Option<String>,
-    /// Page size, 1..=1000. Default: 50.
+    /// Page size, from 1 to 1000. Default: 50.
     #[schema(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,
-    /// Skips all existing entries and returns only new ones. Needs `asc` and no cursor.
+    /// Skips all existing entries and returns only new entries. Requires the order `asc` and no
+    /// cursor.
     #[serde(skip)]
     pub from_end: bool,
-    /// Returns a cursor after each entry, for callers that pass entries on one by one.
+    /// Returns a cursor for each entry, for callers that forward entries one at a time.
     #[serde(skip)]
     pub cursors: bool,
 }
 
 impl EntryQuery {
-    /// Refuses names that mean nothing without their tenant.
+    /// Checks that filters which only make sense within a tenant are accompanied by `tenant`.
     ///
     /// # Errors
-    /// `malformed-request`.
+    /// Returns `malformed-request` if `agent`, `session`, `tool` or `text` is set without `tenant`.
     pub fn check(&self) -> Result<(), Problem> {
         match self.tenant.is_none()
             && [&self.agent, &self.session, &self.tool, &self.text].iter().any(|one| one.is_some())
         {
             true => {
-                Err(Problem::new(Code::MalformedRequest, "agent, session, tool and text need their tenant beside them"))
+                Err(Problem::new(Code::MalformedRequest, "the filters agent, session, tool and text require a tenant"))
             }
             false => Ok(()),
         }
     }
 }
 
-/// Some entries.
+/// One page of audit entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryPage {
-    /// The entries by log time; within a partition by leaf index.
+    /// The entries, ordered by log time. Entries of the same partition are ordered by leaf index.
     pub entries: Vec<EntryView>,
-    /// Cursor after this page. The same query with it continues there, now or when there are more
-    /// entries.
+    /// The position after this page. Repeat the query with this cursor to continue from there,
+    /// either immediately or after new entries have been written.
     pub cursor: String,
-    /// False if no partition that answered has more. A page may be short, even empty, and still
-    /// have a next page.
+    /// False if none of the responding partitions has more entries. A short or empty page can still
+    /// be followed by another page.
     pub more: bool,
-    /// Partitions without an answer from any replica. Their entries come with a later page.
+    /// Partitions for which no replica responded. Their entries are returned on a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// Homes that this node may not read.
+    /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
-    /// One cursor for each entry, if the query asked for them. The same query with one continues
-    /// after its entry.
+    /// One cursor per entry, if the query requested them. Repeating the query with one of these
+    /// cursors continues after the corresponding entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cursors: Vec<String>,
 }
 
-/// A home that an answer leaves out, because the node is outside of its residency. Ask the same
-/// question there, with `home`.
+/// A home that is omitted from a response because the responding node is outside the home's
+/// residency. To read it, send the same query to one of its `endpoints`, with the `home` parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemoteHome {
-    /// Its name.
+    /// The home's name.
     pub home: String,
-    /// Its partitions. The answer also lists them among those that did not answer.
+    /// The home's partitions. They are also listed in the response's `missing_partitions`.
     pub partitions: Vec<u32>,
-    /// Listeners within its residency as `http://`, `https://` or `quic://host:port`, the best ones
-    /// first.
+    /// Listeners within the home's residency, in order of preference. Each is an `http://`,
+    /// `https://` or `quic://host:port` URL.
     pub endpoints: Vec<String>,
 }
 
-/// One audit entry, opened where this node holds the key.
+/// An audit entry. Its body is decrypted if this node has the encryption key.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryView {
-    /// The entry's id: its position in the audit trail.
+    /// The entry's id, which identifies its position in the audit trail.
     pub decision_id: DecisionId,
-    /// `decision`, `control`, `hold-placed`, `hold-lifted`, `era-opened`, `reservation-ended`,
-    /// `approval-decided`, `denials-repeated`, `subjects-erased`, `notice`.
+    /// The kind of entry: `decision`, `control`, `hold-placed`, `hold-lifted`, `era-opened`,
+    /// `reservation-ended`, `approval-decided`, `denials-repeated`, `subjects-erased` or `notice`.
     #[schema(value_type = schema::EntryKind)]
     pub kind: String,
-    /// Log time, nanoseconds since 1970.
+    /// Log time of the entry, in nanoseconds since 1970.
     pub at_ns: u64,
-    /// RFC 6962 leaf hash, hex.
+    /// The RFC 6962 leaf hash, in hexadecimal.
     pub leaf_hash: String,
-    /// The decision as it was answered; absent for other kinds.
+    /// The decision as it was returned to the caller. Absent for other kinds of entries.
     pub decision: Option<Decision>,
-    /// The encrypted body, opened: the action, or the reason of a hold.
+    /// The decrypted body, which contains the action or the reason for a hold.
     #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
-    /// Reason for a missing body: `erased`, `expired`, or `unavailable` for now. Absent if the body
-    /// is shown or the entry has none.
+    /// The reason why the body is missing: `erased`, `expired`, or temporarily `unavailable`.
+    /// Absent if the body is included or the entry has no body.
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
-    /// What the entry means, with what it takes from the decision that it is about.
+    /// A summary of the entry, including details from the decision that it refers to.
     #[serde(default)]
     pub details: EntryDetails,
 }
 
-/// The meaning of an audit entry. Names are absent where the body that has them cannot be read.
+/// A summary of an audit entry. Names are absent if the body that contains them cannot be read.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct EntryDetails {
-    /// Log time in RFC 3339.
+    /// Log time of the entry, in RFC 3339 format.
     pub at: String,
-    /// The tenant.
+    /// The tenant's name.
     pub tenant: Option<String>,
-    /// The agent.
+    /// The agent's name.
     pub agent: Option<String>,
-    /// The decision that an approval, a settlement, repeats or a notice are about.
+    /// The decision that the entry refers to, for approvals, settlements, repeated denials and
+    /// notices.
     pub decision: Option<DecisionId>,
-    /// The name of that decision's action, or of the entry's own: the tool or the model.
+    /// The action name (a tool or model) of this entry, or of the decision that it refers to.
     pub name: Option<String>,
-    /// For an approval, the action that it is about, like the `body` of that decision.
+    /// For an approval, the action under review, in the same format as the `body` of the escalating
+    /// decision.
     #[schema(value_type = Option<Value>)]
     pub action: Option<Json>,
-    /// How it ended. A reservation: `committed`, `released`, `expired` or `late`. An approval:
-    /// `approved`, `denied`, `expired` or `closed`. A hold: the agent's state afterwards. A notice:
-    /// `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted`, `alarm` or `revealed`.
+    /// The outcome, whose values depend on the kind of entry:
+    ///
+    /// - For a reservation: `committed`, `released`, `expired` or `late`.
+    /// - For an approval: `approved`, `denied`, `expired` or `closed`.
+    /// - For a hold: the agent's resulting state.
+    /// - For a notice: `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted`, `alarm` or
+    ///   `revealed`.
     pub outcome: Option<String>,
-    /// What the entry adds to the spending, by unit, without `requests`. A late settlement takes
-    /// back what the expiry charged, so its amounts may be negative. All entries add up to the total.
+    /// The amounts that this entry adds to the spending, by unit, excluding the unit `requests`.
+    /// Amounts can be negative, because a late settlement refunds the amount charged when the
+    /// reservation expired. The sum over all entries is the total spending.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub charged: BTreeMap<String, i64>,
-    /// What the decision has reserved, by unit.
+    /// The amounts that the decision reserved, by unit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub reserved: BTreeMap<String, u64>,
     /// The price at which a model call is charged.
     pub price: Option<Price>,
     /// Number of repeated denials.
     pub count: Option<u64>,
-    /// A notice or an erasure, in a sentence.
+    /// A human-readable description of a notice or an erasure.
     pub text: Option<String>,
 }
 
-/// A proof that outlives the cluster. A verifier key is enough to check it.
+/// Proof that a decision is in the audit trail. Checking it requires only a verifier key, so it
+/// remains valid even if the cluster no longer exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReceiptView {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// The leaf's canonical bytes, base64.
+    /// The canonical bytes of the leaf, in base64.
     pub leaf: String,
     /// The inclusion proof with its checkpoint and cosignatures, as text (c2sp.org/tlog-proof).
     pub receipt: String,
     /// Proof that the cluster log contains the checkpoint. Null until the cluster log has a
-    /// checkpoint that covers the decision and that a quorum cosigned. Null also if the control
-    /// partition's leader does not answer.
+    /// checkpoint that covers the decision and is cosigned by a quorum. Also null if the leader of
+    /// the control group does not respond.
     #[serde(default)]
     pub cluster: Option<ClusterProofView>,
 }
@@ -247,20 +261,21 @@ pub struct ReceiptView {
 /// Proof that the cluster log contains a partition's checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterProofView {
-    /// The checkpoint as the cluster log has it: a note with only its own log's signature.
+    /// The partition's checkpoint as stored in the cluster log: a signed note that carries only the
+    /// signature of the partition's log.
     pub leaf: String,
-    /// Its inclusion proof, with the cluster log's checkpoint and cosignatures
+    /// The inclusion proof of `leaf`, with the cluster log's checkpoint and cosignatures
     /// (c2sp.org/tlog-proof).
     pub proof: String,
 }
 
-/// Leaves as stored.
+/// A range of audit leaves and their bodies, exactly as stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RawLeaves {
     /// Index of the first leaf.
     pub from: u64,
-    /// Canonical leaf bytes, base64.
+    /// The canonical bytes of each leaf, in base64.
     pub leaves: Vec<String>,
-    /// Encrypted bodies, base64, one for each leaf.
+    /// The encrypted body of each leaf, in base64.
     pub bodies: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Erasures in the administration API.
+//! Administration API for erasing the audit records of a data subject.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,7 +9,7 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Erase the records of an agent or a person, by destroying every key of them.
+    /// Erase the records of an agent or a person by destroying all of their encryption keys.
     EraseSubject: POST "/v1/audit/erasures" body: Json EraseSpec, -> ErasureView, Operate in cluster;
 
     /// List the last 1,000 erasures, newest first.
@@ -22,25 +22,28 @@ operations! {
 /// Progress of an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
-    /// Its id: the control revision that requested it.
+    /// The erasure's id, which is the control revision that requested it.
     pub id: u64,
-    /// The tenant.
+    /// The tenant that the data subject belongs to.
     pub tenant: String,
-    /// `agent`, `person` or `tenant`.
+    /// The kind of data subject: `agent`, `person` or `tenant`.
     #[schema(value_type = schema::SubjectKind)]
     pub kind: String,
-    /// The subject's keyed id, as in audit leaves.
+    /// The data subject's keyed id, the pseudonym used in the audit trail.
     pub subject: String,
-    /// Reason, as given by the requester.
+    /// The reason given by the requester.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Time of the request, nanoseconds since 1970.
+    /// Time of the request, in nanoseconds since 1970.
     pub at_ns: u64,
-    /// `pending`: some partition may still show the data. `erasing`: nobody can read the data, but
-    /// some disk may still hold a key. `erased`: every key is destroyed.
+    /// The state of the erasure:
+    ///
+    /// - `pending`: some partitions may still return the data.
+    /// - `erasing`: the data can no longer be read, but an encryption key may remain on a disk.
+    /// - `erased`: all encryption keys have been destroyed.
     #[schema(value_type = schema::ErasureState)]
     pub state: String,
-    /// Partitions that are not done.
+    /// Partitions that have not completed the erasure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<PendingErasureStep>,
 }
@@ -48,12 +51,12 @@ pub struct ErasureView {
 /// A partition that has not completed an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PendingErasureStep {
-    /// The partition.
+    /// The partition's id.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The step that is not done.
+    /// The step that the partition has yet to complete.
     pub step: String,
-    /// Nodes that still hold a key that must be destroyed, or that do not answer.
+    /// Nodes that still store an encryption key that must be destroyed, or that do not respond.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<u64>,
 }

@@ -1,4 +1,4 @@
-//! Partitions with their replicas, and orders to move them, in the administration API.
+//! Administration API for listing partitions and moving their replicas.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -11,28 +11,29 @@ use crate::ids::{GroupId, NodeId};
 operations! {
     "administration";
 
-    /// List the partitions with their replicas and moves.
+    /// List the partitions with their replicas and any moves in progress.
     ///
-    /// With `tenant` and `agent`, only the partition of this agent.
+    /// If `tenant` and `agent` are given, only that agent's partition is returned.
     ListPartitions: GET "/v1/partitions" query: PartitionQuery, -> PartitionList, Read in cluster;
 
     /// Move a replica of a partition to another member.
     ///
-    /// Balancing then leaves the partition there, until one of its nodes leaves. Refused if the
-    /// partition could not decide meanwhile, would be in fewer regions, or is moving already.
+    /// The partition is then pinned: automatic balancing does not move it until one of its nodes
+    /// leaves the cluster. The request is refused if the partition would be unable to make
+    /// decisions during the move, would span fewer regions, or is already moving.
     MovePartition: POST "/v1/partitions/{partition}/move" (partition: GroupId) body: Json MoveRequest, -> PartitionView,
         Operate in cluster;
 
-    /// End a move that is not complete.
+    /// Cancel a move that is in progress.
     ///
-    /// The partition stays on the nodes whose replicas vote now, and balancing leaves it there.
-    /// Refused once the voters have changed.
+    /// The partition is pinned to its current voters, so automatic balancing does not move it. The
+    /// request is refused once the move has changed the voters.
     CancelMove: POST "/v1/partitions/{partition}/cancel" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 
-    /// Return a partition that was moved by hand to automatic balancing.
+    /// Unpin a manually moved partition, returning it to automatic balancing.
     ///
-    /// The replicas may then move to other members.
+    /// Its replicas may then move to other members.
     ReleasePartition: POST "/v1/partitions/{partition}/release" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 }
@@ -40,11 +41,11 @@ operations! {
 /// A request to move a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveRequest {
-    /// The node that gets a replica.
+    /// The node that receives the replica.
     pub to: NodeId,
-    /// The node that gives its replica up. Default: the cluster chooses.
+    /// The node that the replica is removed from. By default, the cluster chooses the node.
     pub from: Option<NodeId>,
-    /// True to check the change and show its result without making it.
+    /// If true, validate the change and show its result without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -53,67 +54,70 @@ pub struct MoveRequest {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionView {
-    /// The partition.
+    /// The partition's id.
     #[serde(rename = "partition")]
     pub group: GroupId,
-    /// Name of its home. Empty for the meta and control groups.
+    /// The name of the partition's home. Empty for the meta and control groups.
     pub home: String,
-    /// Nodes that should have a replica, the preferred leader first.
+    /// The nodes that should have a replica, with the preferred leader first.
     pub desired_nodes: Vec<NodeId>,
-    /// Nodes whose replicas vote now. Empty if no replica answers.
+    /// The nodes whose replicas are currently voters. Empty if no replica responds.
     pub voters: Vec<NodeId>,
-    /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
+    /// The leader's node. Present only if the leader responded and a quorum has just confirmed its
+    /// leadership.
     pub leader: Option<NodeId>,
-    /// Replicas that lack more than 64 entries of the leader's log.
+    /// Replicas that are more than 64 entries behind the leader's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<ReplicaLag>,
-    /// True if an administrator has chosen the nodes. Balancing then moves no replica.
+    /// True if an administrator chose the partition's nodes. Automatic balancing does not move the
+    /// replicas of a pinned partition.
     pub pinned: bool,
-    /// The partition's move to other nodes, if it is not complete.
+    /// The partition's move to other nodes, if a move is in progress.
     #[serde(rename = "move")]
     pub moving: Option<MoveView>,
 }
 
-/// A replica that lacks entries of the log.
+/// A replica that lags behind the leader's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaLag {
-    /// Its node.
+    /// The replica's node.
     pub node: NodeId,
-    /// Number of entries that it lacks.
+    /// Number of log entries that the replica is missing.
     pub entries: u64,
 }
 
-/// Partitions, ordered by number.
+/// A list of partitions, ordered by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionList {
-    /// Number of changes of the topology since bootstrap.
+    /// Number of topology changes since bootstrap.
     pub epoch: u64,
     /// The partitions.
     #[serde(rename = "partitions")]
     pub groups: Vec<PartitionView>,
 }
 
-/// Selection of partitions.
+/// Query parameters for listing partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionQuery {
-    /// The tenant of `agent`.
+    /// The tenant that `agent` belongs to.
     pub tenant: Option<String>,
-    /// Only the partition of this agent.
+    /// Return only this agent's partition.
     pub agent: Option<String>,
 }
 
-/// An order to a partition.
+/// An administrative operation on a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupOperation {
-    /// Move one replica to another node. Balancing leaves the partition there.
+    /// Moves one replica to another node and pins the partition, so that balancing does not move
+    /// it.
     Move {
-        /// The other node.
+        /// The node that receives the replica.
         to: NodeId,
-        /// The node that the replica leaves. Chosen by the cluster if `None`.
+        /// The node that the replica is removed from. If `None`, the cluster chooses the node.
         from: Option<NodeId>,
     },
-    /// End a move. The partition stays on the nodes whose replicas vote now.
+    /// Cancels a move. The partition stays on its current voters.
     Cancel,
-    /// Let balancing move the partition again.
+    /// Unpins the partition, so that balancing can move it again.
     Release,
 }

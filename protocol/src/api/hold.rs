@@ -1,4 +1,4 @@
-//! Holds in the administration API.
+//! Administration API for holds, the kill switch that blocks or restricts all actions in a scope.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -17,32 +17,41 @@ use crate::settings::quarantine::QuarantineSpec;
 operations! {
     "administration";
 
-    /// List the holds in force, including automatic ones and those on single agents.
+    /// List the active holds, including automatic holds and holds on individual agents.
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
-    /// Place a hold. If nobody has ever acted in its scope, it is refused with 404
+    /// Place a hold.
+    ///
+    /// If no agent in the scope has ever submitted an action, the request fails with 404
     /// `hold-target-not-found`, unless `allow_unmatched` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
-    /// Lift the hold on a scope. If there is none, the answer is 409 `not-held`.
+    /// Lift the hold on a scope.
+    ///
+    /// Returns 409 `not-held` if the scope has no hold.
     LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if HoldView::awaits_release;
 
-    /// Quarantine an agent. If it has never acted, this is refused with 404 `hold-target-not-found`,
-    /// unless `allow_unmatched` is true.
+    /// Quarantine an agent.
+    ///
+    /// If the agent has never submitted an action, the request fails with 404
+    /// `hold-target-not-found`, unless `allow_unmatched` is true.
     QuarantineAgent: POST "/v1/agents/{tenant}/{agent}/quarantine" (tenant: String, agent: String)
         body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending();
 
-    /// Release an agent. If it is not held, the answer is 409 `not-held`.
+    /// Release an agent from quarantine.
+    ///
+    /// Returns 409 `not-held` if there is no hold on the agent.
     ReleaseAgent: POST "/v1/agents/{tenant}/{agent}/release" (tenant: String, agent: String)
         body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if HoldView::awaits_release;
 
-    /// List the rules for automatic quarantine, the cluster's first.
+    /// List the automatic quarantine rules, starting with the cluster-wide rules.
     ListQuarantineRules: GET "/v1/quarantine-rules" -> Vec<QuarantineSpec>, Read in any;
 
-    /// Replace the rules for automatic quarantine of a tenant or the cluster. An empty list ends
-    /// them.
+    /// Replace the automatic quarantine rules of a tenant or of the cluster.
+    ///
+    /// An empty list removes the rules.
     PutQuarantineRules: PUT "/v1/quarantine-rules" body: Json QuarantineSpec, -> ControlAck,
         Manage in (body.tenant), pending if ControlAck::is_pending;
 }
@@ -53,32 +62,33 @@ impl TenantScope for HoldScope {
     }
 }
 
-/// A hold on the agent that the path names.
+/// A request to quarantine or release the agent named in the path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AgentHoldRequest {
-    /// Reason, for the audit trail.
+    /// The reason, which is recorded in the audit trail.
     pub reason: String,
-    /// Seconds after which the hold lapses; 0 for never.
+    /// Seconds until the hold expires. 0 means that it never expires.
     pub ttl_s: u64,
-    /// Block or restrict. Default: `block`.
+    /// Whether the hold blocks or restricts actions. Default: `block`.
     pub effect: HoldEffect,
-    /// Number of persons who must agree to the release.
+    /// Number of people who must approve the release.
     #[schema(maximum = 8)]
     pub approvers: u8,
-    /// The persons who may release it. Default: anybody with the permission.
+    /// The people who may release the agent. By default, any caller with the required permission
+    /// may.
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
-    /// The person who agrees to the release.
+    /// The person who approves the release.
     pub approver: String,
     /// The person who places the hold.
     pub by: String,
-    /// True to hold an agent that has never acted.
+    /// If true, place the hold even if the agent has never submitted an action.
     pub allow_unmatched: bool,
 }
 
 impl AgentHoldRequest {
-    /// Returns the hold on this agent.
+    /// Converts the request into a hold on the given agent.
     pub fn on(self, tenant: String, agent: String) -> HoldSpec {
         let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched } = self;
         let scope = HoldScope::Agent { tenant, agent };
@@ -96,93 +106,99 @@ impl AgentHoldRequest {
     }
 }
 
-/// A hold's state.
+/// The result of placing or lifting a hold.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldView {
     /// The hold as requested.
     pub hold: HoldSpec,
-    /// `acknowledged` or `pending`, with the partitions that have not confirmed it.
+    /// Whether the change is `acknowledged` or `pending`, and which partitions have not confirmed
+    /// it.
     pub ack: ControlAck,
-    /// Number of approvers still needed for the release. Absent if none is needed or nothing is
-    /// held.
+    /// Number of approvals still needed to lift the hold. Absent if no approval is needed or there
+    /// is no hold.
     #[serde(default, skip_serializing_if = "is_default")]
     pub approvals_needed: u8,
-    /// Record of the hold in the audit trail. Only for agent scope.
+    /// Id of the hold's audit record. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,
-    /// After placing: set if the node could not find out whether the hold matches anybody. It is in
-    /// force all the same. After lifting: the reason why another hold of the scope stays.
+    /// After placing a hold, this is set if the node could not determine whether the hold matches
+    /// any agent. The hold is active regardless. After lifting a hold, this explains why another
+    /// hold on the same scope remains active.
     pub warning: Option<String>,
 }
 
 impl HoldView {
-    /// True if a release is not in force yet, or needs further approvers.
+    /// Returns `true` if the release has not taken effect yet or needs more approvals.
     pub fn awaits_release(&self) -> bool {
         self.approvals_needed > 0 || self.ack.is_pending()
     }
 }
 
-/// Filter for holds.
+/// Query parameters for listing holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HoldQuery {
-    /// Holds that hold agents of this tenant, including holds on all tenants.
+    /// Return only holds that affect agents of this tenant, including holds on all tenants.
     pub tenant: Option<String>,
-    /// Only holds on single agents of this home. Default: all holds that the node may read; the
-    /// answer names the other homes.
+    /// Return only holds on individual agents in this home. By default, all holds that the node may
+    /// read are included, and the other homes are listed in `remote_homes`.
     pub home: Option<String>,
-    /// Cursor from the previous page.
+    /// The cursor returned with the previous page.
     pub cursor: Option<String>,
-    /// At most this many, up to 200.
+    /// Maximum number of holds to return, up to 200.
     #[schema(minimum = 1, maximum = 200, default = 50)]
     pub limit: Option<usize>,
 }
 
-/// Some holds in force.
+/// One page of active holds.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldList {
-    /// The holds in force. Holds on more than one agent come first.
+    /// The active holds. Holds on more than one agent come first.
     pub holds: Vec<ActiveHoldView>,
-    /// Partitions that did not answer. Holds on their agents are missing.
+    /// Partitions that did not respond. Holds on their agents are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that this node may not read.
+    /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
-    /// Pass it as `cursor` for the next page. Absent at the end.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     pub cursor: Option<String>,
 }
 
-/// One hold in force.
+/// An active hold.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ActiveHoldView {
-    /// Scope of the hold. An agent without a readable name has its keyed id, as in audit leaves.
+    /// The scope of the hold. An agent whose name cannot be read is identified by its keyed id, the
+    /// pseudonym used in the audit trail.
     #[serde(flatten)]
     pub scope: HoldScope,
-    /// Block or restrict.
+    /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// True if a rule of automatic quarantine placed it.
+    /// True if an automatic quarantine rule placed the hold.
     #[serde(default, skip_serializing_if = "is_default")]
     pub automatic: bool,
-    /// Reason as given. For an automatic hold: the rule.
+    /// The reason given for the hold. For an automatic hold, this is the rule that placed it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Name of the person who placed it, as given.
+    /// Name of the person who placed the hold, as given in the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Log time of the hold, nanoseconds since 1970. Absent if its record cannot be read now.
+    /// Log time at which the hold was placed, in nanoseconds since 1970. Absent if the hold's audit
+    /// record cannot currently be read.
     pub since_ns: Option<u64>,
-    /// Log time at which the hold lapses, nanoseconds since 1970. Absent for never.
+    /// Log time at which the hold expires, in nanoseconds since 1970. Absent if it never expires.
     pub until_ns: Option<u64>,
-    /// Number of approvers still needed for the release. Absent if anybody can release it alone.
+    /// Number of approvals still needed to lift the hold. Absent if the hold can be lifted without
+    /// approvals.
     #[serde(default, skip_serializing_if = "is_default")]
     pub approvals_needed: u8,
-    /// Control revision that placed it. Absent for a hold on one agent.
+    /// The control revision that placed the hold. Absent for a hold on a single agent.
     pub revision: Option<u64>,
-    /// Record that placed it. Only for a hold on one agent.
+    /// Id of the audit record that placed the hold. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,
-    /// Reason for missing texts: `erased`, `expired`, or `unavailable` for now.
+    /// The reason why text fields such as `reason` are missing: `erased`, `expired`, or temporarily
+    /// `unavailable`.
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
     /// Partitions whose leader has not confirmed the hold.

@@ -1,4 +1,4 @@
-//! Public keys that verify checkpoints, of all generations, and the request to rotate them.
+//! Administration API for listing and rotating the keys that sign audit checkpoints.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,36 +9,37 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// List the keys that verify checkpoints.
+    /// List the public keys that verify audit checkpoints.
     GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
 
-    /// Rotate the signing key of the cluster's logs, or of one node. The rotation continues in the
-    /// background.
+    /// Rotate the signing key of the cluster's audit logs, or the cosigning key of one node.
+    ///
+    /// The rotation continues in the background.
     RotateKeys: POST "/v1/audit/keys/rotate" body: Json RotateSpec, -> VerifierKeys, Operate in cluster;
 }
 
-/// Keys that verify checkpoints.
+/// The public keys that verify audit checkpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerifierKeys {
-    /// The cluster's name, first part of every origin.
+    /// The cluster's name, which is the first part of every checkpoint origin.
     pub cluster: String,
-    /// C2SP verifier keys `name+id+key` of the newest generation.
+    /// The verifier keys of the newest generation, in the C2SP format `name+id+key`.
     pub vkeys: Vec<String>,
-    /// The cluster log's verifier key of the newest generation.
+    /// The newest generation of the cluster log's verifier key.
     pub cluster_log: String,
     /// Verifier keys of the witnesses in this node's configuration.
     #[serde(default)]
     pub witnesses: Vec<String>,
-    /// Current cosigning keys of the nodes that answered.
+    /// The current cosigning keys of the nodes that responded.
     #[serde(default)]
     pub cosigners: Vec<String>,
-    /// Nodes that did not answer, so that their current keys are missing.
+    /// Nodes that did not respond. Their current cosigning keys are missing.
     #[serde(default)]
     pub missing_nodes: Vec<u64>,
     /// All generations of the cluster's signing key, oldest first.
     #[serde(default)]
     pub signing: Vec<ClusterKeyView>,
-    /// All cosigning keys of nodes that ever rotated theirs, oldest first.
+    /// All cosigning keys of the nodes that have rotated their key at least once, oldest first.
     #[serde(default)]
     pub cosigner_keys: Vec<CosignerKeyView>,
 }
@@ -46,71 +47,73 @@ pub struct VerifierKeys {
 /// One generation of the cluster's signing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterKeyView {
-    /// From 1.
+    /// The generation number, starting at 1.
     pub generation: u32,
-    /// `distributing`, `current`, `overlapping`, `retiring` (signs nothing, but some node still has its
-    /// seed) or `retired`.
+    /// The key's state: `distributing`, `current`, `overlapping`, `retiring` or `retired`. A
+    /// `retiring` key no longer signs, but at least one node still stores its seed.
     #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
-    /// The Ed25519 public key of all logs, hex; empty while it is `distributing`.
+    /// The Ed25519 public key shared by all logs, in hexadecimal. Empty while the state is
+    /// `distributing`.
     pub public: String,
-    /// Time from which it signs, nanoseconds since 1970; 0 for the initial key.
+    /// Time at which the key started signing, in nanoseconds since 1970. 0 for the initial key.
     pub since_ns: u64,
-    /// Time at which it retired or will retire. None if not known yet.
+    /// Time at which the key was or will be retired, in nanoseconds since 1970. Null if the time is
+    /// not known yet.
     pub until_ns: Option<u64>,
-    /// Size of the cluster log when the key came into force, in leaves.
+    /// Number of leaves in the cluster log when the key became active.
     pub since_leaf: u64,
-    /// Size of the cluster log when the key retired, in leaves.
+    /// Number of leaves in the cluster log when the key was retired.
     pub until_leaf: Option<u64>,
-    /// Reason for the key.
+    /// The reason given for the rotation that created this key.
     pub reason: String,
     /// Nodes that have not confirmed the change.
     pub awaiting_nodes: Vec<u64>,
 }
 
-/// One cosigning key of a node, current or retired.
+/// A current or retired cosigning key of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CosignerKeyView {
-    /// The node.
+    /// The node that owns the key.
     pub node: u64,
-    /// From 1.
+    /// The generation number, starting at 1.
     pub generation: u32,
-    /// `current` or `retired`.
+    /// The key's state: `current` or `retired`.
     #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
     /// The verifier key.
     pub vkey: String,
-    /// Time of its creation, nanoseconds since 1970; 0 for the first key.
+    /// Time at which the key was created, in nanoseconds since 1970. 0 for the node's first key.
     pub since_ns: u64,
-    /// Time of its retirement.
+    /// Time at which the key was retired, in nanoseconds since 1970.
     pub until_ns: Option<u64>,
-    /// Reason for the key.
+    /// The reason given for the rotation that created this key.
     pub reason: String,
 }
 
-/// Request to rotate a key.
+/// A request to rotate a signing key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RotateSpec {
-    /// Reason for the record, at most 256 bytes.
+    /// The reason for the rotation, which is recorded. At most 256 bytes.
     pub reason: String,
-    /// Seconds during which the old and the new cluster key both sign. Default: one week. 0 ends an
-    /// overlap that is under way.
+    /// Seconds during which both the old and the new cluster key sign checkpoints. The default is
+    /// one week. 0 ends an overlap that is in progress.
     #[schema(maximum = 31622400)]
     pub overlap_s: Option<u64>,
-    /// Rotates this node's cosigning key instead of the cluster's key.
+    /// If set, rotate the cosigning key of the given node instead of the cluster's signing key.
     pub node: Option<u64>,
 }
 
 impl RotateSpec {
-    /// The overlap in seconds, or the default.
+    /// Returns the requested overlap in seconds, or the default if the request specifies none.
     pub fn overlap_s(&self) -> u64 {
         self.overlap_s.unwrap_or(OVERLAP_S_DEFAULT)
     }
 }
 
 impl VerifierKeys {
-    /// All cosigning keys, current and retired.
+    /// Returns all cosigning keys, both current and retired.
     pub fn all_cosigners(&self) -> Vec<String> {
         let retired = self.cosigner_keys.iter().map(|key| &key.vkey);
         let mut all: Vec<String> = self.cosigners.iter().chain(retired).cloned().collect();

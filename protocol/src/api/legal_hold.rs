@@ -1,5 +1,5 @@
-//! Retention times and legal holds in the administration API. A legal hold keeps some bodies
-//! longer.
+//! Administration API for retention periods and legal holds. A legal hold exempts the bodies of
+//! audit records from expiry and erasure.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -12,7 +12,9 @@ use crate::settings::retention::RetentionAges;
 operations! {
     "audit";
 
-    /// Set a legal hold. Records under it neither expire nor are erased.
+    /// Set a legal hold.
+    ///
+    /// Records covered by a legal hold do not expire and cannot be erased.
     SetLegalHold: POST "/v1/audit/legal-holds" body: Json LegalHoldRequest, -> LegalHoldView,
         Operate in (body.tenant), pending if |view| !view.awaiting.is_empty();
 
@@ -22,33 +24,37 @@ operations! {
     /// Show a legal hold.
     GetLegalHold: GET "/v1/audit/legal-holds/{id}" (id: u64) -> LegalHoldView, Read in any;
 
-    /// Lift a legal hold. Records past their age expire at once.
+    /// Lift a legal hold.
+    ///
+    /// Records that are past their retention period expire immediately.
     LiftLegalHold: DELETE "/v1/audit/legal-holds/{id}" (id: u64)
         body: OptionalJson LiftLegalHoldRequest, -> LegalHoldView,
         Operate in cluster, pending if |view| !view.awaiting.is_empty();
 
-    /// Show how long a tenant's bodies are kept, and its legal holds.
+    /// Show a tenant's retention periods for audit record bodies, and its legal holds.
     GetRetention: GET "/v1/audit/retention" query: RetentionQuery, -> RetentionView, Read in (query.tenant);
 }
 
-/// A request for a legal hold.
+/// A request to set a legal hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldRequest {
-    /// The tenant.
+    /// The tenant whose records are covered.
     pub tenant: String,
-    /// Only the records of this agent.
+    /// Cover only the records of this agent.
     pub agent: Option<String>,
-    /// Only the records about this person, as actions name it in `context.data_subject`. Not
-    /// together with `agent`.
+    /// Cover only the records about this person, as identified by an action's
+    /// `context.data_subject`. Cannot be combined with `agent`.
     pub person: Option<String>,
-    /// First time covered: a date, RFC 3339, or nanoseconds since 1970.
+    /// Start of the covered period, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// 1970.
     pub from: Option<String>,
-    /// End of the time covered, excluded, in the same formats.
+    /// End of the covered period, exclusive, in the same formats as `from`.
     pub to: Option<String>,
-    /// Reason, such as the number of a case. Kept in the clear: name no person in it.
+    /// The reason, such as a case number. It is stored in plaintext, so do not include personal
+    /// names.
     #[serde(default)]
     pub reason: String,
-    /// The person who asks.
+    /// The person who requests the legal hold.
     #[serde(default)]
     pub by: String,
 }
@@ -57,14 +63,14 @@ pub struct LegalHoldRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LiftLegalHoldRequest {
-    /// The person who asks.
+    /// The person who lifts the legal hold.
     pub by: String,
 }
 
-/// Selects a tenant's retention periods.
+/// Query parameters for showing retention periods.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RetentionQuery {
-    /// The tenant.
+    /// The tenant whose retention periods are shown.
     pub tenant: String,
 }
 
@@ -72,45 +78,50 @@ pub struct RetentionQuery {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldView {
-    /// Its id: the control revision that set it.
+    /// The legal hold's id, which is the control revision that set it.
     pub id: u64,
-    /// The tenant.
+    /// The tenant whose records are covered.
     pub tenant: String,
-    /// Scope: `tenant` for everything, `agent` or `person`.
+    /// The scope of the legal hold: `tenant` (all of the tenant's records), `agent` or `person`.
     #[schema(value_type = schema::SubjectKind)]
     pub scope: String,
-    /// Keyed id of the agent or person, as in audit leaves. Absent for the whole tenant.
+    /// The keyed id (audit trail pseudonym) of the agent or person. Absent if the whole tenant is
+    /// covered.
     pub subject: Option<String>,
-    /// First log time covered, nanoseconds since 1970. Absent for no start.
+    /// Start of the covered period, inclusive, as log time in nanoseconds since 1970. Absent if the
+    /// period has no start.
     pub from_ns: Option<u64>,
-    /// End of the log time covered, excluded. Absent for no end.
+    /// End of the covered period, exclusive, as log time in nanoseconds since 1970. Absent if the
+    /// period has no end.
     pub to_ns: Option<u64>,
-    /// Reason, as given.
+    /// The reason given for the legal hold.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Name of the person who set it, as given.
+    /// Name of the person who set the legal hold, as given in the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub set_by: String,
-    /// Time at which it was set, nanoseconds since 1970.
+    /// Time at which the legal hold was set, in nanoseconds since 1970.
     pub set_at_ns: u64,
-    /// Name of the person who lifted it, as given. Absent while the hold stands.
+    /// Name of the person who lifted the legal hold, as given in the request. Absent while it is
+    /// active.
     pub lifted_by: Option<String>,
-    /// Time at which it was lifted. Absent while the hold stands.
+    /// Time at which the legal hold was lifted, in nanoseconds since 1970. Absent while it is
+    /// active.
     pub lifted_at_ns: Option<u64>,
-    /// Partitions whose leader has not confirmed the hold, or its end.
+    /// Partitions whose leader has not yet confirmed that the legal hold was set or lifted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<u32>,
 }
 
-/// Retention times of a tenant's bodies.
+/// The retention periods for the bodies of a tenant's audit records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RetentionView {
-    /// The tenant.
+    /// The tenant's name.
     pub tenant: String,
-    /// Retention time of each class.
+    /// The retention period for each class of record.
     pub ages: RetentionAges,
-    /// Shortest time that an expired body stays on disk, in seconds.
+    /// Minimum time that a body remains on disk after it expires, in seconds.
     pub dropped_after_s: u64,
-    /// Legal holds in force, newest first.
+    /// The active legal holds, newest first.
     pub legal_holds: Vec<LegalHoldView>,
 }
