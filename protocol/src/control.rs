@@ -1,8 +1,10 @@
-//! Control changes: an administrator's commands, and the facts that partitions receive from them.
+//! Changes to control state: the specs that administrators submit, and the updates that partitions
+//! receive.
 //!
-//! *Specs* are the administrator's text. They hold names in clear, and the control group keeps
-//! them. *Facts* travel in `ApplyControl` entries to the partitions. They hold only keyed ids
-//! and numbers (ARCHITECTURE 2, 4).
+//! A *spec* is a change as the administrator wrote it. It contains plaintext names and is stored by
+//! the control group. A *fact* is the corresponding update for partitions, delivered in an
+//! `ApplyControl` entry. Facts contain only keyed ids and numbers, so that plaintext names stay out
+//! of partition logs.
 
 use std::collections::BTreeSet;
 
@@ -37,36 +39,39 @@ pub use limit::{
 };
 
 word_enum! {
-    /// Distribution of a tenant's agents over partitions.
+    /// How a tenant's agents are distributed over partitions.
     #[derive(Default)]
     pub enum Placement {
-        /// All agents in one partition. Every limit is exact. One partition bounds the throughput.
+        /// All agents are in one partition. Every limit is exact, but throughput is limited to what
+        /// one partition can handle.
         Single = "single",
-        /// Agents over all partitions of their homes. A limit without the agent in its key is leased to the
-        /// partitions.
+        /// Agents are spread over all partitions of their homes. A limit whose key does not include
+        /// the agent is shared between the partitions through leases.
         #[default]
         Spread = "spread",
     }
 }
 
 word_enum! {
-    /// Amount of redaction in texts.
+    /// How much sensitive data is redacted from text.
     #[derive(Default)]
     pub enum Redaction {
-        /// Nothing.
+        /// Redacts nothing.
         #[default]
         None = "none",
-        /// Cards, account and social security numbers, secrets.
+        /// Redacts card numbers, account numbers, social security numbers and secrets.
         Minimal = "minimal",
-        /// Also mail addresses, telephone numbers and host addresses.
+        /// Redacts the same as `minimal`, plus email addresses, telephone numbers and host
+        /// addresses.
         Standard = "standard",
-        /// Also every number of five or more digits: dates of birth, passports, licences, postal
-        /// codes.
+        /// Redacts the same as `standard`, plus every number with five or more digits, such as
+        /// dates of birth, passport numbers, licence numbers and postal codes.
         Aggressive = "aggressive",
     }
 }
 
-/// A tenant's settings. An absent setting keeps its value; a new tenant gets the default.
+/// A tenant's settings. An omitted setting keeps its current value, or uses the default for a new
+/// tenant.
 #[skip_serializing_none]
 #[derive(
     Debug,
@@ -82,61 +87,68 @@ word_enum! {
     ToSchema,
 )]
 pub struct TenantSpec {
-    /// Its name. A request may leave it to the path.
+    /// Name of the tenant. A request may omit it if the name is in the URL path.
     #[serde(default)]
     pub tenant: String,
-    /// Placement of its agents. Fixed at creation.
+    /// How the tenant's agents are distributed over partitions. It cannot be changed after the
+    /// tenant is created.
     #[serde(default)]
     pub placement: Placement,
-    /// Home of its agents. Fixed at creation. Default: the home in the region of the node that is
-    /// asked.
+    /// The home (set of partitions) that hosts the tenant's agents. It cannot be changed after the
+    /// tenant is created. Defaults to the home in the region of the node that receives the request.
     pub home: Option<String>,
-    /// Other homes for agents whose names fit a pattern. The first rule that fits counts. Rules are
-    /// only ever added, and only if no agent that has acted or is held would get another home. A
-    /// new rule goes before the first one whose pattern includes its own, or else last.
+    /// Rules that assign agents to other homes by name pattern. The first matching rule applies.
+    /// Rules can only be added, and a rule is rejected if it would change the home of an agent that
+    /// has already acted or is under a hold. A new rule is inserted before the first rule with a
+    /// broader pattern that covers it, or otherwise at the end.
     pub agent_homes: Option<Vec<AgentHome>>,
-    /// What `agent_homes` becomes if the check that is under way succeeds. Ignored in requests.
+    /// The value that `agent_homes` will have if the check of the newly added rules succeeds.
+    /// Ignored in requests.
     pub pending_agent_homes: Option<Vec<AgentHome>>,
-    /// Redaction of actions before they are sealed. Default: none.
+    /// Redaction applied to actions before they are encrypted and stored. Default: none.
     pub storage_redaction: Option<Redaction>,
-    /// Names of detectors that are off for this tenant. Default: none.
+    /// Names of the detectors that are disabled for this tenant. Default: none.
     pub detectors_off: Option<Vec<String>>,
-    /// Service level targets. Absent for the default.
+    /// Service level targets. If absent, the default targets apply.
     pub sla: Option<SlaTargets>,
-    /// Use of scores from its callers' models. Default: off.
+    /// How risk scores from the callers' own models are used. Default: off.
     pub model_blending: Option<ModelBlending>,
-    /// Privacy mode of its statistics. Default: exact counts.
+    /// Privacy mode of the tenant's statistics. Default: exact counts.
     pub privacy_mode: Option<PrivacyMode>,
-    /// Retention times of the bodies of its records. Absent for the defaults.
+    /// How long the bodies of the tenant's audit records are retained. If absent, the default
+    /// periods apply.
     pub retention: Option<RetentionSpec>,
-    /// True to index the words of its bodies for text search. Default: false.
+    /// Whether the bodies of the tenant's audit records are indexed for full-text search. Default:
+    /// false.
     pub text_search: Option<bool>,
-    /// Age at which its records move to the next storage tier. Absent for each node's own setting.
+    /// Ages at which the tenant's audit records move to the next storage tier. If absent, each node
+    /// uses its own setting.
     pub tier_ages: Option<TierAges>,
-    /// Time zone of its clocks by IANA name, such as `Europe/Berlin`. Policies see the time there.
-    /// Default: `UTC`.
+    /// IANA name of the tenant's time zone, such as `Europe/Berlin`. Policies see the local time in
+    /// this zone. Default: `UTC`.
     pub time_zone: Option<String>,
-    /// Other names of tools, each with the tool that it means. Default: none.
+    /// Map from tool aliases to the tools that they refer to. Default: none.
     pub tool_aliases: Option<BTreeMap<String, String>>,
 }
 
 impl TenantSpec {
-    /// A tenant with default settings.
+    /// Creates a spec for a tenant with default settings.
     pub fn named(tenant: impl Into<String>) -> Self {
         Self { tenant: tenant.into(), ..Self::default() }
     }
 
-    /// Name of the tenant's own home.
+    /// Returns the name of the tenant's default home.
     pub fn default_home_name(&self) -> &str {
         self.home.as_deref().unwrap_or_default()
     }
 
-    /// Name of an agent's home.
+    /// Returns the name of the home that hosts `agent`.
     pub fn home_of(&self, agent: &str) -> &str {
         self.home_by(self.agent_homes.as_deref().unwrap_or_default(), agent)
     }
 
-    /// True if pending rules would give an agent another home. It has no partition meanwhile.
+    /// Returns `true` if the pending rules would assign `agent` to a different home. Such an agent
+    /// has no partition until the rules have been checked.
     pub fn is_home_pending(&self, agent: &str) -> bool {
         self.pending_agent_homes.as_ref().is_some_and(|rules| self.home_by(rules, agent) != self.home_of(agent))
     }
@@ -146,77 +158,79 @@ impl TenantSpec {
         rule.map_or(self.default_home_name(), |rule| &rule.home)
     }
 
-    /// Names of all homes in which the tenant may have agents.
+    /// Returns the names of all homes in which the tenant may have agents.
     pub fn homes(&self) -> BTreeSet<&str> {
         self.agent_homes.iter().flatten().map(|rule| rule.home.as_str()).chain([self.default_home_name()]).collect()
     }
 }
 
-/// Gives some agents of a tenant a home of their own.
+/// A rule that assigns some of a tenant's agents to a specific home.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct AgentHome {
-    /// Pattern of the agents' names, in which `*` stands for any text.
+    /// Pattern for agent names. `*` matches any text.
     pub agents: String,
-    /// Name of their home.
+    /// Name of the home that hosts the matching agents.
     pub home: String,
 }
 
-/// Scope of a hold.
+/// The set of actions that a hold applies to.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 #[serde(rename_all = "snake_case", tag = "scope")]
 pub enum HoldScope {
-    /// One agent: one entry in the agent's own partition.
+    /// Applies to one agent. The hold is stored as a single entry in the agent's partition.
     Agent {
-        /// Its tenant.
+        /// Name of the agent's tenant.
         tenant: String,
-        /// Its name.
+        /// Name of the agent.
         agent: String,
     },
-    /// All agents of a cohort.
+    /// Applies to all agents in a cohort.
     Cohort {
-        /// Its tenant.
+        /// Name of the cohort's tenant.
         tenant: String,
-        /// Its name.
+        /// Name of the cohort.
         cohort: String,
     },
-    /// One tool of a tenant, in any spelling, or all that match a pattern.
+    /// Applies to a tenant's calls to one tool, however its name is spelled, or to all tools that
+    /// match a pattern.
     Tool {
-        /// The tenant.
+        /// Name of the tenant.
         tenant: String,
-        /// Its name. `*` stands for any text: `write_*`, `books/*`.
+        /// Name of the tool, or a pattern in which `*` matches any text, such as `write_*` or
+        /// `books/*`.
         tool: String,
     },
-    /// All agents of a tenant.
+    /// Applies to all agents of a tenant.
     Tenant {
-        /// The tenant.
+        /// Name of the tenant.
         tenant: String,
     },
-    /// Everything in the cluster (kill switch).
+    /// Applies to all agents in the cluster (the global kill switch).
     All,
-    /// One session of a tenant's agents, as they name it.
+    /// Applies to one session of a tenant's agents.
     Session {
-        /// The tenant.
+        /// Name of the tenant.
         tenant: String,
-        /// The session.
+        /// Name of the session, as specified in the agents' requests.
         session: String,
     },
-    /// Everything in a region. The action names its region. Otherwise the region is that of the
-    /// node that leads the agent's partition.
+    /// Applies to all actions in a region. If an action does not specify a region, the region of
+    /// the node that leads the agent's partition is used.
     Region {
-        /// The tenant; empty for all.
+        /// Name of the tenant, or empty for all tenants.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         tenant: String,
-        /// The region.
+        /// Name of the region.
         region: String,
     },
 }
 
 impl HoldScope {
-    /// The tenant whose agents the scope covers. `None` if it covers several tenants.
+    /// Returns the tenant that the scope applies to, or `None` if it applies to all tenants.
     pub fn tenant(&self) -> Option<&str> {
         match self {
             Self::All => None,
@@ -229,8 +243,8 @@ impl HoldScope {
         }
     }
 
-    /// What the scope names within a tenant: the kind of name, such as `tool`, and the name. `None`
-    /// for a whole tenant and for everything.
+    /// Returns the type of the target, such as `tool`, and its name. Returns `None` if the scope is
+    /// a whole tenant or the whole cluster.
     pub fn target(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::All | Self::Tenant { .. } => None,
@@ -254,7 +268,7 @@ impl std::fmt::Display for HoldScope {
     }
 }
 
-/// A hold as an administrator writes it.
+/// A request to place or lift a hold. A hold blocks or restricts all actions in its scope.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -262,75 +276,78 @@ pub struct HoldSpec {
     /// Scope of the hold.
     #[serde(flatten)]
     pub scope: HoldScope,
-    /// Block or restrict. Default: `block`.
+    /// Whether the hold blocks or restricts actions. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
-    /// Reason. For a hold on one agent it is kept in the encrypted body of its leaf. For all
-    /// others it is kept in the clear until the hold ends.
+    /// Reason for the hold. For a hold on one agent, it is stored in the encrypted body of the
+    /// audit record. For all other holds, it is stored in plaintext until the hold ends.
     #[serde(default)]
     pub reason: String,
-    /// Seconds of log time until the hold lapses; 0 for never.
+    /// Number of seconds until the hold expires, measured in log time. If 0, the hold never
+    /// expires.
     #[serde(default)]
     pub ttl_s: u64,
-    /// Number of different approvers needed for the release. 0 means the same as 1.
+    /// Number of distinct approvers required to lift the hold. 0 is treated as 1.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schema(maximum = 8)]
     pub approvers: u8,
-    /// Names of the people who may approve the release. Empty for anybody. A key that the tenant
-    /// created counts only if the tenant placed the hold, and the key is older than the hold.
+    /// Names of the people who may approve lifting the hold. If empty, approval is not restricted
+    /// by name. An API key that the tenant created is accepted only if the tenant placed the hold
+    /// and the key is older than the hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
-    /// Name of the person who asks for the release.
+    /// Name of the person who requests that the hold be lifted.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub approver: String,
-    /// Name of the person who places it. Kept like the reason.
+    /// Name of the person who places the hold. It is stored in the same way as `reason`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Places the hold even if it matches nobody yet.
+    /// Places the hold even if its scope does not match any known agent or action yet.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_unmatched: bool,
-    /// Authority of the caller who places or lifts it. It comes from the credential, never from the
-    /// request. Of a hold that a cluster-wide caller placed, a tenant can lift or weaken nothing.
+    /// Authority of the caller that places or lifts the hold. It is derived from the credential,
+    /// never from the request body. A tenant cannot lift or weaken a hold that a cluster-wide
+    /// caller placed.
     #[serde(skip)]
     pub authority: HoldAuthority,
 }
 
 impl HoldSpec {
-    /// A blocking order on this scope without an end.
+    /// Creates a spec for a blocking hold on `scope` that never expires.
     pub fn new(scope: HoldScope) -> Self {
         let (effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority) =
             Default::default();
         Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, allow_unmatched, authority }
     }
 
-    /// True if the release needs a named approver, or more than one.
+    /// Returns `true` if lifting the hold requires a named approver or more than one approver.
     pub fn is_guarded(&self) -> bool {
         self.approvers > 1 || !self.approver_names.is_empty()
     }
 
-    /// Refuses an order that nobody could release, or that exceeds the bounds on names.
+    /// Checks that the hold can be lifted and that its approvers and names are within the limits.
     ///
     /// # Errors
-    /// `invalid-change`, with the field.
+    /// Returns `invalid-change`, naming the invalid field.
     pub fn check_release(&self) -> Result<(), Problem> {
         let refuse = |detail: String| Err(Problem::new(Code::InvalidChange, detail));
         let names: BTreeSet<&String> = self.approver_names.iter().collect();
         if usize::from(self.approvers) > HOLD_APPROVERS_MAX || names.len() > HOLD_APPROVER_NAMES_MAX {
-            let most = format!("at most {HOLD_APPROVERS_MAX} approvers of {HOLD_APPROVER_NAMES_MAX} names");
-            return refuse(format!("approvers: {most} may be asked for"));
+            let most = format!("at most {HOLD_APPROVERS_MAX} approvers and {HOLD_APPROVER_NAMES_MAX} approver names");
+            return refuse(format!("approvers: a hold can have {most}"));
         }
         if names.len() != self.approver_names.len() || names.iter().any(|name| !fits(name)) {
-            return refuse(format!("approver_names: each once, of 1 to {NAME_BYTES_MAX} bytes"));
+            return refuse(format!("approver_names: names must be unique and 1 to {NAME_BYTES_MAX} bytes long"));
         }
         if !names.is_empty() && names.len() < usize::from(self.approvers) {
             return refuse(format!("approvers: {} are needed, but only {} are named", self.approvers, names.len()));
         }
         if self.approver.len() > NAME_BYTES_MAX {
-            return refuse(format!("approver: at most {NAME_BYTES_MAX} bytes"));
+            return refuse(format!("approver: must be at most {NAME_BYTES_MAX} bytes"));
         }
         if self.by.len() > NAME_BYTES_MAX {
-            return refuse(format!("by: at most {NAME_BYTES_MAX} bytes"));
+            return refuse(format!("by: must be at most {NAME_BYTES_MAX} bytes"));
         }
         Ok(())
     }
@@ -340,107 +357,112 @@ fn fits(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
 }
 
-/// A tenant as partitions know it.
+/// The information that partitions store about a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantFact {
-    /// Its keyed id.
+    /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// Placement of its agents.
+    /// How the tenant's agents are distributed over partitions.
     pub placement: Placement,
 }
 
-/// A hold on a tenant or the cluster as partitions know it. A field with [`KeyedId::NONE`]
-/// matches everything.
+/// The information that partitions store about a hold within a tenant or on the whole cluster. A
+/// field that is [`KeyedId::NONE`] matches every action.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldFact {
-    /// Its id: the control revision that placed it.
+    /// Id of the hold, which is the control revision that placed it.
     pub id: ControlRevision,
-    /// The tenant; none for all.
+    /// The tenant, or [`KeyedId::NONE`] for all tenants.
     pub tenant: KeyedId,
-    /// The cohort; none for all.
+    /// The cohort, or [`KeyedId::NONE`] for all cohorts.
     pub cohort: KeyedId,
-    /// The tool's name or a pattern; none for all.
+    /// The tool name or pattern, or [`KeyedId::NONE`] for all tools.
     pub tool: KeyedId,
-    /// True if `tool` is a pattern. A command must then come from a node that knows it.
+    /// Whether `tool` is a pattern. If so, commands that were built before this hold are stale,
+    /// because they were not matched against the pattern.
     pub has_pattern: bool,
-    /// Block or restrict.
+    /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// Log time at which the order lapses, nanoseconds since 1970; 0 for never.
+    /// Log time at which the hold expires, in nanoseconds since the Unix epoch. If 0, it never
+    /// expires.
     pub until_ns: u64,
-    /// The session; none for all.
+    /// The session, or [`KeyedId::NONE`] for all sessions.
     pub session: KeyedId,
-    /// The region (see the ledger's `hold::region_id`); none for all.
+    /// The region (see `hold::region_id` in the ledger), or [`KeyedId::NONE`] for all regions.
     pub region: KeyedId,
 }
 
-/// One fact of a control revision. Partitions apply each fact once, in order of revision.
+/// The update that partitions receive for one control revision. Partitions apply each update
+/// exactly once, in revision order.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ControlFact {
-    /// A tenant exists.
+    /// A tenant was created or updated.
     Tenant(TenantFact),
-    /// A limit is set. It replaces the limit of the same number and keeps its counters.
+    /// A limit was set. It replaces any limit with the same number and keeps the existing counters.
     Limit(LimitFact),
-    /// A limit and its counters are removed.
+    /// A limit and its counters were removed.
     LimitRemoved(LimitNumber),
-    /// A policy bundle comes into force.
+    /// A policy bundle was activated.
     Policy {
         /// SHA-256 of the bundle's text.
         digest: [u8; 32],
     },
-    /// A hold is in force.
+    /// A hold was placed.
     Hold(HoldFact),
-    /// A hold is lifted.
+    /// A hold was lifted.
     HoldLifted(ControlRevision),
-    /// Nothing that partitions keep has changed.
+    /// The revision does not change any state that partitions store.
     Nothing,
-    /// A canary bundle decides for a share of agents.
+    /// A canary bundle now decides the actions of a percentage of agents.
     PolicyCanary {
-        /// SHA-256 of the other bundle's text.
+        /// SHA-256 of the canary bundle's text.
         digest: [u8; 32],
-        /// Percentage of agents, 1 to 100.
+        /// Percentage of agents that use the canary, from 1 to 100.
         percent: u8,
     },
-    /// The canary ended. The active bundle decides for all agents.
+    /// The canary ended, so the active bundle applies to all agents.
     PolicyCanaryEnded,
-    /// A set of rules for automatic quarantine replaces the previous set.
+    /// A new set of automatic quarantine rules replaces the previous set.
     Quarantine(QuarantineFact),
-    /// Everything sealed so far under this subject's keys becomes unreadable.
+    /// A data subject is erased. All data encrypted under its keys so far becomes unreadable.
     Erase {
-        /// The tenant.
+        /// The subject's tenant.
         tenant: KeyedId,
-        /// The agent, or the person.
+        /// The agent or person to erase.
         subject: KeyedId,
     },
-    /// Like [`ControlFact::Tenant`], with new retention times for the tenant's bodies.
+    /// Like [`ControlFact::Tenant`], but also sets the retention periods of the tenant's audit
+    /// record bodies.
     TenantRetention {
         /// The tenant.
         tenant: TenantFact,
-        /// The ages.
+        /// The new retention periods.
         ages: RetentionAges,
     },
-    /// A legal hold is in force. Records that it covers neither expire nor can be erased.
+    /// A legal hold was placed. The records that it covers do not expire and cannot be erased.
     LegalHold(LegalHoldFact),
-    /// A legal hold is lifted.
+    /// A legal hold was lifted.
     LegalHoldLifted(ControlRevision),
-    /// A tenant has ended. Nothing is decided for it any more.
+    /// A tenant was deleted. Its actions are no longer decided.
     TenantEnded(KeyedId),
-    /// Everything sealed for these agents of a tenant that has ended becomes unreadable.
+    /// Agents of a deleted tenant are erased. All data encrypted for these agents becomes
+    /// unreadable.
     TenantErased {
-        /// The tenant.
+        /// The deleted tenant.
         tenant: KeyedId,
-        /// The agents.
+        /// The agents to erase.
         agents: Vec<KeyedId>,
     },
-    /// This tenant's own policy bundle has changed. Earlier evaluations are stale, and the tenant's
-    /// open approvals are void.
+    /// The tenant's own policy bundle changed. Earlier evaluations are stale, and the tenant's open
+    /// approvals are invalidated.
     TenantPolicy(KeyedId),
-    /// The channel with this id gets the events from here on.
+    /// The notification channel with this id receives events from this revision on.
     Channel(ControlRevision),
-    /// The channel with this id was removed.
+    /// The notification channel with this id was removed.
     ChannelRemoved(ControlRevision),
 }
 
-/// A request to erase everything about one subject.
+/// A request to erase all data about one agent or person.
 #[derive(
     Debug,
     Clone,
@@ -456,31 +478,33 @@ pub enum ControlFact {
 )]
 #[serde(deny_unknown_fields)]
 pub struct EraseSpec {
-    /// The tenant.
+    /// Name of the tenant.
     pub tenant: String,
-    /// The agent; empty for a person.
+    /// The agent to erase. Leave empty to erase a person.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// The person, as actions name it in `context.data_subject`; empty for an agent.
+    /// The person to erase, as named in `context.data_subject` of actions. Leave empty to erase an
+    /// agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub person: String,
-    /// Reason for the record: a ticket or a legal basis, at most 256 bytes. Kept in the clear.
+    /// Reason to record for the erasure, such as a ticket number or legal basis. At most 256 bytes,
+    /// stored in plaintext.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// A fact with its control revision.
+/// A control update together with its revision.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RevisedFact {
-    /// Its revision. Revisions are consecutive from 1.
+    /// Revision of the update. Revisions are consecutive and start at 1.
     pub revision: ControlRevision,
-    /// Id of the credential that asked for the change. Empty for the cluster itself.
+    /// Id of the credential that requested the change. Empty if the cluster made the change itself.
     pub by: String,
     /// The change.
     pub fact: ControlFact,
 }
 
-/// Progress of a control change towards all partitions.
+/// Reports how far a control change has propagated through the cluster.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -491,25 +515,25 @@ pub struct ControlAck {
     pub state: AckState,
     /// Partitions that have not confirmed the change.
     pub awaiting: Vec<u32>,
-    /// Nodes that may still admit callers by what was in force before. Only changes of credentials
-    /// wait for nodes.
+    /// Nodes that may still authenticate callers with the previous credentials. Only credential
+    /// changes wait for nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting_nodes: Vec<u64>,
 }
 
 impl ControlAck {
-    /// True if some partition or node has not confirmed the change yet.
+    /// Returns `true` if a partition or node has not confirmed the change yet.
     pub fn is_pending(&self) -> bool {
         self.state == AckState::Pending
     }
 }
 
 word_enum! {
-    /// Says whether every partition in scope enforces a change.
+    /// Whether all affected partitions enforce a change.
     pub enum AckState {
-        /// Every partition in scope enforces it.
+        /// All affected partitions enforce the change.
         Acknowledged = "acknowledged",
-        /// Some partitions have not confirmed it yet.
+        /// Some partitions have not confirmed the change yet.
         Pending = "pending",
     }
 }

@@ -1,4 +1,4 @@
-//! Limits in the administration API.
+//! Administration API for configuring limits and inspecting their usage.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,10 @@ use crate::schema::{LimitPlan, LimitUnits};
 operations! {
     "administration";
 
-    /// List all limits, or those of a tenant.
+    /// List the limits of all tenants or of one tenant.
     ListLimits: GET "/v1/limits" query: TenantQuery, -> Vec<LimitSpec>, Read in (query.tenant);
 
-    /// Set a limit.
+    /// Create or replace a limit.
     PutLimit: PUT "/v1/limits" body: Json LimitRequest, -> ControlAck,
         Manage in (body), pending if ControlAck::is_pending;
 
@@ -31,25 +31,28 @@ operations! {
     RemoveLimit: DELETE "/v1/limits/{tenant}/{id}" (tenant: String, id: String) -> ControlAck,
         Manage in (tenant), pending if ControlAck::is_pending;
 
-    /// Show the counters of a tenant's limits, the fullest first, or those that bind one agent.
+    /// Show the usage counters of a tenant's limits, fullest first.
+    ///
+    /// If `agent` is given, only the counters that apply to that agent are returned.
     GetLimitUsage: GET "/v1/limits/usage" query: UsageQuery, -> Vec<LimitUsage>, Read in (query.tenant);
 }
 
-/// Selects counters of limits.
+/// Query parameters for showing limit usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UsageQuery {
-    /// The tenant.
+    /// The tenant whose limits are shown.
     pub tenant: String,
-    /// Only the counters that bind this agent. Default: those of all agents.
+    /// Return only the counters that apply to this agent. By default, the counters of all agents
+    /// are returned.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// The person behind the agent, for limits by person.
+    /// The user on whose behalf the agent acts. This selects the counter of a per-user limit.
     #[serde(default)]
     pub user: String,
-    /// Only this limit.
+    /// Return only the counters of this limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
-    /// Most counters of each limit, 1 to 200. Default: 20.
+    /// Maximum number of counters to return per limit, from 1 to 200. Default: 20.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top: Option<usize>,
 }
@@ -57,37 +60,40 @@ pub struct UsageQuery {
 /// Usage of one counter of a limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitUsage {
-    /// The limit.
+    /// The definition of the limit.
     pub limit: LimitSpec,
-    /// Units charged in the current window or bucket, for all agents that share the counter. May
-    /// exceed the cap.
+    /// Units charged in the current window or bucket, across all agents that share the counter.
+    /// This can exceed the cap.
     pub used: u64,
-    /// The part of `used` that is spent.
+    /// The part of `used` that has been spent.
     pub spent: u64,
-    /// The part of `used` that live reservations hold.
+    /// The part of `used` that is set aside for active reservations.
     pub reserved: u64,
-    /// True for the last counter of a limit that has more than were asked for.
+    /// True on the last returned counter of a limit if the limit has more counters than were
+    /// requested.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: bool,
-    /// Units that the agent may still use, over all partitions.
+    /// Units that the agent may still use, across all partitions.
     pub remaining: u64,
     /// Seconds until the full amount is available again, rounded up.
     pub reset_s: u64,
-    /// Units held by partitions that do not answer. They may be used or free.
+    /// Units leased to partitions that do not respond. It is unknown whether these units have been
+    /// used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
-    /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
-    /// last known ones.
+    /// Partitions that did not respond. If the limit's parent partition is among them, the numbers
+    /// are the last known values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// The values by which the counter counts, by part of the limit's key. If the query names an
-    /// agent, they are those of its last action, and the agent is left out.
+    /// The values that identify this counter, one for each part of the limit's key. If the query
+    /// specifies an agent, the values come from the agent's most recent action, and the agent
+    /// itself is omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub key: BTreeMap<String, String>,
 }
 
-/// A limit as callers write it: it may name a plan instead of its kind, and amounts of money may
-/// have a fraction.
+/// A limit in the form that API callers submit. It may specify a plan instead of a kind, and
+/// monetary amounts may be fractional.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LimitRequest(BTreeMap<String, Box<RawValue>>);
@@ -96,9 +102,9 @@ crate::schemas! {
     #[serde(untagged)]
     enum RequestedKind {
         Kind(LimitKind),
-        /// A budget with a `window` is the same as the kind `calendar`.
+        /// A budget with a `window` is equivalent to the kind `calendar`.
         CalendarBudget { kind: BudgetKind, cap: LimitUnits, window: CalendarWindow },
-        /// In place of a kind: 60 or 300 requests a minute.
+        /// A predefined rate limit of 60 or 300 requests per minute, specified instead of a kind.
         Plan { plan: LimitPlan },
     }
 
@@ -106,7 +112,7 @@ crate::schemas! {
     enum BudgetKind { Budget }
 }
 
-/// The schema of [`LimitSpec`], with more ways to write its flattened kind.
+/// Extends the schema of [`LimitSpec`] with the alternative ways to specify its flattened kind.
 impl PartialSchema for LimitRequest {
     fn schema() -> RefOr<Schema> {
         let mut schema = LimitSpec::schema();
@@ -137,10 +143,11 @@ impl TenantScope for LimitRequest {
 }
 
 impl LimitRequest {
-    /// Returns the limit, without the offsets of its time zone.
+    /// Converts the request into a limit. The UTC offsets of the limit's time zone are not filled
+    /// in.
     ///
     /// # Errors
-    /// `malformed-request` or `too-large`.
+    /// Returns `malformed-request` if a field is invalid, or `too-large` if a name is too long.
     pub fn spec(&self) -> Result<LimitSpec, Problem> {
         let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
         let unit =
@@ -157,16 +164,16 @@ impl LimitRequest {
         if let Some(plan) = body.remove("plan") {
             let known = PLANS.iter().find(|(name, _)| plan == *name);
             let (_, kind) =
-                known.ok_or_else(|| malformed(format!("plan is {plan}; it is standard or premium, or give a kind")))?;
+                known.ok_or_else(|| malformed(format!("unknown plan {plan}; use standard or premium, or set kind")))?;
             let serde_json::Value::Object(kind) = serde_json::to_value(kind).expect("numbers serialise") else {
-                return Err(malformed("a kind is an object".to_owned()));
+                return Err(malformed("the limit kind must be an object".to_owned()));
             };
             if kind.keys().any(|name| body.contains_key(name)) {
-                return Err(malformed("a limit has a plan or amounts of its own, not both".to_owned()));
+                return Err(malformed("specify either a plan or explicit amounts, not both".to_owned()));
             }
             body.extend(kind);
         }
-        // A budget per day, week or month of people is a budget too.
+        // Users also call a daily, weekly or monthly cap a budget, so accept that name for it.
         if body.get("kind").is_some_and(|kind| kind == "budget") && body.contains_key("window") {
             body.insert("kind".to_owned(), "calendar".into());
         }

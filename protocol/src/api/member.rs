@@ -1,4 +1,4 @@
-//! Members of the cluster and moves of partitions between them, in the administration API.
+//! Administration API for cluster membership, partition moves and background tasks.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -11,72 +11,75 @@ use crate::topology::home::HomeSpec;
 operations! {
     "administration";
 
-    /// List the members of the cluster, and all moves of partitions between them.
+    /// List the cluster's members and the partition moves between them.
     ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
 
-    /// Reserve an id for a new node, and let it join.
+    /// Reserve an id for a new node and allow it to join the cluster.
     ///
-    /// The node also needs a certificate and a keyring: `nethical node invite` makes them.
+    /// The node also needs a certificate and a keyring, which `nethical node invite` creates.
     InviteMember: POST "/v1/members" body: Json InviteSpec, -> Invitation, Operate in cluster;
 
-    /// Let a member lead no partition, so that it can be stopped.
+    /// Drain a member, so that it leads no partitions and can be stopped.
     ///
-    /// Its data stays. Refused if a partition could not decide without it.
+    /// The member keeps its data. The request is refused if any partition would be unable to make
+    /// decisions without the member.
     DrainMember: POST "/v1/members/{node}/drain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
-    /// Let a member lead partitions again.
+    /// Allow a drained member to lead partitions again.
     ///
-    /// This also ends a leave that is not complete.
+    /// This also cancels the member's removal if it is still leaving the cluster.
     UndrainMember: POST "/v1/members/{node}/undrain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
-    /// Move all replicas of a member to others, then end its membership for ever.
+    /// Move all replicas off a member, then remove it from the cluster permanently.
     ///
-    /// Refused if the other members could not hold all replicas. An invitation that nobody used
-    /// ends at once.
+    /// The request is refused if the remaining members cannot host all replicas. If the node was
+    /// invited but never joined, its invitation is cancelled immediately.
     RemoveMember: POST "/v1/members/{node}/leave" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
-    /// Remove a dead member whose disk is destroyed.
+    /// Remove a dead member whose disk has been destroyed.
     ///
-    /// Its replicas are rebuilt on other members. Nobody waits until it has deleted its data, and
-    /// it is refused if it returns. Refused if it can be reached.
+    /// Its replicas are rebuilt on other members. The cluster does not wait for the node to delete
+    /// its data, and rejects the node if it comes back. The request is refused if the node is
+    /// reachable.
     ForgetMember: POST "/v1/members/{node}/forget" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
-    /// Let a member leave, and give its replicas to another one.
+    /// Remove a member and move its replicas to a specific replacement node.
     ///
-    /// The other one must have joined. Refused if a partition would then be in fewer regions.
+    /// The replacement must already have joined the cluster. The request is refused if any
+    /// partition would span fewer regions as a result.
     ReplaceMember: POST "/v1/members/{node}/replace" (node: NodeId) body: Json ReplaceRequest, -> MemberList,
         Operate in cluster;
 
-    /// List the background tasks of nodes.
+    /// List the background tasks of all nodes.
     ///
-    /// Any node answers for all.
+    /// The request can be sent to any node.
     ListTasks: GET "/v1/tasks" -> TaskList, Read in cluster;
 
-    /// Start a background task of a member again.
+    /// Restart a background task on a member.
     ///
-    /// Refused if the task writes files.
+    /// Tasks that write files cannot be restarted.
     RestartTask: POST "/v1/members/{node}/restart-task" (node: NodeId) body: Json RestartTaskRequest, -> TaskView,
         Operate in cluster;
 }
 
-/// Says whether a change is made, or only checked.
+/// A request body that selects whether a change is applied or only validated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DryRun {
-    /// True to check the change and show its result without making it.
+    /// If true, validate the change and show its result without applying it.
     pub dry_run: bool,
 }
 
 /// A request to replace a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaceRequest {
-    /// The node that takes over its replicas.
+    /// The node that takes over the member's replicas.
     pub with: NodeId,
-    /// True to check the change and show its result without making it.
+    /// If true, validate the change and show its result without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -88,69 +91,71 @@ pub struct RestartTaskRequest {
     pub task: String,
 }
 
-/// A member with its share of the partitions.
+/// A member with its reachability and replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
     /// The member.
     #[serde(flatten)]
     pub member: Member,
-    /// True if the asked node can reach it.
+    /// True if the responding node can reach the member.
     pub reachable: bool,
-    /// Number of partitions that should have a replica here.
+    /// Number of partitions that should have a replica on the member.
     pub replicas: usize,
-    /// Partitions whose data is still to be deleted here.
+    /// Partitions whose data the member has yet to delete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_deletions: Vec<GroupId>,
 }
 
 word_enum! {
-    /// Step of a move, in their order.
+    /// The steps of a move, in the order in which they occur.
     pub enum MoveStep {
-        /// Nothing has moved: this is the result of a dry run.
+        /// The move has not started. Dry runs report this step.
         Planned = "planned",
-        /// New nodes fetch the partition's log, audit trail and keys.
+        /// The new nodes are copying the partition's Raft log, audit log and keys.
         Copy = "copy",
-        /// The partition's leader changes the voters.
+        /// The partition's leader is changing the set of voters.
         Vote = "vote",
-        /// A quorum of the new voters confirms the change.
+        /// A quorum of the new voters is confirming the change.
         Confirm = "confirm",
-        /// Former nodes delete their data.
+        /// The former nodes are deleting their copies of the data.
         Delete = "delete",
-        /// A new partition is bootstrapped, and loads the cluster's rules.
+        /// A new partition is being bootstrapped and is loading the control state.
         Open = "open",
-        /// The partition gets slots from another one, with the state of their agents.
+        /// The partition is receiving slots and their agents' state from another partition.
         Handoff = "handoff",
     }
 }
 
-/// A partition on its way to other nodes.
+/// A partition's move to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveView {
-    /// The partition.
+    /// The partition's id.
     #[serde(rename = "partition")]
     pub group: GroupId,
-    /// Nodes that it leaves.
+    /// The nodes that the partition is leaving.
     pub from: Vec<NodeId>,
-    /// Nodes that it should be on.
+    /// The nodes that should host the partition after the move.
     pub to: Vec<NodeId>,
-    /// Step that the move has reached. `planned` is the result of a dry run.
+    /// The current step of the move. A dry run reports `planned`.
     pub step: MoveStep,
-    /// Reason why this step is not complete yet.
+    /// The reason why the current step has not completed yet.
     pub waiting_for: String,
 }
 
-/// Members of the cluster, and all unfinished moves.
+/// The cluster's members and all unfinished moves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberList {
-    /// Id of the cluster, as 64 hex digits. It is made at bootstrap. Empty until the node knows it.
+    /// The cluster's id, as 64 hex digits. It is generated at bootstrap, and is empty until the
+    /// responding node has learned it.
     pub cluster_id: String,
-    /// Id of the keys that `nethical init` has made, as 64 hex digits. It is no secret.
+    /// Id of the keyring created by `nethical init`, as 64 hex digits. The id is not secret.
     pub keyring_id: String,
-    /// Number of changes of the topology since bootstrap.
+    /// Number of topology changes since bootstrap.
     pub epoch: u64,
     /// The members, ordered by id.
     pub members: Vec<MemberView>,
-    /// Unfinished and planned moves, or those of a dry run. Empty if the cluster is balanced.
+    /// Moves that are in progress or planned, or the moves that a dry run predicts. Empty if the
+    /// cluster is balanced.
     pub moves: Vec<MoveView>,
 }
 
@@ -160,44 +165,47 @@ pub struct MemberList {
 pub struct InviteSpec {
     /// Region of the new node.
     pub region: String,
-    /// Its availability zone.
+    /// Availability zone of the new node.
     #[serde(default)]
     pub zone: String,
 }
 
-/// Everything that a new node must know to join, except its keys.
+/// The information that a new node needs to join the cluster, apart from its keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Invitation {
     /// Name of the cluster.
     pub cluster: String,
-    /// The new node. Its id is its own for ever.
+    /// The id that is permanently assigned to the new node.
     pub node: NodeId,
-    /// Its region.
+    /// The new node's region.
     pub region: String,
-    /// Its availability zone. Empty if unknown.
+    /// The new node's availability zone. Empty if unknown.
     pub zone: String,
-    /// Settings of its region's home. The node makes this home if it is not among `homes`.
+    /// Settings of the home for the node's region. The node creates this home if it is not listed
+    /// in `homes`.
     pub home: HomeSpec,
     /// Names of the homes whose residency allows replicas on the node.
     pub homes: Vec<String>,
-    /// Members that can be reached.
+    /// The members that are reachable.
     pub members: Vec<Member>,
 }
 
-/// An order to a member.
+/// An administrative operation on a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberOperation {
-    /// Hand all partitions over to other leaders, so that the node can be stopped. Its data stays.
+    /// Transfers leadership of all partitions to other nodes, so that the node can be stopped. The
+    /// node keeps its data.
     Drain,
-    /// Take part again.
+    /// Returns the node to normal service.
     Undrain,
-    /// Move all replicas to other nodes, then leave the cluster for ever.
+    /// Moves all replicas to other nodes, then removes the node from the cluster permanently.
     Leave,
-    /// Remove a dead node whose disk is destroyed. Nobody waits until it has deleted its data.
+    /// Removes a dead node whose disk has been destroyed, without waiting for it to delete its
+    /// data.
     Forget,
-    /// Like `Leave`, but another member gets the replicas.
+    /// Like `Leave`, but moves the replicas to a specific member.
     Replace {
-        /// The other member.
+        /// The member that takes over the replicas.
         with: NodeId,
     },
 }
@@ -206,21 +214,21 @@ pub enum MemberOperation {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskView {
-    /// The node that runs it.
+    /// The node that runs the task.
     pub node: NodeId,
-    /// Its name, such as `rebalance`.
+    /// The task's name, such as `rebalance`.
     pub name: String,
-    /// Number of restarts since the node's own start.
+    /// Number of times that the task has been restarted since the node started.
     pub restarts: u64,
     /// Reason for the last restart.
     pub reason: Option<String>,
 }
 
-/// Background tasks of the nodes that answered.
+/// The background tasks of the nodes that responded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskList {
     /// The tasks, ordered by node and name.
     pub tasks: Vec<TaskView>,
-    /// One sentence for each member that is not listed, with the reason.
+    /// One message for each member whose tasks are missing, explaining why.
     pub errors: Vec<String>,
 }

@@ -1,7 +1,7 @@
-//! Collects the OpenAPI description of one operation from its Rust types.
+//! Builds the OpenAPI description of an operation from its Rust types.
 //!
-//! utoipa derives a JSON Schema from each type, with the doc comments as descriptions. A type
-//! becomes a component under its own name. No type may contain itself.
+//! utoipa derives a JSON Schema from each type and uses the doc comments as descriptions. Each type
+//! becomes an OpenAPI component with the same name. Recursive types are not supported.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,24 @@ use utoipa::ToSchema;
 
 use crate::schema::Name;
 
-/// Precedes the name of a component in a reference to it.
+/// The prefix of a `$ref` that points to a component.
 pub const COMPONENTS: &str = "#/components/schemas/";
 
-/// The description of one operation.
+/// The OpenAPI description of one operation.
 #[derive(Debug, Default)]
 pub struct Description {
-    /// Parameter objects.
+    /// The OpenAPI parameter objects.
     pub parameters: Vec<Value>,
-    /// Schema of the body; null for none.
+    /// Schema of the request body, or null if the operation has no body.
     pub body: Value,
-    /// Response objects, by status or under `default`.
+    /// The OpenAPI response objects, keyed by status code or `default`.
     pub responses: BTreeMap<String, Value>,
-    /// The components that all these refer to, by name.
+    /// The components referenced by the parameters, body and responses, keyed by name.
     pub schemas: BTreeMap<String, Value>,
 }
 
 impl Description {
-    /// Adds a parameter of the path.
+    /// Adds a path parameter.
     pub fn path<T: ToSchema>(&mut self, name: &str) -> &mut Self {
         match &*T::name() {
             "String" => self.parameter::<Name>("path", name, ""),
@@ -35,23 +35,24 @@ impl Description {
         }
     }
 
-    /// Adds an optional header of the request.
+    /// Adds an optional request header.
     pub fn header(&mut self, name: &str, meaning: &str) -> &mut Self {
         self.parameter::<String>("header", name, meaning)
     }
 
-    /// Adds a parameter in the `path`, the `query` or a `header`. Only the first kind is required.
+    /// Adds a parameter whose `location` is `path`, `query` or `header`. Only path parameters are
+    /// marked as required.
     pub fn parameter<T: ToSchema>(&mut self, location: &str, name: &str, meaning: &str) -> &mut Self {
         let schema = self.reference::<T>();
         self.push_parameter(location, name, location == "path", meaning, schema);
         self
     }
 
-    /// Adds the fields of a struct as parameters of the query string.
+    /// Adds each field of a struct as a query parameter.
     pub fn query<T: ToSchema>(&mut self) -> &mut Self {
         let object = self.inline::<T>();
         for (name, field) in object["properties"].as_object().into_iter().flatten() {
-            // A query string has no null, so the schema of an `Option` is reduced to its content.
+            // A query string cannot express null, so use the schema of the type inside an `Option`.
             let mut schema = field["oneOf"].get(0).unwrap_or(field).clone();
             if let Some(kind) = schema["type"].get(0).cloned() {
                 schema["type"] = kind;
@@ -64,13 +65,13 @@ impl Description {
         self
     }
 
-    /// Removes a parameter that was added before.
+    /// Removes a previously added parameter.
     pub fn without(&mut self, name: &str) -> &mut Self {
         self.parameters.retain(|parameter| parameter["name"] != name);
         self
     }
 
-    /// Sets the type of the body.
+    /// Sets the type of the request body.
     pub fn body<T: ToSchema>(&mut self) -> &mut Self {
         self.body = self.reference::<T>();
         self
@@ -100,14 +101,14 @@ impl Description {
         self
     }
 
-    /// Names the headers of a response that was added before.
+    /// Declares the headers of a previously added response.
     pub fn response_headers(&mut self, status: u16, names: &[&str]) -> &mut Self {
         let headers = names.iter().map(|name| (*name, json!({ "schema": { "type": "string" } })));
         self.responses.entry(status.to_string()).or_default()["headers"] = headers.collect();
         self
     }
 
-    /// Returns the component that a schema refers to, or else the schema itself.
+    /// Returns the component that `schema` refers to, or `schema` itself if it is not a reference.
     pub fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
         let name = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(COMPONENTS));
         name.and_then(|name| self.schemas.get(name)).unwrap_or(schema)
@@ -127,7 +128,8 @@ impl Description {
         without_null_defaults(json!(T::schema()))
     }
 
-    /// Makes a type, or the item type of a `Vec`, a component. Returns a schema that refers to it.
+    /// Registers a type (or the item type of a `Vec`) as a component, and returns a schema that
+    /// refers to the component.
     fn reference<T: ToSchema>(&mut self) -> Value {
         let mut schema = self.inline::<T>();
         match &*T::name() {
@@ -146,7 +148,7 @@ impl Description {
     }
 }
 
-/// Removes the `"default": null` that utoipa gives each `Option` in a struct with defaults.
+/// Removes the `"default": null` that utoipa adds to each `Option` field of a struct with defaults.
 fn without_null_defaults(schema: Value) -> Value {
     match schema {
         Value::Object(fields) => fields

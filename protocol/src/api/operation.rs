@@ -1,6 +1,7 @@
-//! Declares the operations of the HTTP API. Each one is declared once, with `operations!`. The
-//! router, authorization, the OpenAPI document, the reference page and the command line's client
-//! all follow from that declaration.
+//! The `operations!` macro, which declares the operations of the HTTP API.
+//!
+//! Each operation is declared once. The router, the authorization check, the OpenAPI document, the
+//! reference page and the command-line client are all derived from that declaration.
 //!
 //! ```text
 //! /// Remove a limit.
@@ -8,20 +9,21 @@
 //!     Manage in (tenant), pending if ControlAck::is_pending;
 //! ```
 //!
-//! This declares the struct `RemoveLimit { tenant, id }`. A declaration may go on with
-//! `query: Type,` and `body: Kind Type,` after the path's parameters, which become fields too.
-//! The kinds of bodies are those of [`BodyKind`].
+//! This example declares the struct `RemoveLimit { tenant, id }`. The path parameters may be
+//! followed by `query: Type,` and `body: Kind Type,`, which also become fields of the struct.
+//! `Kind` is a variant of [`BodyKind`].
 //!
-//! The permission is a [`Permission`] and one of these scopes. Without it, a declaration does not compile.
+//! Every declaration must specify a [`Permission`] and one of the following scopes, or it does not
+//! compile.
 //!
-//! | Scope | The caller needs the verb |
+//! | Scope | Where the caller needs the permission |
 //! |---|---|
-//! | `cluster` | for all tenants |
-//! | `(field)` | in the tenant that this field names; see [`TenantScope`] |
-//! | `[field]` | in the tenant of the audit record whose id is in this field |
-//! | `any` | in any tenant. The answer is the same for all, or the handler narrows it |
+//! | `cluster` | In all tenants. |
+//! | `(field)` | In the tenant named by this field; see [`TenantScope`]. |
+//! | `[field]` | In the tenant of the audit record whose id is in this field. |
+//! | `any` | In any tenant. Either all callers get the same response, or the handler filters it. |
 //!
-//! `Open in any` needs no credential.
+//! An operation declared as `Open in any` requires no credential.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,29 +35,30 @@ use crate::fields::malformed;
 use crate::ids::DecisionId;
 use crate::limits::NAME_BYTES_MAX;
 
-/// Method, path and permission of an operation, and what documents it.
+/// The HTTP method, path, required permission and documentation of an operation.
 #[derive(Debug, Clone, Copy)]
 pub struct Route {
     /// Name of the operation, such as `RemoveLimit`.
     pub name: &'static str,
-    /// Section of the reference page.
+    /// The section of the reference page that lists the operation.
     pub tag: &'static str,
-    /// A summary, and optionally a description after an empty line.
+    /// A summary, optionally followed by an empty line and a description.
     pub doc: &'static str,
     /// HTTP method.
     pub method: &'static str,
     /// Path, with parameters in braces.
     pub path: &'static str,
-    /// Verb that a caller's role must have. `None` if the operation is open to everybody.
+    /// The permission that the caller's role must have. `None` if the operation requires no
+    /// credential.
     pub permission: Option<Permission>,
-    /// The kind of its body.
+    /// The kind of request body.
     pub body: BodyKind,
-    /// Describes its parameters, body and responses.
+    /// Adds the operation's parameters, body and responses to an OpenAPI description.
     pub describe: fn(&mut Description),
 }
 
 impl Route {
-    /// Generates the description of its parameters, body and responses.
+    /// Generates the OpenAPI description of the operation's parameters, body and responses.
     pub fn description(&self) -> Description {
         let mut description = Description::default();
         (self.describe)(&mut description);
@@ -63,29 +66,29 @@ impl Route {
     }
 }
 
-/// The body that a route accepts.
+/// The kind of request body that a route accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyKind {
-    /// No body. A change refuses one, and a `GET` ignores it.
+    /// No body. A `GET` ignores any body that is sent, and other methods reject it.
     None,
-    /// JSON.
+    /// A required JSON body.
     Json,
-    /// JSON. An absent body stands for `{}`.
+    /// An optional JSON body. A missing body is treated as `{}`.
     OptionalJson,
-    /// The text of a policy bundle, up to [`crate::limits::POLICY_BYTES_MAX`].
+    /// The text of a policy bundle, up to [`crate::limits::POLICY_BYTES_MAX`] bytes.
     Text,
     /// One gRPC message.
     Grpc,
 }
 
-/// The parts of an HTTP request that differ between two calls of an operation.
+/// The parts of an HTTP request that vary between calls of the same operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestParts {
-    /// Values of the path's parameters, in order, without percent-encoding.
+    /// The values of the path parameters, in order and without percent-encoding.
     pub path: Vec<String>,
     /// The query string, percent-encoded, without `?`.
     pub query: String,
-    /// The body; empty for none.
+    /// The request body. Empty if there is no body.
     pub body: String,
 }
 
@@ -96,49 +99,53 @@ pub trait Operation: std::fmt::Debug + Send + Sized + 'static {
     /// Body of a successful response.
     type Response: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Reads the operation from a request.
+    /// Parses the operation from the parts of an HTTP request.
     ///
     /// # Errors
-    /// `malformed-request` or `too-large`, with the name of the offending part.
+    /// Returns `malformed-request` or `too-large`, naming the invalid part.
     fn decode(parts: RequestParts) -> Result<Self, Problem>;
 
-    /// Writes the operation as a request.
+    /// Serializes the operation into the parts of an HTTP request.
     fn encode(&self) -> RequestParts;
 
-    /// Checks the caller's permission, and narrows a query without a tenant to the caller's own.
+    /// Checks the caller's permission, and restricts a query that specifies no tenant to the
+    /// caller's tenant.
+    ///
     /// Returns the id of an audit record if the caller must also belong to that record's tenant.
     ///
     /// # Errors
-    /// `forbidden`, or `unauthenticated` for a caller without a credential.
+    /// Returns `forbidden` if the caller lacks the permission, or `unauthenticated` if the caller
+    /// has no credential.
     fn authorize(&mut self, caller: &Caller) -> Result<Option<DecisionId>, Problem>;
 
-    /// HTTP status of a successful response.
+    /// Returns the HTTP status code for a successful response.
     fn status(response: &Self::Response) -> u16;
 }
 
-/// Does something for each declared operation; see [`super::visit_operations`].
+/// A visitor over all declared operations; see [`super::visit_operations`].
 pub trait Visitor {
     /// Visits one operation.
     fn visit<O: Operation>(&mut self);
 }
 
-/// A field of a request that names the tenant in which the request acts.
+/// A request field that identifies the tenant that the request applies to.
 pub trait TenantScope {
-    /// Fails unless the caller has the verb in this tenant.
+    /// Checks that the caller has `permission` in this tenant.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// Returns `forbidden` if the caller lacks the permission.
     fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem>;
 }
 
-/// An empty name stands for all tenants.
+/// An empty name means all tenants.
 impl TenantScope for String {
     fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
         caller.check_in(permission, Some(self.as_str()).filter(|tenant| !tenant.is_empty()))
     }
 }
 
-/// `None` stands for everything that the caller may see, and becomes the caller's own tenant.
+/// `None` means all tenants that the caller may access. If the caller is restricted to one tenant,
+/// `None` is replaced with that tenant.
 impl TenantScope for Option<String> {
     fn authorize(&mut self, caller: &Caller, permission: Permission) -> Result<(), Problem> {
         *self = caller.narrowed(permission, self.take())?;
@@ -146,10 +153,11 @@ impl TenantScope for Option<String> {
     }
 }
 
-/// Refuses a name that is empty or longer than [`NAME_BYTES_MAX`].
+/// Validates the length of a name. `what` identifies the field in the error message.
 ///
 /// # Errors
-/// `malformed-request` or `too-large`.
+/// Returns `malformed-request` if the name is empty, or `too-large` if it is longer than
+/// [`NAME_BYTES_MAX`].
 pub fn check_name(what: &str, name: &str) -> Result<(), Problem> {
     if name.is_empty() {
         return Err(Problem::new(Code::MalformedRequest, format!("{what} is empty")));
@@ -157,10 +165,10 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Problem> {
     check_bytes(what, name, NAME_BYTES_MAX)
 }
 
-/// Refuses a text that is too long.
+/// Validates the length of a string. `what` identifies the field in the error message.
 ///
 /// # Errors
-/// `too-large`.
+/// Returns `too-large` if the string is longer than `bytes_max` bytes.
 pub fn check_bytes(what: &str, text: &str, bytes_max: usize) -> Result<(), Problem> {
     if text.len() <= bytes_max {
         return Ok(());
@@ -169,10 +177,10 @@ pub fn check_bytes(what: &str, text: &str, bytes_max: usize) -> Result<(), Probl
     Err(Problem::new(Code::TooLarge, detail))
 }
 
-/// Parses a parameter of a path.
+/// Parses a path parameter.
 ///
 /// # Errors
-/// `malformed-request` or `too-large`.
+/// Returns `malformed-request` if the value is empty or invalid, or `too-large` if it is too long.
 pub fn decode_parameter<T: std::str::FromStr<Err: std::fmt::Display>>(name: &str, text: &str) -> Result<T, Problem> {
     check_name(name, text)?;
     text.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("{name} in the path: {error}")))
@@ -181,17 +189,17 @@ pub fn decode_parameter<T: std::str::FromStr<Err: std::fmt::Display>>(name: &str
 /// Parses a query string.
 ///
 /// # Errors
-/// `malformed-request`.
+/// Returns `malformed-request` if the query string is invalid.
 pub fn decode_query<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
     let parser = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
     let refuse = |error| Problem::new(Code::MalformedRequest, format!("in the query: {error}"));
     serde_path_to_error::deserialize(parser).map_err(refuse)
 }
 
-/// Parses a body.
+/// Parses a request body.
 ///
 /// # Errors
-/// `malformed-request`.
+/// Returns `malformed-request` if the body is invalid.
 pub fn decode_body<T: DeserializeOwned>(kind: BodyKind, body: String) -> Result<T, Problem> {
     let decoded = match kind {
         BodyKind::Text => serde_json::from_value(body.into()),
@@ -208,7 +216,7 @@ pub(super) fn encode_body(kind: BodyKind, body: &impl Serialize) -> String {
     if kind == BodyKind::Text { serde_json::from_str(&json).expect("a text body is a string") } else { json }
 }
 
-/// Rewrites numbers such as `60.0` as the integers that they are by JSON Schema.
+/// Converts numbers such as `60.0` to integers, because JSON Schema treats them as integers.
 pub(super) fn with_integers(value: serde_json::Value) -> serde_json::Value {
     use serde_json::Value;
     match value {
@@ -222,7 +230,7 @@ pub(super) fn with_integers(value: serde_json::Value) -> serde_json::Value {
     }
 }
 
-/// Turns a verb's name, or `Open`, into the value of [`Route::permission`].
+/// Converts the name of a permission, or `Open`, into a value for [`Route::permission`].
 #[macro_export]
 macro_rules! permission {
     (Open) => {
@@ -249,8 +257,8 @@ macro_rules! authorize {
     };
 }
 
-/// Declares operations under one tag, as the documentation of this module describes, and a function
-/// `visit` that shows them to a [`Visitor`].
+/// Declares operations under one tag, using the syntax described in the module documentation. Also
+/// generates a function `visit` that passes each operation to a [`Visitor`].
 macro_rules! operations {
     ($tag:literal; $(
         $(#[doc = $doc:literal])+
@@ -263,15 +271,15 @@ macro_rules! operations {
             #[derive(Debug, Clone)]
             pub struct $name {
                 $($(
-                    /// A parameter of the path.
+                    /// A path parameter.
                     pub $parameter: $parameter_type,
                 )+)?
                 $(
-                    /// The parameters of the query string.
+                    /// The query parameters.
                     pub query: $query,
                 )?
                 $(
-                    /// The body.
+                    /// The request body.
                     pub body: $body,
                 )?
             }
@@ -299,7 +307,7 @@ macro_rules! operations {
                             description.json::<$response>(STATUS, "Success.");
                             $(
                                 let _: fn(&$response) -> bool = $is_pending;
-                                description.json::<$response>(202, "Pending: the response says what is still awaited.");
+                                description.json::<$response>(202, "Accepted, but not complete yet.");
                             )?
                         },
                     };

@@ -1,4 +1,4 @@
-//! Policy bundles, canaries and replays in the administration API.
+//! Administration API for policy bundles, canaries and replays.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -18,37 +18,42 @@ use crate::schema;
 operations! {
     "administration";
 
-    /// Show the policy bundle in force.
+    /// Show the active policy bundle.
     GetPolicy: GET "/v1/policy" query: PolicyQuery, -> PolicyView, Read in (query);
 
     /// Validate a Cedar bundle and activate it.
     ///
-    /// Refused with `policy-too-restrictive` if it would block most of what was allowed lately.
+    /// The request fails with `policy-too-restrictive` if the bundle would block most recently
+    /// allowed actions.
     PutPolicy: PUT "/v1/policy" query: PutPolicyQuery, body: Text String, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 
-    /// End the canary. If there is none, activate the previous bundle again.
+    /// Stop the canary, or reactivate the previous bundle if there is no canary.
     RollbackPolicy: POST "/v1/policy/rollback" query: PolicyQuery, -> ControlAck,
         Manage in (query), pending if ControlAck::is_pending;
 
-    /// Evaluate a stored bundle beside the one in force, or end this. It never changes an answer.
+    /// Start or stop evaluating a stored bundle in shadow mode.
+    ///
+    /// The shadow bundle is evaluated alongside the active bundle, and never affects decisions.
     ShadowPolicy: PUT "/v1/policy/shadow" body: Json ShadowRequest, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
-    /// Validate a draft of a bundle, and try an action on it. Stores and records nothing.
+    /// Validate a draft bundle, and optionally evaluate an action against it.
     ///
-    /// A draft with problems is a 200 too.
+    /// Nothing is stored or recorded. The status is 200 even if the draft has errors.
     CheckPolicy: POST "/v1/policy/check" query: PolicyQuery, body: Json PolicyDraft, -> PolicyCheck, Read in (query);
 
-    /// Judge recorded decisions again by a candidate bundle, a page at a time. Changes nothing.
+    /// Replay recorded decisions against a candidate bundle, one page at a time.
+    ///
+    /// The replay does not change any state.
     ReplayPolicy: POST "/v1/policy/replay" query: ReplayQuery, body: Text String, -> ReplayPage, Read in (query);
 
-    /// Explain a recorded decision: the rules behind policy's verdict, and the facts that they
-    /// read.
+    /// Explain a recorded decision, showing the rules that determined the policy verdict and the
+    /// attributes that they read.
     ExplainDecision: GET "/v1/policy/explain/{decision_id}" (decision_id: DecisionId) -> Explanation,
         Read in [decision_id];
 
-    /// List the bundles that the cluster or a tenant stores.
+    /// List the stored bundles of the cluster or of a tenant.
     ListPolicies: GET "/v1/policies" query: PolicyQuery, -> PolicyList, Read in (query);
 
     /// Validate a Cedar bundle and store it, without activating it.
@@ -59,27 +64,30 @@ operations! {
     GetStoredPolicy: GET "/v1/policies/{digest}" (digest: String) query: PolicyQuery, -> PolicyView,
         Read in (query);
 
-    /// Remove a stored bundle. Refused for the one in force, the one before it, the canary and the
-    /// shadow.
+    /// Remove a stored bundle.
+    ///
+    /// The active, previous, canary and shadow bundles cannot be removed.
     RemovePolicy: DELETE "/v1/policies/{digest}" (digest: String) query: PolicyQuery, -> ControlAck,
         Manage in (query), pending if ControlAck::is_pending;
 
-    /// Activate a stored bundle, for all agents or as a canary for a share of them.
+    /// Activate a stored bundle, either for all agents or as a canary for a percentage of agents.
     ///
-    /// Refused with `policy-too-restrictive` if it would block most of what was allowed lately.
+    /// The request fails with `policy-too-restrictive` if the bundle would block most recently
+    /// allowed actions.
     ActivatePolicy: POST "/v1/policies/{digest}/activate" (digest: String) query: ActivateQuery, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 }
 
-/// Says whose bundles an operation concerns.
+/// Query parameters that select either the cluster's bundles or a tenant's bundles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyQuery {
-    /// The tenant whose own bundles are meant. Default: the cluster's.
+    /// The tenant that owns the bundles. By default, the operation applies to the cluster's
+    /// bundles.
     pub tenant: Option<String>,
 }
 
-/// An absent tenant stands for the cluster, and never for the caller's own tenant: the same request
-/// must not change different rules with different credentials.
+/// Implements `TenantScope` so that an absent tenant always means the cluster, never the caller's
+/// tenant. Otherwise, the same request would change different rules depending on the credential.
 macro_rules! scoped_by_tenant {
     ($($query:ty),+) => {$(
         impl TenantScope for $query {
@@ -93,102 +101,108 @@ macro_rules! scoped_by_tenant {
 
 scoped_by_tenant!(PolicyQuery, PutPolicyQuery, ActivateQuery, ReplayQuery, super::RevertRequest);
 
-/// A bundle that is being written.
+/// A draft policy bundle to validate.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyDraft {
     /// The Cedar policies.
     pub text: String,
-    /// An action to try.
+    /// An action to evaluate against the draft.
     pub action: Option<TrialAction>,
 }
 
-/// An action of a new agent at this moment, without a session, limits or holds.
+/// A test action. It is evaluated at the current time, as if it came from a new agent with no
+/// session, limits or holds.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrialAction {
-    /// The agent's tenant, for a draft of the cluster's bundle. That tenant's own bundle takes no part.
+    /// The agent's tenant, used when the draft is a cluster bundle. The tenant's own bundle is not
+    /// evaluated.
     pub tenant: Option<String>,
-    /// The agent.
+    /// The agent's name.
     pub agent: String,
     /// The kind of action.
     #[schema(value_type = String)]
     pub kind: ActionKind,
-    /// The tool or the model.
+    /// The name of the tool or model.
     pub name: String,
-    /// Its arguments.
+    /// The action's arguments.
     #[schema(value_type = Option<Object>)]
     pub args: Option<Json>,
 }
 
-/// What is known about a draft.
+/// The result of validating a draft bundle.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyCheck {
-    /// Reasons why it cannot be stored, in the order of its text.
+    /// The errors that prevent the draft from being stored, in source order.
     pub problems: Vec<PolicyProblem>,
-    /// What is valid, and probably not meant.
+    /// Warnings about parts of the draft that are valid but probably unintended.
     pub warnings: Vec<String>,
-    /// Number of its rules. Absent if it has problems.
+    /// Number of rules in the draft. Absent if the draft has errors.
     pub rules: Option<usize>,
-    /// Policy's verdict on the action. A tenant's draft is tried beside the cluster's bundle.
+    /// The policy verdict for the test action. A tenant's draft is evaluated together with the
+    /// cluster's bundle.
     pub verdict: Option<Verdict>,
-    /// The rules behind that verdict, each as its id and its reason.
+    /// The id and reason of each rule that determined the verdict.
     pub reasons: Vec<String>,
 }
 
-/// A problem at one place of a bundle.
+/// An error at a specific position in a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyProblem {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong.
+    /// A description of the error.
     pub message: String,
-    /// Advice; empty if there is none.
+    /// Advice on fixing the error. Empty if there is no advice.
     pub help: String,
 }
 
-/// The bundle to evaluate in the shadow.
+/// A request to start or stop evaluating a bundle in shadow mode.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ShadowRequest {
-    /// Its digest; null for none. It is required, so that a typing error cannot end a shadow.
+    /// The bundle's digest, or null to stop shadow evaluation. The field is required, so that a
+    /// misspelled field name cannot stop shadow evaluation by accident.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required, pattern = "^[0-9a-f]{64}$")]
     pub digest: Option<String>,
 }
 
-/// The agents for which to activate a bundle.
+/// Query parameters for activating a stored bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ActivateQuery {
-    /// Start a canary: the bundle decides for this percentage of agents. Default: for all.
+    /// Start a canary that applies the bundle to this percentage of agents. By default, the bundle
+    /// applies to all agents.
     #[schema(minimum = 1, maximum = 100)]
     pub canary_percent: Option<u8>,
-    /// The tenant whose own bundle it is. Default: the cluster's. A tenant has no canary.
+    /// The tenant that owns the bundle. By default, the bundle belongs to the cluster. Tenant
+    /// bundles do not support canaries.
     pub tenant: Option<String>,
-    /// True to activate the bundle without replaying recent decisions first.
+    /// If true, activate the bundle without first replaying recent decisions against it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
 }
 
-/// Says whose bundle is put in force, and how.
+/// Query parameters for uploading and activating a bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PutPolicyQuery {
-    /// The tenant whose own bundle it becomes. Default: the cluster's.
+    /// The tenant that will own the bundle. By default, the bundle belongs to the cluster.
     pub tenant: Option<String>,
-    /// True to activate the bundle without replaying recent decisions first.
+    /// If true, activate the bundle without first replaying recent decisions against it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
 }
 
-/// Answer to activating a bundle.
+/// The response to activating a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Activation {
-    /// Progress of the change.
+    /// The acknowledgement status of the change.
     #[serde(flatten)]
     pub ack: ControlAck,
-    /// What the replay before the activation found.
+    /// The result of the replay that ran before the activation.
     #[serde(default)]
     pub replay: ReplaySummary,
 }
@@ -196,50 +210,52 @@ pub struct Activation {
 /// Result of replaying recent allowed decisions before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaySummary {
-    /// Allowed decisions that were judged again. 0 if the bundle was not checked.
+    /// Number of allowed decisions that were replayed. 0 if no replay was run.
     pub allowed: u64,
-    /// Those of them that the bundle would block.
+    /// Number of replayed decisions that the bundle would block.
     pub blocked: u64,
-    /// The same in words, with the rule that blocks most, and with what could not be replayed.
+    /// A human-readable summary, which names the rule that blocks the most actions and mentions any
+    /// decisions that could not be replayed.
     pub message: String,
 }
 
-/// The policy in force.
+/// A policy bundle and its text.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
-    /// The control revision that activated it.
+    /// The control revision that activated the bundle.
     pub revision: u64,
-    /// SHA-256 of the text, lower-case hex.
+    /// The SHA-256 digest of the text, in lowercase hexadecimal.
     pub digest: String,
-    /// Policies in the bundle.
+    /// Number of Cedar policies in the bundle.
     pub policies: usize,
-    /// The bundle.
+    /// The Cedar source text of the bundle.
     pub text: String,
-    /// The canary that decides for some agents. Absent if there is none, and for stored bundles.
+    /// The canary bundle that applies to a percentage of agents. Absent if there is no canary, or
+    /// if a stored bundle was requested.
     pub canary: Option<CanaryView>,
 }
 
-/// A canary and the counts of its decisions.
+/// A canary bundle and its decision counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CanaryView {
-    /// The candidate.
+    /// The digest of the canary bundle.
     pub digest: String,
-    /// Percentage of agents that it decides for.
+    /// The percentage of agents that the canary applies to.
     pub percent: u8,
     /// Control revision that set this percentage.
     pub since: u64,
-    /// Decisions of the active bundle while the canary runs. Each node that answers counts since
-    /// its own start, so this is a lower bound.
+    /// Decisions made with the active bundle while the canary has been running. The counts are a
+    /// lower bound, because they cover only the responding nodes and reset when a node restarts.
     pub by_active: VerdictCounts,
-    /// Decisions of the canary, counted the same way.
+    /// Decisions made with the canary bundle, counted in the same way as `by_active`.
     pub by_canary: VerdictCounts,
 }
 
-/// Decisions by the policy's verdict.
+/// Decision counts by policy verdict.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictCounts {
-    /// All decisions.
+    /// Total number of decisions.
     pub decisions: u64,
     /// Number of `allow` verdicts.
     pub allow: u64,
@@ -261,12 +277,12 @@ impl VerdictCounts {
     }
 }
 
-/// Answer to storing a bundle.
+/// The response to storing a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredPolicy {
-    /// SHA-256 of the text, lower-case hex.
+    /// The SHA-256 digest of the text, in lowercase hexadecimal.
     pub digest: String,
-    /// `acknowledged` or `pending`. Storing a bundle puts nothing into force.
+    /// Whether the change is `acknowledged` or `pending`. Storing a bundle does not activate it.
     pub ack: ControlAck,
 }
 
@@ -274,24 +290,25 @@ pub struct StoredPolicy {
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
-    /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
-    /// group.
+    /// The bundles, ordered by state: active, canary, shadow, previous, then stored. Bundles in the
+    /// same state are listed newest first.
     pub bundles: Vec<BundleSummary>,
-    /// Agreement of the shadow with the active bundle. Absent if there is no shadow.
+    /// How often the shadow bundle agrees with the active bundle. Absent if there is no shadow
+    /// bundle.
     pub agreement: Option<Agreement>,
 }
 
 /// Comparison of a shadow bundle with the active bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Agreement {
-    /// The candidate.
+    /// The digest of the shadow bundle.
     pub digest: String,
-    /// Decisions compared. Each node that answers counts since its own start, so this is a lower
-    /// bound.
+    /// Number of decisions compared. This is a lower bound, because it covers only the responding
+    /// nodes and resets when a node restarts.
     pub decisions: u64,
-    /// Decisions with the same policy verdict from both.
+    /// Number of decisions for which both bundles gave the same policy verdict.
     pub agreed: u64,
-    /// Decisions by pair of verdicts, in order of severity.
+    /// Decision counts for each pair of verdicts, in order of severity.
     pub pairs: Vec<VerdictPair>,
 }
 
@@ -306,39 +323,41 @@ pub struct VerdictPair {
     pub count: u64,
 }
 
-/// A kept bundle.
+/// Summary information about a stored bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BundleSummary {
-    /// SHA-256 of the text, lower-case hex.
+    /// The SHA-256 digest of the text, in lowercase hexadecimal.
     pub digest: String,
-    /// Rules in the bundle.
+    /// Number of rules in the bundle.
     pub rules: usize,
-    /// Bytes of the text.
+    /// Size of the text, in bytes.
     pub bytes: usize,
-    /// `active`, `canary`, `shadow`, `previous` or `stored`.
+    /// The bundle's state: `active`, `canary`, `shadow`, `previous` or `stored`.
     #[schema(value_type = schema::BundleState)]
     pub state: String,
-    /// Control revision that made it active, canary (with its percentage) or shadow. For other
-    /// bundles: the revision that stored it.
+    /// The control revision that made the bundle active, a canary at its current percentage, or the
+    /// shadow. For other bundles, this is the revision that stored the bundle.
     pub since: u64,
 }
 
-/// Selects recorded decisions for a replay.
+/// Query parameters that select the recorded decisions to replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReplayQuery {
-    /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    /// Start of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = String, default = json!(null))]
     pub from_ns: u64,
-    /// Last log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    /// End of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = String, default = json!(null))]
     pub to_ns: u64,
-    /// Cursor from the previous page.
+    /// The cursor returned with the previous page.
     pub cursor: Option<String>,
-    /// Replay only this tenant's decisions, with the candidate as its own bundle. Default: all
-    /// decisions, with the candidate as the cluster's bundle.
+    /// Replay only this tenant's decisions, using the candidate as the tenant's bundle. By default,
+    /// all decisions are replayed, using the candidate as the cluster's bundle.
     pub tenant: Option<String>,
 }
 
@@ -352,37 +371,38 @@ impl Default for ReplayQuery {
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplayPage {
-    /// Leaves read.
+    /// Number of audit records read.
     pub leaves: u64,
-    /// Decisions among these leaves.
+    /// Number of decisions among these records.
     pub decisions: u64,
-    /// Decisions with an unchanged policy verdict.
+    /// Number of decisions whose policy verdict is unchanged.
     pub unchanged: u64,
-    /// Decisions with a changed policy verdict.
+    /// The decisions whose policy verdict changed.
     pub changed: Vec<VerdictChange>,
-    /// Decisions that could not be judged again.
+    /// The decisions that could not be replayed.
     pub skipped: Vec<SkippedDecision>,
-    /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end. A
-    /// page ends before a partition that the node may not read, and the next one is redirected.
+    /// The cursor for the next page, which identifies the partition and leaf where that page
+    /// starts. Absent on the last page. A page stops before any partition that the node may not
+    /// read, and the request for the next page is redirected.
     pub cursor: Option<String>,
 }
 
-/// A decision to which the candidate gives another policy verdict.
+/// A decision for which the candidate bundle gives a different policy verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictChange {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// Log time, nanoseconds since 1970.
+    /// Log time of the decision, in nanoseconds since 1970.
     pub at_ns: u64,
-    /// Its tenant.
+    /// The tenant that the agent belongs to.
     pub tenant: String,
-    /// Its agent.
+    /// The agent that submitted the action.
     pub agent: String,
     /// The action's name.
     pub action: String,
-    /// Control revision of the policy in force at the time.
+    /// The control revision of the policy that was active at the time.
     pub policy: u64,
-    /// True if that revision's canary decided.
+    /// True if the decision was made with that revision's canary bundle.
     #[serde(default, skip_serializing_if = "is_default")]
     pub canary: bool,
     /// Recorded policy verdict.
@@ -391,47 +411,49 @@ pub struct VerdictChange {
     pub candidate: Verdict,
     /// The candidate's rules that determine its verdict.
     pub rules: Vec<String>,
-    /// Recorded final verdict, including holds, limits and risk.
+    /// The recorded final verdict, which also reflects holds, limits and risk.
     pub decided: Verdict,
 }
 
-/// Reasons for a recorded decision: the rules behind policy's verdict, and what they read.
+/// An explanation of a recorded decision: the rules that determined the policy verdict, and the
+/// attributes that they read.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
-    /// The decision, with the reasons of holds, limits and risk.
+    /// The decision, including any reasons that came from holds, limits and risk.
     pub decision: Decision,
-    /// The action as stored: its tenant, agent, kind, name and arguments. Absent without `rules`.
+    /// The stored action: its tenant, agent, kind, name and arguments. Absent if `rules` could not
+    /// be determined.
     #[schema(value_type = Option<Object>)]
     pub action: Option<Json>,
-    /// The rules that determined policy's verdict.
+    /// The rules that determined the policy verdict.
     pub rules: Vec<ExplainedRule>,
-    /// Reason why the rules or their facts are missing. Absent if they are complete.
+    /// The reason why rules or their attributes are missing. Absent if the explanation is complete.
     pub incomplete_reason: Option<String>,
 }
 
-/// A rule with what it read in the action.
+/// A rule, with the attribute values that it read from the action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExplainedRule {
-    /// Its `@id`, after `tenant:` if it is of the tenant's bundle.
+    /// The rule's `@id`, prefixed with `tenant:` if the rule is in the tenant's bundle.
     pub rule: String,
-    /// Its verdict.
+    /// The rule's verdict.
     pub verdict: Verdict,
-    /// Its `@reason`; empty if absent.
+    /// The rule's `@reason` annotation. Empty if the rule has none.
     pub reason: String,
-    /// Its text.
+    /// The rule's Cedar source text.
     pub text: String,
-    /// Values of the facts that its conditions read, as stored after redaction.
+    /// The attributes that the rule's conditions read, with their values as stored after redaction.
     pub facts: Vec<ExplainedFact>,
 }
 
-/// A fact with its value.
+/// A policy attribute and its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExplainedFact {
-    /// Name as in the policy, such as `context.args.amount`.
+    /// The attribute's name as written in the policy, such as `context.args.amount`.
     pub name: String,
-    /// The value in Cedar's notation. Null if the action has none, or none of the type that the
-    /// policy reads.
+    /// The value in Cedar syntax. Null if the action does not have the attribute, or if the value
+    /// does not have the type that the policy expects.
     pub value: Option<String>,
 }
 
@@ -440,6 +462,6 @@ pub struct ExplainedFact {
 pub struct SkippedDecision {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// The part that its body lacks.
+    /// Describes what is missing from the decision's stored body.
     pub reason: String,
 }

@@ -1,4 +1,4 @@
-//! The cluster's table of prices for models.
+//! Administration API for the cluster's table of model prices.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +11,25 @@ use crate::control::ControlAck;
 operations! {
     "administration";
 
-    /// List the prices of models.
+    /// List model prices.
     ListPrices: GET "/v1/prices" -> PriceTable, Read in any;
 
-    /// Set and remove prices of models, all in one revision.
+    /// Set and remove model prices atomically, in one control revision.
     ///
-    /// Other models keep their prices. A call that has begun keeps the price of its decision.
+    /// The prices of other models are unchanged. A model call that is already in progress is
+    /// charged at the price that applied when it was authorized.
     ChangePrices: POST "/v1/prices" body: Json PriceChange, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 }
 
-/// The prices in force.
+/// The current model prices.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PriceTable {
-    /// Prices by the name of the model.
+    /// The prices, keyed by model name.
     pub prices: BTreeMap<String, Price>,
 }
 
-/// A change of the table of prices.
+/// A change to the price table.
 #[derive(
     Debug,
     Clone,
@@ -44,7 +45,7 @@ pub struct PriceTable {
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct PriceChange {
-    /// New prices by the name of the model.
+    /// The prices to set, keyed by model name.
     pub set: BTreeMap<String, Price>,
     /// Models whose prices are removed.
     pub remove: Vec<String>,

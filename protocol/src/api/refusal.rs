@@ -1,4 +1,4 @@
-//! Refused calls in the administration API.
+//! Administration API for listing requests that were refused before a decision was made.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,79 +8,82 @@ use crate::error::{Code, Problem};
 operations! {
     "audit";
 
-    /// List calls that listeners refused before anything was decided, the newest first.
+    /// List requests that were refused before a decision was made, newest first.
     ///
-    /// Each node remembers the newest ones until it restarts. They have no content.
+    /// Each node keeps its most recent refusals in memory until it restarts. The content of the
+    /// requests is not recorded.
     ListRefusals: GET "/v1/refusals" query: RefusalQuery, -> RefusalList, Read in (query.tenant);
 }
 
-/// Characters of an agent's name that are kept of a refused call.
+/// Maximum number of characters of the agent's name that are recorded for a refused request.
 const AGENT_CHARS_MAX: usize = 32;
 
-/// Filter for refused calls.
+/// Query parameters for listing refused requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RefusalQuery {
-    /// One tenant.
+    /// Return only refused requests of this tenant.
     pub tenant: Option<String>,
-    /// At most this many, up to 1,000.
+    /// Maximum number of refusals to return, up to 1,000.
     #[schema(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,
 }
 
-/// Refused calls of all nodes.
+/// The refused requests of all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusalList {
-    /// The newest first.
+    /// The refusals, newest first.
     pub refusals: Vec<RefusalView>,
-    /// Nodes that did not answer. What they refused is missing.
+    /// Nodes that did not respond. Their refusals are missing from the list.
     pub missing_nodes: Vec<u64>,
 }
 
-/// Calls of one kind that a node refused.
+/// A group of similar requests that a node refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusalView {
-    /// The node.
+    /// The node that refused the requests.
     pub node: u64,
-    /// The last call.
+    /// The most recent request in the group.
     #[serde(flatten)]
     pub call: RefusedCall,
-    /// Number of calls that differ in nothing but their request ids.
+    /// Number of requests in the group. They differ only in their request ids.
     pub count: u64,
-    /// Time of the first one, nanoseconds since 1970.
+    /// Time of the first request, in nanoseconds since 1970.
     pub first_ns: u64,
-    /// Time of the last one, nanoseconds since 1970.
+    /// Time of the most recent request, in nanoseconds since 1970.
     pub last_ns: u64,
 }
 
-/// A call that a listener refused. Has nothing of its content.
+/// Metadata about a request that a listener refused. The request's content is not included.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct RefusedCall {
-    /// Code of the problem.
+    /// The error code that was returned.
     pub code: Code,
-    /// Method and path, or the listener.
+    /// The request's method and path, or the listener that received it.
     pub route: String,
-    /// Tenant of the caller, or else the one that the call names. Empty for none.
+    /// The caller's tenant, or otherwise the tenant named in the request. Empty if there is
+    /// neither.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// Beginning of the agent's name. Empty if the call names none, or cannot be read.
+    /// A prefix of the agent's name. Empty if the request names no agent or could not be parsed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// Id of the caller's credential. Empty for none.
+    /// Id of the caller's credential. Empty if the caller has no credential.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub credential: String,
-    /// Address of the client. Empty if unknown.
+    /// The client's network address. Empty if unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
-    /// Request id that the answer has.
+    /// The request id that was returned in the response.
     pub request_id: String,
 }
 
 impl RefusedCall {
-    /// The trace of a refused call. `None` for problems that say nothing about the caller, such as
-    /// a missing record, and for those that are recorded elsewhere.
+    /// Creates the record of a request that failed with `problem`. Returns `None` for errors that
+    /// reveal nothing about the caller, such as a missing record, and for errors that are recorded
+    /// elsewhere.
     pub fn of(problem: &Problem, request_id: &str) -> Option<Self> {
         let leaves_trace = matches!(
             problem.code,
@@ -101,13 +104,13 @@ impl RefusedCall {
         leaves_trace.then_some(Self { code, route, tenant, agent, credential, address, request_id })
     }
 
-    /// Adds whom the call names.
+    /// Sets the tenant and agent named in the request, truncating long names.
     pub fn about(self, tenant: &str, agent: &str) -> Self {
         let start = |name: &str, most: usize| name.chars().take(most).collect();
         Self { tenant: start(tenant, crate::limits::NAME_BYTES_MAX), agent: start(agent, AGENT_CHARS_MAX), ..self }
     }
 
-    /// True if another call differs in nothing but its request id.
+    /// Returns `true` if the two requests differ only in their request ids.
     pub fn is_like(&self, other: &Self) -> bool {
         let parts =
             |call: &Self| [&call.route, &call.tenant, &call.agent, &call.credential, &call.address].map(Clone::clone);

@@ -1,4 +1,4 @@
-//! Signed reports for auditors.
+//! Administration API for creating signed reports for auditors.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,31 +6,35 @@ use utoipa::ToSchema;
 operations! {
     "audit";
 
-    /// Make a signed, printable report about a tenant and a period.
+    /// Create a signed, printable report for a tenant and a period.
     ///
-    /// Nothing is stored. The answer is `not-ready` if a partition's entries would be missing.
+    /// The report is not stored. Returns `not-ready` if the entries of any partition would be
+    /// missing from the report.
     CreateReport: POST "/v1/reports" body: Json ReportRequest, -> ReportView, Read in (body.tenant);
 }
 
-/// What a report is about. The period is widened to whole hours, and has at most 999 days.
+/// A request to create a report. The period is rounded outward to whole hours, and can be at most
+/// 999 days long.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReportRequest {
-    /// The tenant.
+    /// The tenant to report on.
     pub tenant: String,
-    /// Only this home. Needed if no node may read all homes of the tenant.
+    /// Include only this home. Required if data residency prevents any single node from reading all
+    /// of the tenant's homes.
     #[serde(default)]
     pub home: Option<String>,
-    /// Start of the period: a date, RFC 3339, or nanoseconds since 1970.
+    /// Start of the period: a date, an RFC 3339 timestamp, or nanoseconds since 1970.
     pub from: String,
-    /// Its end, excluded. Default: now.
+    /// End of the period, exclusive. Default: now.
     #[serde(default)]
     pub to: Option<String>,
 }
 
-/// A report.
+/// A signed report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReportView {
-    /// The whole file. Its signature holds only if it is saved unchanged, in UTF-8.
+    /// The complete HTML file. Its signature is valid only if the file is saved unchanged, in
+    /// UTF-8.
     pub html: String,
 }

@@ -1,4 +1,4 @@
-//! Reverting rules to a point in time, in the administration API.
+//! Administration API for reverting the configuration to an earlier point in time.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,74 +6,77 @@ use utoipa::ToSchema;
 operations! {
     "administration";
 
-    /// Revert policies, limits, quarantine rules and tenants' settings to a time in the last 30 days.
+    /// Revert policies, limits, quarantine rules and tenant settings to a time in the last 30 days.
     ///
-    /// Each step is a new change, with the permission and the checks that it would need by itself.
-    /// A step that cannot be taken is listed with its reason, and the others are still taken.
-    /// Repeat the request with the answer's `cursor` until there is none.
+    /// Each step is applied as a new change, and requires the same permission and checks as making
+    /// that change directly. A step that cannot be applied is listed with the reason, and the other
+    /// steps are still applied. Repeat the request with the returned `cursor` until the response
+    /// contains no cursor.
     RevertRules: POST "/v1/rules/revert" body: Json RevertRequest, -> RevertPage, Manage in (body);
 }
 
-/// A request to revert rules.
+/// A request to revert the configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevertRequest {
-    /// The time: a date, RFC 3339, or nanoseconds since 1970.
+    /// The time to revert to: a date, an RFC 3339 timestamp, or nanoseconds since 1970.
     pub to: String,
-    /// Only the rules of this tenant. Default: those of the cluster and of all tenants.
+    /// Revert only this tenant's configuration. By default, the configuration of the cluster and of
+    /// all tenants is reverted.
     pub tenant: Option<String>,
-    /// True to list the steps, and change nothing.
+    /// If true, list the steps without applying them.
     #[serde(default)]
     pub dry_run: bool,
-    /// True to activate bundles without replaying recent decisions first.
+    /// If true, activate policy bundles without first replaying recent decisions against them.
     #[serde(default)]
     pub force: bool,
-    /// Cursor from the previous page.
+    /// The cursor returned with the previous page.
     pub cursor: Option<String>,
 }
 
-/// Some steps of a revert.
+/// One page of the steps of a revert.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevertPage {
-    /// Earliest time to which all rules in question can go back, in nanoseconds since 1970.
+    /// The earliest time to which all of the selected configuration can be reverted, in nanoseconds
+    /// since 1970.
     pub earliest_ns: u64,
-    /// A step for each rule that is not as it was.
+    /// One step for each configuration item that has changed since the requested time.
     pub steps: Vec<RevertStep>,
-    /// Cursor for the next page. Absent at the end.
+    /// The cursor for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
-/// The way back of one rule.
+/// A step that reverts one configuration item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevertStep {
-    /// The tenant. Empty for the cluster.
+    /// The tenant that the item belongs to. Empty for a cluster-wide item.
     pub tenant: String,
-    /// The rule, such as `policy`, `limit daily` or `time_zone`.
+    /// The configuration item, such as `policy`, `limit daily` or `time_zone`.
     pub rule: String,
-    /// Its value before the revert.
+    /// The item's value before the revert.
     pub from: String,
-    /// Its value at the requested time.
+    /// The item's value at the requested time.
     pub to: String,
     /// Result of the step.
     pub state: RevertState,
-    /// Why the step was not taken, or what it does not bring back.
+    /// Explains why the step was not applied, or what the step does not restore.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
 word_enum! {
-    /// Result of a step of a revert.
+    /// The result of one revert step.
     pub enum RevertState {
-        /// A dry run: the step would be tried.
+        /// This is a dry run. A real revert would attempt the step.
         Planned = "planned",
-        /// The earlier value is in force everywhere.
+        /// The earlier value is in effect on all partitions.
         Reverted = "reverted",
-        /// The change is made, and some partitions have not confirmed it yet.
+        /// The change was applied, but some partitions have not confirmed it yet.
         Pending = "pending",
-        /// It is not known whether the change was made.
+        /// It is unknown whether the change was applied.
         Unknown = "unknown",
-        /// The rule stays as it is.
+        /// The step was refused, and the item is unchanged.
         Refused = "refused",
     }
 }

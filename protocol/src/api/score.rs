@@ -1,4 +1,4 @@
-//! Reports that compare risk scores with policy verdicts.
+//! Administration API for reports that compare risk scores with policy verdicts.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -10,108 +10,112 @@ use crate::settings::model::ModelBlending;
 operations! {
     "administration";
 
-    /// Compare other risk scorers with the rules, as counted by all nodes. These scores take no
-    /// part in decisions.
+    /// Compare alternative risk scorers with the rule-based risk score.
+    ///
+    /// The counts are summed over all nodes. The compared scores do not affect decisions.
     GetScores: GET "/v1/risk/shadow" query: ScoreQuery, -> ScoreReport, Read in (query.tenant);
 }
 
-/// Filter for the score report.
+/// Query parameters for the score report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScoreQuery {
-    /// One tenant. Default: all tenants together.
+    /// Report only on this tenant. By default, all tenants are combined.
     pub tenant: Option<String>,
 }
 
-/// Accuracy of each scorer, compared with the built-in rules.
+/// The accuracy of each scorer, compared with the built-in rule-based risk score.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScoreReport {
-    /// The tenant; absent for all.
+    /// The tenant that the report covers. Absent if it covers all tenants.
     pub tenant: Option<String>,
-    /// The tenant's setting for scores from its callers' models.
+    /// The tenant's setting for blending in risk scores from its callers' own models.
     pub model_blending: Option<ModelBlending>,
-    /// `heuristic`, `client`, `blended`.
+    /// The results for the scorers `heuristic`, `client` and `blended`.
     pub scorers: Vec<ScorerView>,
-    /// Nodes included in the counts. Each counts since its process started.
+    /// The nodes included in the counts. A node's counts reset when its process restarts.
     pub nodes: Vec<u64>,
-    /// Nodes that did not answer. Their counts are missing.
+    /// Nodes that did not respond. Their counts are missing from the report.
     pub missing_nodes: Vec<u64>,
 }
 
-/// One scorer.
+/// The accuracy statistics of one scorer.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScorerView {
-    /// Its name.
+    /// The scorer's name.
     #[schema(value_type = schema::Scorer)]
     pub scorer: String,
-    /// Decisions with a score from this scorer.
+    /// Number of decisions that this scorer scored.
     pub samples: u64,
-    /// Samples within 100 points of the rules' score.
+    /// Number of samples whose score was within 100 points of the rule-based score.
     pub agreed: u64,
-    /// `agreed` in thousandths of the samples.
+    /// `agreed` as a fraction of `samples`, in thousandths.
     pub agreement_permille: u64,
-    /// Samples with a rules' score in the gray zone.
+    /// Number of samples whose rule-based score was in the gray zone, from 400 to 600.
     pub gray_samples: u64,
-    /// Mean confidence, 0..1000. Absent if the scorer reports none.
+    /// The scorer's mean confidence, from 0 to 1000. Absent if the scorer does not report
+    /// confidence.
     pub confidence: Option<u64>,
-    /// The scorer's denials compared with the policy's.
+    /// The confusion matrix of this scorer against the policy's verdicts.
     pub confusion: ConfusionView,
-    /// The rules' denials compared with the policy's, on the same samples.
+    /// The confusion matrix of the rule-based score against the policy's verdicts, on the same
+    /// samples.
     pub baseline: ConfusionView,
-    /// Five bins in ascending order of score.
+    /// A calibration histogram with five bins, in ascending order of score.
     pub calibration: Vec<BinView>,
-    /// Calibration error: difference between mean score and share of refusals, weighted by samples,
-    /// in thousandths.
+    /// The calibration error, in thousandths. This is the difference between each bin's mean score
+    /// and its fraction of denials, weighted by the number of samples.
     pub calibration_error_permille: u64,
     /// Result of the promotion checks.
     pub promotion: PromotionView,
 }
 
-/// Decisions by the outcome of score and policy. A score of 700 or more counts as a denial.
+/// A confusion matrix that compares risk scores with policy verdicts. A score of 700 or more is
+/// treated as a denial.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfusionView {
-    /// Denied by both.
+    /// Number of actions denied by both the score and the policy.
     pub true_positives: u64,
-    /// Denied only by the score.
+    /// Number of actions denied only by the score.
     pub false_positives: u64,
-    /// Denied only by the policy.
+    /// Number of actions denied only by the policy.
     pub false_negatives: u64,
-    /// Denied by neither.
+    /// Number of actions denied by neither the score nor the policy.
     pub true_negatives: u64,
 }
 
-/// Samples with a score in one fifth of the scale.
+/// A calibration bin, which covers one fifth of the score range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BinView {
     /// Lowest score of the bin.
     pub from: u16,
     /// Number of samples.
     pub samples: u64,
-    /// Their mean score.
+    /// The mean score of the samples.
     pub predicted_permille: u64,
-    /// Share of the samples that the policy refused.
+    /// The fraction of the samples that the policy denied, in thousandths.
     pub observed_permille: u64,
 }
 
-/// Checks that a scorer must pass before it may decide.
+/// The checks that a scorer must pass before it may be used for decisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionView {
-    /// True if every check passes. The report itself promotes nothing.
+    /// True if all checks pass. Passing does not promote the scorer automatically.
     pub passes: bool,
-    /// Each condition.
+    /// The result of each check.
     pub checks: Vec<CheckView>,
 }
 
-/// One condition.
+/// The result of one promotion check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckView {
-    /// `false-positives`, `true-positives`, `gray-samples`.
+    /// The name of the check: `false-positives`, `true-positives` or `gray-samples`.
     #[schema(value_type = schema::PromotionCheck)]
     pub name: String,
-    /// True if the condition holds.
+    /// True if the check passed.
     pub passed: bool,
-    /// Explanation with the numbers.
+    /// A human-readable explanation, including the measured numbers.
     pub detail: String,
 }

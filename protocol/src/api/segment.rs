@@ -1,4 +1,4 @@
-//! Audit segments in the administration API: damage and storage tiers.
+//! Administration API for the integrity checks and storage tiers of audit segments.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,24 +8,25 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Show the tiers and sizes of all nodes' audit segments, and what was dropped from them.
+    /// Show the tiers and sizes of the audit segments on all nodes, and how many bodies were
+    /// dropped from them.
     GetTiers: GET "/v1/audit/tiers" -> TierList, Read in cluster;
 
-    /// Show the damage in all nodes' audit segments.
+    /// Show corrupt audit segments on all nodes.
     GetFsck: GET "/v1/audit/fsck" -> FsckList, Read in cluster;
 
-    /// Have all nodes read their closed audit segments again, and repair what is damaged.
+    /// Start a scan of the closed audit segments on all nodes, and repair any corruption.
     BeginFsck: POST "/v1/audit/fsck" -> FsckList, Operate in cluster;
 }
 
 /// Integrity of the audit segments on all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckList {
-    /// True if all nodes answered and none knows of damaged or missing entries.
+    /// True if all nodes responded and none reported corrupt or missing entries.
     pub ok: bool,
-    /// The nodes that answered.
+    /// The results from the nodes that responded.
     pub nodes: Vec<FsckNode>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub missing_nodes: Vec<u64>,
 }
 
@@ -44,67 +45,68 @@ pub struct FsckList {
     rkyv::Deserialize,
 )]
 pub struct FsckNode {
-    /// The node.
+    /// The node's id.
     pub node: u64,
-    /// Checks of all closed segments that began since the node started.
+    /// Number of scans of all closed segments that have begun since the node started.
     pub scans_started: u64,
-    /// Checks that ended.
+    /// Number of scans that have completed.
     pub scans_completed: u64,
-    /// Number of the check to wait for. Its end answers the request that asked for a check.
+    /// The sequence number of the most recently requested scan. The request has been fulfilled once
+    /// `scans_completed` reaches this number.
     pub scan_requested: u64,
-    /// Closed segments.
+    /// Number of closed segments.
     pub segments: u64,
-    /// Segments read by the running check. Equals `segments` if none runs.
+    /// Number of segments that the current scan has read. Equals `segments` if no scan is running.
     pub read: u64,
-    /// Entries repaired since the node started.
+    /// Number of entries repaired since the node started.
     pub repaired: u64,
-    /// Damaged segments.
+    /// The corrupt segments.
     pub damage: Vec<FsckDamage>,
-    /// Number of damaged segments that `damage` leaves out.
+    /// Number of corrupt segments omitted from `damage`.
     pub damage_omitted: u64,
     /// Entries that the node's snapshots cover but that the node has not fetched yet.
     pub gaps: Vec<FsckGap>,
 }
 
-/// A damaged segment of one node.
+/// A corrupt segment on one node.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct FsckDamage {
-    /// Its partition.
+    /// The partition that the segment belongs to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// Era of its log.
+    /// The era of the segment's audit log. The era increases with each restore from backup.
     pub era: u32,
-    /// Its file.
+    /// The segment's file.
     pub segment: String,
-    /// The first entry concerned.
+    /// Index of the first affected entry.
     pub first: u64,
-    /// The last one.
+    /// Index of the last affected entry.
     pub last: u64,
-    /// Description of the damage.
+    /// A description of the corruption.
     pub reason: String,
     /// Reason why the last repair failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub repair_error: String,
 }
 
-/// Entries that a node has not fetched yet.
+/// A range of audit entries that a node has not fetched yet.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct FsckGap {
-    /// Their partition.
+    /// The partition that the entries belong to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The first one.
+    /// Index of the first missing entry.
     pub first: u64,
-    /// The last one.
+    /// Index of the last missing entry.
     pub last: u64,
 }
 
 impl FsckNode {
-    /// True if no entry is known to be damaged or missing.
+    /// Returns `true` if no entry is known to be corrupt or missing.
     pub fn is_whole(&self) -> bool {
         self.damage.is_empty() && self.damage_omitted == 0 && self.gaps.is_empty()
     }
@@ -125,21 +127,22 @@ impl FsckNode {
     rkyv::Deserialize,
 )]
 pub struct TierList {
-    /// Tiers of each node, hot first.
+    /// The tiers of each node, starting with the hot tier.
     pub tiers: Vec<TierView>,
-    /// Segments being moved now, on all nodes.
+    /// Number of segments currently moving between tiers, across all nodes.
     pub under_way: u64,
-    /// Failed moves. The nodes retry them.
+    /// Segment moves that failed. The nodes retry them automatically.
     pub failed: Vec<FailedMove>,
     /// Partitions whose segments stay on the nodes, because no backup store is within the residency
     /// of their home.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub missing_nodes: Vec<u64>,
 }
 
-/// One tier of one node, over all logs of which the node has a replica.
+/// Statistics for one storage tier on one node, summed over all audit logs that the node
+/// replicates.
 #[derive(
     Debug,
     Clone,
@@ -154,42 +157,44 @@ pub struct TierList {
     rkyv::Deserialize,
 )]
 pub struct TierView {
-    /// The node.
+    /// The node's id.
     pub node: u64,
-    /// `hot`, `warm`, `cold`, or `archive`.
+    /// The tier: `hot`, `warm`, `cold` or `archive`.
     #[schema(value_type = schema::StorageTier)]
     pub tier: String,
-    /// Closed segments.
+    /// Number of closed segments in the tier.
     pub segments: u64,
-    /// Leaves in these segments.
+    /// Number of leaves in these segments.
     pub leaves: u64,
-    /// Bytes of these segments' files on this node. Cold and archive tier: bytes of their stubs.
+    /// Size of the segment files on this node, in bytes. For the cold and archive tiers, this is
+    /// the size of the local stub files.
     pub file_bytes: u64,
-    /// Hot and warm tier only: bytes of the leaves and bodies before compression, dropped bodies included.
+    /// Uncompressed size of the leaves and bodies in bytes, including dropped bodies. Reported only
+    /// for the hot and warm tiers.
     pub raw_bytes: u64,
-    /// Warm tier only: bytes of the leaves before compression.
+    /// Uncompressed size of the leaves, in bytes. Reported only for the warm tier.
     pub leaf_bytes: u64,
-    /// Warm tier only: bytes of the compressed leaves and body headers.
+    /// Size of the compressed leaves and body headers, in bytes. Reported only for the warm tier.
     pub packed_bytes: u64,
-    /// Bodies dropped because of an erasure.
+    /// Number of bodies dropped because of an erasure.
     pub erased: u64,
-    /// Bodies dropped because they expired.
+    /// Number of bodies dropped because they expired.
     pub expired: u64,
-    /// Bytes freed by dropped bodies.
+    /// Number of bytes freed by dropping bodies.
     pub freed_bytes: u64,
 }
 
-/// A move that failed.
+/// A failed attempt to move a segment to another tier.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct FailedMove {
-    /// The node.
+    /// The node on which the move failed.
     pub node: u64,
-    /// The partition.
+    /// The partition that the segment belongs to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// First entry of the segment.
+    /// Index of the segment's first entry.
     pub first: u64,
     /// Error message.
     pub why: String,

@@ -1,4 +1,4 @@
-//! Counts of decisions, approvals and spending over time.
+//! Administration API for statistics on decisions, approvals and spending over time.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,18 @@ use crate::settings::privacy::{OTHER_GROUP, PER_AGENT_DEFAULT};
 operations! {
     "audit";
 
-    /// Count decisions, refusals, approvals and spending over any time.
+    /// Count decisions, blocked actions, approvals and spending over any period.
     ///
-    /// The numbers come from hourly sums, so the period is widened to whole hours. Each audit entry
-    /// counts at its own log time.
+    /// The numbers come from hourly aggregates, so the period is rounded outward to whole hours.
+    /// Each audit entry is counted in the hour of its own log time.
     GetStats: GET "/v1/stats" query: StatsQuery, -> StatsView, Read in (query.tenant);
 
     /// Count a tenant's decisions with differential privacy.
     ///
-    /// The query is that of `GET /v1/stats`, without `agent`, `home`, `step`, `sort` and `limit`.
-    /// `by` is absent or one of `verdict`, `tool`, `model`, `rule` and `region`. The method is POST
-    /// because each request is charged to the tenant's privacy budget.
+    /// The query parameters are the same as for `GET /v1/stats`, except that `agent`, `home`,
+    /// `step`, `sort` and `limit` are not supported. If given, `by` must be one of `verdict`,
+    /// `tool`, `model`, `rule` and `region`. The method is POST because each request is charged to
+    /// the tenant's privacy budget.
     ExportNoisyStats: POST "/v1/stats" query: StatsQuery, body: Json NoiseRequest, -> NoisyStats,
         Read in (query.tenant), pending if NoisyStats::is_pending;
 }
@@ -35,159 +36,170 @@ operations! {
 word_enum! {
     /// A property by which counts are grouped.
     pub enum StatsBy {
-        /// The tenant.
+        /// Group by tenant.
         Tenant = "tenant",
-        /// The agent, with its tenant.
+        /// Group by agent and its tenant.
         Agent = "agent",
-        /// The name of the action.
+        /// Group by action name.
         Tool = "tool",
-        /// The model. Other actions than model calls are left out.
+        /// Group by model. Actions other than model calls are omitted.
         Model = "model",
-        /// The rule, limit or hold behind the verdict. A decision counts for each of its own.
+        /// Group by the rule, limit or hold that determined the verdict. A decision with several of
+        /// these is counted once for each.
         Rule = "rule",
-        /// The verdict.
+        /// Group by verdict.
         Verdict = "verdict",
-        /// The region that the action names, or else that of the node that decided.
+        /// Group by the region specified in the action, or otherwise by the region of the node that
+        /// made the decision.
         Region = "region",
-        /// The ethical category of a finding. A decision counts once for each of its categories.
+        /// Group by the ethical category of findings. A decision is counted once for each of its
+        /// categories.
         Category = "category",
-        /// The OWASP id of a finding. A decision counts once for each of its ids.
+        /// Group by the OWASP id of findings. A decision is counted once for each of its ids.
         Owasp = "owasp",
     }
 }
 
 word_enum! {
-    /// The number by which rows are ordered, the largest first.
+    /// The value by which rows are sorted, in descending order.
     #[derive(Default)]
     pub enum StatsSort {
-        /// Decisions.
+        /// Sort by the number of decisions.
         #[default]
         Decisions = "decisions",
-        /// Refusals.
+        /// Sort by the number of blocked actions.
         Blocked = "blocked",
-        /// Approvals that were asked for.
+        /// Sort by the number of approvals requested.
         Approvals = "approvals",
-        /// Money.
+        /// Sort by the amount of money spent.
         Spend = "spend",
     }
 }
 
 word_enum! {
-    /// The length of a step in time, in UTC.
+    /// The length of the time buckets, which are aligned to UTC.
     pub enum StatsStep {
-        /// An hour.
+        /// One hour.
         Hour = "hour",
-        /// A day.
+        /// One day.
         Day = "day",
     }
 }
 
-/// A question about counts.
+/// Query parameters for statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StatsQuery {
-    /// One tenant.
+    /// Count only entries of this tenant.
     pub tenant: Option<String>,
-    /// Only this home. Default: all that the node may read; the answer names the others.
+    /// Count only entries in this home. By default, all homes that the node may read are included,
+    /// and the other homes are listed in `remote_homes`.
     pub home: Option<String>,
-    /// One agent of that tenant.
+    /// Count only entries of this agent within the tenant.
     pub agent: Option<String>,
-    /// One action name of that tenant: a tool or a model.
+    /// Count only entries with this action name (a tool or model) within the tenant.
     pub tool: Option<String>,
-    /// One verdict.
+    /// Count only entries with this verdict.
     pub verdict: Option<Verdict>,
-    /// Start of the period: a date, RFC 3339, or nanoseconds since 1970. Default: the beginning.
+    /// Start of the period: a date, an RFC 3339 timestamp, or nanoseconds since 1970. By default,
+    /// the period starts with the first entry.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub from_ns: Option<u64>,
-    /// Its end, excluded. Default: now.
+    /// End of the period, exclusive. Default: now.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub to_ns: Option<u64>,
-    /// Properties by which to group, with commas between them: `tenant`, `agent`, `tool`, `model`,
-    /// `rule`, `verdict`, `region`, `category`, `owasp`.
+    /// A comma-separated list of properties to group by: `tenant`, `agent`, `tool`, `model`,
+    /// `rule`, `verdict`, `region`, `category` or `owasp`.
     pub by: Option<String>,
-    /// Also groups by time. Rows are then in order of time, and steps without entries are left out.
+    /// Also group by time, in buckets of this length. Rows are then sorted by time, and empty
+    /// buckets are omitted.
     pub step: Option<StatsStep>,
-    /// The order of rows. Default: `decisions`.
+    /// The sort order of the rows. Default: `decisions`.
     pub sort: Option<StatsSort>,
-    /// Most rows, 1 to 1,000. Default: 50, or 1,000 with a step.
+    /// Maximum number of rows, from 1 to 1,000. The default is 50, or 1,000 if `step` is set.
     #[schema(minimum = 1, maximum = 1000)]
     pub limit: Option<usize>,
 }
 
-/// Counts over a period.
+/// Statistics for a period.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StatsView {
-    /// Start of the period in RFC 3339: a whole hour.
+    /// Start of the period, in RFC 3339 format. It is always on a whole hour.
     pub from: String,
-    /// Its end, excluded.
+    /// End of the period, exclusive.
     pub to: String,
-    /// All that matches, also what the rows leave out.
+    /// The totals of all matching entries, including entries that are not in any returned row.
     pub total: StatsCounts,
-    /// The groups.
+    /// One row per group.
     pub rows: Vec<StatsRow>,
-    /// True if there are more groups than rows. A partition reports its 3,000 largest groups, so beyond
-    /// that a row that spans partitions may be too low. The total is exact.
+    /// True if there are more groups than returned rows. Each partition reports only its 3,000
+    /// largest groups. If a partition has more, the counts in a row that spans partitions may be
+    /// too low. The total is always exact.
     pub more: bool,
-    /// Partitions whose entries are missing, because they did not answer or are still summing up.
+    /// Partitions whose entries are missing, because they did not respond or are still computing
+    /// their aggregates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// Homes that this node may not read.
+    /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
-    /// Tenants that are left out, because their counts leave the cluster only with noise.
+    /// Tenants that are omitted because their counts may only be exported with differential
+    /// privacy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withheld: Vec<String>,
 }
 
-/// The counts of a group. A name is `(erased)` or `(expired)` if no record has it any more.
+/// The counts of one group. A name is shown as `(erased)` or `(expired)` if no remaining audit
+/// record contains it.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct StatsRow {
-    /// Start of its step, in RFC 3339.
+    /// Start of the group's time bucket, in RFC 3339 format.
     pub time: Option<String>,
-    /// Its tenant.
+    /// The group's tenant.
     pub tenant: Option<String>,
-    /// Its agent.
+    /// The group's agent.
     pub agent: Option<String>,
-    /// Its action name.
+    /// The group's action name.
     pub tool: Option<String>,
-    /// Its model.
+    /// The group's model.
     pub model: Option<String>,
-    /// Its rule's id, or `limit ID`, `(hold)`, `(other)` or `(none)`.
+    /// The id of the group's rule, or one of `limit ID`, `(hold)`, `(other)` and `(none)`.
     pub rule: Option<String>,
-    /// Its verdict.
+    /// The group's verdict.
     pub verdict: Option<Verdict>,
-    /// Its region.
+    /// The group's region.
     pub region: Option<String>,
-    /// Its ethical category, or `(none)` for decisions without findings.
+    /// The group's ethical category, or `(none)` for decisions without findings.
     pub category: Option<String>,
-    /// Its OWASP id, or `(none)` for decisions without findings or with a finding that has no id.
+    /// The group's OWASP id, or `(none)` for decisions without findings or with a finding that has
+    /// no id.
     pub owasp: Option<String>,
-    /// The numbers.
+    /// The group's counts.
     #[serde(flatten)]
     pub counts: StatsCounts,
 }
 
-/// Numbers of decisions and approvals, and amounts.
+/// Counts of decisions and approvals, and the amounts spent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct StatsCounts {
-    /// All decisions, with denials that were repeated from memory.
+    /// Total number of decisions, including repeated denials that were served from the cache.
     pub decisions: u64,
-    /// Those with the verdict `allow` or `restrict`.
+    /// Number of decisions with the verdict `allow` or `restrict`.
     pub allowed: u64,
-    /// Those with the verdict `escalate`.
+    /// Number of decisions with the verdict `escalate`.
     pub escalated: u64,
-    /// Those with the verdict `block` or `terminate`.
+    /// Number of decisions with the verdict `block` or `terminate`.
     pub blocked: u64,
-    /// Approvals that were asked for.
+    /// Number of approvals requested.
     pub approvals: u64,
-    /// Approvals that were granted.
+    /// Number of approvals granted.
     pub approved: u64,
-    /// Approvals that were denied.
+    /// Number of approvals denied.
     pub approvals_denied: u64,
-    /// Approvals that expired.
+    /// Number of approvals that expired.
     pub approvals_expired: u64,
     /// Amounts charged, by unit, such as `usd_micros` and `tokens`.
     pub spend: BTreeMap<String, i64>,
@@ -250,7 +262,7 @@ impl NoiseRequest {
 /// Decision counts with differential privacy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoisyStats {
-    /// Start of the period in RFC 3339: a whole hour.
+    /// Start of the period, in RFC 3339 format. It is always on a whole hour.
     pub from: String,
     /// End of the period, exclusive.
     pub to: String,
@@ -263,16 +275,17 @@ pub struct NoisyStats {
 }
 
 impl NoisyStats {
-    /// True if a policy escalated the export, so that nothing has been exported or charged yet.
+    /// Returns `true` if a policy escalated the export, so that nothing has been exported or
+    /// charged yet.
     pub fn is_pending(&self) -> bool {
         !self.decision.allowed
     }
 }
 
-/// One count with noise.
+/// A decision count with added noise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoisyRow {
-    /// A verdict, a name from the request, `(other)` or `total`.
+    /// The group that was counted: a verdict, a name from the request, `(other)` or `total`.
     pub group: String,
     /// Number of decisions. Noise can make it negative.
     pub decisions: i64,

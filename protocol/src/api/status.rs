@@ -1,4 +1,4 @@
-//! Counts of answers for a tenant's service level.
+//! Administration API for cluster health and for each tenant's service level.
 
 use std::time::Duration;
 
@@ -8,26 +8,27 @@ use crate::status::ClusterStatus;
 operations! {
     "health";
 
-    /// Say if agents are being governed, and show the state of all nodes and partitions.
+    /// Show whether the cluster is making decisions, and the state of all nodes and partitions.
     ///
-    /// Every credential gets `condition` and `summary`. The rest is for those that may read the
-    /// whole cluster. A node without a quorum answers too, and takes credentials as it knew them last.
+    /// Every credential can see `condition` and `summary`. The other fields require permission to
+    /// read the whole cluster. A node that has lost quorum still responds, and authenticates
+    /// callers against its last known credentials.
     GetStatus: GET "/v1/status" -> ClusterStatus, Open in any;
 
-    /// Compare availability and latency with each tenant's service level, a page of 100 at a time.
+    /// Compare each tenant's availability and latency with its SLO targets, 100 tenants per page.
     GetSla: GET "/v1/sla" query: SlaQuery, -> SlaList, Read in (query.tenant);
 }
 
-/// Answers to a tenant in one request. Refusals and redirects are the caller's fault and do not
-/// count.
+/// The results of one request, counted towards a tenant's service level. Refusals and redirects are
+/// not counted, because they are caused by the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answered {
-    /// The tenant that the actions named.
+    /// The tenant named in the request's actions.
     pub tenant: String,
-    /// Decisions.
+    /// Number of decisions returned.
     pub decided: u64,
-    /// Answers of class retry, unknown or internal.
+    /// Number of errors of class `retry`, `unknown` or `internal`.
     pub failed: u64,
-    /// Time from decoding the request to its answer.
+    /// Time from decoding the request to responding.
     pub took: Duration,
 }

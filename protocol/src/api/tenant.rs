@@ -1,4 +1,4 @@
-//! Tenants in the administration API.
+//! Administration API for tenants.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,19 +16,20 @@ operations! {
     PutTenant: PUT "/v1/tenants/{tenant}" (tenant: String) body: OptionalJson TenantSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
-    /// Delete a tenant with everything that was set for it, and erase all of its records.
+    /// Delete a tenant and all of its configuration, and erase all of its records.
     ///
-    /// Its agents stop and its credentials end at once. The answer's `id` shows the progress at
-    /// `/v1/audit/erasures/{id}`; a repeat shows it too. Refused while a legal hold stands. The
-    /// name is never given again.
+    /// The tenant's agents are stopped and its credentials are revoked immediately. To follow the
+    /// progress, repeat the request or use the returned `id` with `/v1/audit/erasures/{id}`. The
+    /// request is refused while a legal hold is active. The tenant's name can never be reused.
     DeleteTenant: DELETE "/v1/tenants/{tenant}" (tenant: String) body: OptionalJson DeleteTenantRequest, -> ErasureView,
         Operate in cluster, pending if |erasure| erasure.state != "erased";
 }
 
-/// Filter for lists that have no other.
+/// Query parameters for operations that filter only by tenant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantQuery {
-    /// One tenant. Default: all that the caller may see.
+    /// Restrict the operation to this tenant. By default, it covers all tenants that the caller may
+    /// access.
     pub tenant: Option<String>,
 }
 
@@ -36,7 +37,7 @@ pub struct TenantQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeleteTenantRequest {
-    /// Reason, for the audit trail.
+    /// The reason for the deletion, which is recorded in the audit trail.
     #[schema(max_length = 256)]
     pub reason: String,
 }
