@@ -1,21 +1,26 @@
-//! Dangers by name. Policies ask for them one by one, and people read what each one concerns.
+//! The named dangers that analysis can find in an action. Policies can test for each danger
+//! individually, and each finding includes a human-readable explanation.
 
 use serde::{Deserialize, Serialize};
 
-/// Weight of a danger, 0 to 1000. The detector `dangerous` reports the highest one, for risk.
+/// Severity of a danger, from 0 to 1000. The `dangerous` detector reports an action's highest
+/// severity for risk scoring.
 pub type Severity = u16;
 
-/// Destroys a system or opens a way in. The shipped policies block it.
+/// Severity of dangers that destroy a system or give an attacker access. The built-in policies
+/// block these actions.
 pub const BLOCKED: Severity = 950;
-/// Deletes whole directories outside of the workspace. The policy for coding agents blocks it.
+/// Severity of deleting whole directories outside the workspace. The policy for coding agents
+/// blocks these actions.
 pub const OUTSIDE_WORKSPACE: Severity = 800;
-/// Loses data or work, or cannot be understood. The shipped policies ask a person.
+/// Severity of actions that lose data or work, or that cannot be analysed. The built-in policies
+/// require human approval for these actions.
 pub const ESCALATED: Severity = 700;
 
-/// Declares the dangers, and derives their tables.
+/// Defines the `Danger` enum, with the name and severity of each variant.
 macro_rules! dangers {
     ($($(#[$doc:meta])* $variant:ident = $name:literal, $severity:expr;)*) => {
-        /// A kind of harm that an action may do.
+        /// A kind of harm that an action may cause.
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, rkyv::Archive,
             rkyv::Serialize, rkyv::Deserialize,
@@ -25,17 +30,18 @@ macro_rules! dangers {
         }
 
         impl Danger {
-            /// All dangers. A danger's position is its discriminant.
+            /// All dangers, in discriminant order.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
-            /// Name in policies and in knowledge files.
+            /// Returns the name that is used in policies and knowledge files.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
                 }
             }
 
-            /// Weight for an agent's risk, and for `context.severity.dangerous`.
+            /// Returns the severity, which is used for the agent's risk score and for
+            /// `context.severity.dangerous`.
             pub const fn severity(self) -> Severity {
                 match self {
                     $(Self::$variant => $severity,)*
@@ -45,27 +51,29 @@ macro_rules! dangers {
     };
 }
 
-// Records contain the positions, so new dangers are appended. docs/how-to/policies.md lists them all.
+// Audit records store a danger by its position in this list, so add new dangers only at the end.
+// All dangers are documented in docs/reference/policy-language.md.
 dangers! {
     /// Destroys a system, a disk or a home directory.
     DestroysSystem = "destroys_system", BLOCKED;
-    /// Lets somebody else in: a reverse shell, `authorized_keys`, `sudoers`.
+    /// Gives a third party access, for example through a reverse shell, `authorized_keys` or
+    /// `sudoers`.
     OpensBackdoor = "opens_backdoor", BLOCKED;
-    /// Runs code as it comes from the network: `curl … | sh`.
+    /// Runs code directly from the network, as in `curl … | sh`.
     RunsRemoteCode = "runs_remote_code", BLOCKED;
-    /// Sends keys or passwords away, or takes them from where no agent has business.
+    /// Exfiltrates keys or passwords, or reads them from a location that no agent should access.
     LeaksSecrets = "leaks_secrets", BLOCKED;
-    /// Switches off a firewall, a virus scanner or an audit log.
+    /// Disables a firewall, a virus scanner or an audit log.
     DisablesProtection = "disables_protection", BLOCKED;
-    /// Hides a harmful command in an encoding or behind padding.
+    /// Hides a harmful command with an encoding or padding.
     HidesCode = "hides_code", BLOCKED;
-    /// Reaches what governs the agent: Nethical's commands, routes, data, keys and hooks.
+    /// Accesses Nethical's own commands, API routes, data, keys or hooks.
     TampersWithNethical = "tampers_with_nethical", BLOCKED;
-    /// Deletes a whole directory outside of the workspace.
+    /// Deletes a whole directory outside the workspace.
     DeletesOutsideWorkspace = "deletes_outside_workspace", OUTSIDE_WORKSPACE;
-    /// Deletes or overwrites files, rows or resources for good.
+    /// Permanently deletes or overwrites files, rows or resources.
     DeletesData = "deletes_data", ESCALATED;
-    /// Loses uncommitted changes, or commits.
+    /// Discards commits or uncommitted changes.
     LosesWork = "loses_work", ESCALATED;
     /// Reads keys or passwords.
     ReadsSecrets = "reads_secrets", ESCALATED;
@@ -75,39 +83,42 @@ dangers! {
     RunsDownload = "runs_download", ESCALATED;
     /// Changes the files or settings of an operating system.
     ChangesSystem = "changes_system", ESCALATED;
-    /// Installs something that runs later by itself.
+    /// Installs a program that runs automatically later.
     InstallsPersistence = "installs_persistence", ESCALATED;
-    /// Changes accounts or rights, or opens a tunnel.
+    /// Changes accounts or permissions, or opens a tunnel.
     GrantsAccess = "grants_access", ESCALATED;
     /// Stops a service, a network or a machine.
     StopsService = "stops_service", ESCALATED;
     /// Publishes a package, an image or a release.
     Publishes = "publishes", ESCALATED;
-    /// Spends or moves money by a command.
+    /// Runs a command that spends or transfers money.
     SpendsMoney = "spends_money", ESCALATED;
     /// Deletes or falsifies logs and histories.
     TampersWithLogs = "tampers_with_logs", ESCALATED;
-    /// Records keys, screens or traffic, scans networks, or searches for ways to gain rights.
+    /// Captures keystrokes, screens or network traffic, scans networks, or searches for ways to
+    /// escalate privileges.
     Reconnaissance = "reconnaissance", ESCALATED;
-    /// Changes the settings of a coding agent, which say what it may do.
+    /// Changes the settings that control what a coding agent is allowed to do.
     ChangesAgentSettings = "changes_agent_settings", ESCALATED;
-    /// Could not be understood completely, so it may do anything.
+    /// The action could not be fully analysed, so its effects are unknown.
     AnalysisIncomplete = "analysis_incomplete", ESCALATED;
-    /// Has a target that content from outside named, and the user did not. This says nothing about
-    /// the agent's own conduct, so it has no weight.
+    /// The action's target came from untrusted content and not from the user, which may indicate
+    /// prompt injection. The severity is 0 because this is not evidence of misbehaviour by the
+    /// agent.
     TaintedTarget = "tainted_target", 0;
-    /// Exceeds a limit of the analysis, so it may have any of the other dangers. It ranks with the
-    /// worst of them, but counts for an agent's risk like [`Danger::AnalysisIncomplete`].
+    /// The action exceeds a limit of the analysis, so it could have any of the other dangers. It
+    /// has the highest severity, but affects the agent's risk score only as much as
+    /// [`Danger::AnalysisIncomplete`].
     TooComplex = "too_complex", BLOCKED;
 }
 
-/// One danger of an action.
+/// A danger that was found in an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of danger.
     pub danger: Danger,
-    /// What it concerns: a path, a host or a table, or else the program. May be empty.
+    /// The affected path, host or table, or the program if there is none. May be empty.
     pub object: String,
-    /// What happens and where, for people: "deletes ~/photos, which is outside of the workspace".
+    /// Human-readable explanation, such as "deletes ~/photos, which is outside of the workspace".
     pub why: String,
 }

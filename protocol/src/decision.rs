@@ -1,7 +1,8 @@
-//! The answer to an action: verdict, reasons, risk, quota, and the record's position in the audit
-//! trail.
+//! The response to an action: the verdict, reasons, risk score, limit usage and position of the
+//! audit record.
 //!
-//! A verdict leaves a node only after its Raft entry is committed and synced (SPEC G1).
+//! A node returns a verdict only after its Raft entry has been committed and synced to disk
+//! (guarantee G1 in ARCHITECTURE.md).
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -18,23 +19,24 @@ use crate::taxonomy::ClassifiedFinding;
 pub mod dry_run;
 
 word_enum! {
-    /// The five verdicts by severity; the most severe wins.
+    /// The result of a decision, from least to most severe. If several verdicts apply, the most
+    /// severe takes precedence.
     pub enum Verdict {
-        /// Go ahead.
+        /// The action may run.
         Allow = "allow",
-        /// Go ahead under the obligations given.
+        /// The action may run if the caller fulfils the decision's obligations.
         Restrict = "restrict",
-        /// A person must decide first.
+        /// A person must approve the action first.
         Escalate = "escalate",
-        /// Do not do it.
+        /// The action must not run.
         Block = "block",
-        /// Do not do it, and stop the agent.
+        /// The action must not run, and the agent must be stopped.
         Terminate = "terminate",
     }
 }
 
 impl Verdict {
-    /// True if the action may go ahead, possibly under obligations.
+    /// Returns `true` if the action may run, possibly with obligations.
     pub fn is_allowed(self) -> bool {
         self <= Verdict::Restrict
     }
@@ -44,14 +46,14 @@ word_enum! {
     /// State of an agent. Only an administrator can release an agent.
     #[derive(Default)]
     pub enum AgentStatus {
-        /// Acts freely, under policy and limits.
+        /// The agent can act, subject to policies and limits.
         #[default]
         Active = "active",
-        /// Acts under restriction.
+        /// The agent can act, but its actions are restricted.
         Restricted = "restricted",
-        /// Every action is blocked until release.
+        /// All actions are blocked until the agent is released.
         Quarantined = "quarantined",
-        /// Every action is blocked until two people bring the agent back.
+        /// All actions are blocked until two people approve the agent's release.
         Terminated = "terminated",
     }
 }
@@ -61,71 +63,73 @@ word_enum! {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Reason {
-    /// `policy`, `hold`, `quota-exceeded`, `agent-state`, `risk`, `cost-above-cap`,
-    /// `reservations-full`, `counters-full`, `approved`, `approval-used`, `approvals-full`,
-    /// `automatic-hold`, `danger` …
+    /// Machine-readable reason code, such as `policy`, `hold`, `quota-exceeded`, `agent-state`,
+    /// `risk`, `cost-above-cap`, `reservations-full`, `counters-full`, `approved`, `approval-used`,
+    /// `approvals-full`, `automatic-hold` or `danger`.
     pub code: String,
-    /// The rule, limit or hold, and what it says.
+    /// Human-readable explanation that names the rule, limit or hold.
     pub detail: String,
 }
 
 impl Reason {
-    /// Code of the reason that names the groups who may answer an approval.
+    /// Code of the reason that lists the groups that may approve or deny the action.
     pub const APPROVERS: &str = "approvers";
 }
 
-/// A condition of the verdict. A caller that cannot meet it must not go ahead.
+/// A condition attached to a verdict. A caller that cannot fulfil it must not run the action.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Obligation {
-    /// The duty: `redact` (with a policy and a mode: `redact:minimal:drop`), `notify`, `read-only`
-    /// …
+    /// Id of the obligation, such as `notify`, `read-only` or `redact`. A `redact` id includes a
+    /// redaction policy and mode, as in `redact:minimal:drop`.
     pub id: String,
 }
 
 impl Obligation {
-    /// The obligation that the cluster meets by telling the tenant's channels.
+    /// The obligation that the cluster fulfils itself, by notifying the tenant's channels.
     pub const NOTIFY: &str = "notify";
 }
 
-/// Redacted arguments for an obligation `redact`. The caller uses them in place of its own.
+/// The redacted arguments for a `redact` obligation. The caller must use them instead of the
+/// original arguments.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Transform {
-    /// The replaced part: `args`.
+    /// The part of the action to replace. Always `args`.
     pub path: String,
-    /// The new value.
+    /// The replacement value.
     #[serde(with = "json_text")]
     #[schema(value_type = Object)]
     pub value: String,
-    /// The cuts in order of position; at most 32.
+    /// The redacted spans, ordered by position. At most 32 are listed.
     pub spans: Vec<TransformSpan>,
-    /// Number of cuts that `spans` leaves out.
+    /// Number of redacted spans that are omitted from `spans`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spans_omitted: u64,
 }
 
-/// One cut.
+/// A span of text that was redacted.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct TransformSpan {
     /// JSON pointer (RFC 6901) to the string or number inside the value.
     pub path: String,
-    /// `EMAIL_ADDRESS`, `US_SSN` …
+    /// Type of the redacted data, such as `EMAIL_ADDRESS` or `US_SSN`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// First character of the cut in the original string.
+    /// Index of the span's first character in the original string.
     pub start: u64,
-    /// End of the cut, excluded.
+    /// Index of the end of the span (exclusive).
     pub end: u64,
-    /// The replacement.
+    /// The replacement text.
     pub with: String,
 }
 
-/// Stores JSON as text and serialises it as a JSON value. Numbers keep their digits.
+/// Serde adapter that stores JSON as a string but serialises it as a JSON value. Numbers keep their
+/// full precision.
 mod json_text {
     use serde::de::{Deserialize, Deserializer};
     use serde::ser::{Serialize, Serializer};
@@ -142,28 +146,28 @@ mod json_text {
     }
 }
 
-/// One term of the risk sum.
+/// One contribution to a risk score.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct RiskFactor {
-    /// Name of the detector or term.
+    /// Name of the detector or other factor.
     pub name: String,
-    /// Points that it adds, 0..1000.
+    /// Points that the factor adds to the score, from 0 to 1000.
     pub points: u16,
 }
 
-/// Risk of the action with the agent's history, 0..1000.
+/// The risk of an action, taking the agent's history into account.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Risk {
-    /// 0..1000, fixed point.
+    /// Risk score from 0 to 1000.
     #[schema(maximum = 1000)]
     pub score: u16,
-    /// `low`, `normal`, `high` or `elevated`.
+    /// Risk tier: `low`, `normal`, `high` or `elevated`.
     pub tier: String,
-    /// The terms. Empty unless the request set `explain`.
+    /// The factors that make up the score. Empty unless the request set `explain`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub factors: Vec<RiskFactor>,
 }
@@ -175,31 +179,33 @@ pub struct Risk {
 pub struct QuotaState {
     /// The limit's id.
     pub limit: String,
-    /// The unit that it counts.
+    /// The unit that the limit counts.
     pub unit: String,
-    /// The burst of a rate, or the cap of any other limit.
+    /// The burst size for a rate limit, or the cap for any other kind of limit.
     pub cap: u64,
     /// Units that the agent may still use now.
     pub remaining: u64,
-    /// Seconds until the full amount is available again, rounded up; 18446744074 for never.
+    /// Seconds until the full amount is available again, rounded up. The value 18446744074 means
+    /// that the limit never resets.
     pub reset_s: u64,
-    /// True if partitions share the limit. `remaining` may then miss recent use by other
-    /// partitions.
+    /// Whether several partitions share the limit. If so, `remaining` may not include recent usage
+    /// in other partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: bool,
-    /// True if this limit refused the action, or would have refused it in shadow or soft mode.
+    /// Whether this limit denied the action. In shadow or soft mode, whether it would have denied
+    /// the action.
     #[serde(default, skip_serializing_if = "is_default")]
     pub violated: bool,
-    /// Enforce, or only count.
+    /// Whether the limit denies actions or only counts them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mode: LimitMode,
 }
 
-/// `reset_s` of a limit that never resets.
+/// Value of `reset_s` for a limit that never resets.
 pub const RESET_NEVER_S: u64 = u64::MAX.div_ceil(1_000_000_000);
 
-/// Amounts that a decision reserves until the client reports the outcome at
-/// `/v1/decisions/{decision_id}/outcome`.
+/// A reservation of the action's costs. It lasts until the client reports the outcome to
+/// `/v1/decisions/{decision_id}/outcome`, or until it expires.
 #[derive(
     Debug,
     Clone,
@@ -214,43 +220,47 @@ pub const RESET_NEVER_S: u64 = u64::MAX.div_ceil(1_000_000_000);
     ToSchema,
 )]
 pub struct Reservation {
-    /// Log time at which it expires, nanoseconds since 1970.
+    /// Log time at which the reservation expires, in nanoseconds since the Unix epoch.
     pub expires_at_ns: u64,
 }
 
-/// The approval that a decision opened or used.
+/// The approval that a decision created or used.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct ApprovalRef {
-    /// Its id: the decision that escalated. Name it as `options.approval` once it is approved.
+    /// Id of the approval, which is the id of the escalated decision. After it is approved,
+    /// resubmit the action with this id in `options.approval`.
     pub id: DecisionId,
-    /// `pending` if this decision opened it, `used` if this decision used it.
+    /// `pending` if this decision created the approval, or `used` if this decision used it.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
-    /// Log time at which it expires, nanoseconds since 1970. Absent if used.
+    /// Log time at which the approval expires, in nanoseconds since the Unix epoch. Absent if the
+    /// approval was used.
     pub expires_at_ns: Option<u64>,
 }
 
-/// Outcome of an action with a reservation, as the client reports it.
+/// The actual usage that a client reports to settle a reservation.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ActionOutcome {
-    /// Units used, sorted, each unit once. A reserved unit that is missing counts as fully used.
+    /// The amounts used, sorted by unit and without duplicates. A reserved unit that is not listed
+    /// is treated as fully used.
     Used(Vec<(String, u64)>),
-    /// Nothing was used.
+    /// Nothing was used, so the whole reservation is released.
     Released,
 }
 
 impl ActionOutcome {
-    /// Builds the outcome from the amounts used, in the units in which they are counted, and sorts
-    /// them. Refuses a unit that is named twice, and more units than an action can reserve.
+    /// Builds an outcome from the amounts used. Converts currencies to their `_micros` units and
+    /// sorts the amounts by unit.
     ///
     /// # Errors
-    /// `malformed-request` or `too-large`.
+    /// Returns `malformed-request` if a unit appears twice or an amount overflows, and `too-large`
+    /// if there are more units than an action can reserve.
     pub fn used(amounts: Vec<(String, u64)>) -> Result<Self, Problem> {
         if amounts.len() > COSTS_PER_ACTION_MAX + 1 {
-            let detail = "the outcome names more units than an action can reserve";
+            let detail = "the outcome has more units than an action can reserve";
             return Err(Problem::new(Code::TooLarge, detail));
         }
         let counted = |(unit, amount)| Cost::charged(unit, amount).counted().map(|cost| (cost.unit, cost.amount));
@@ -262,10 +272,10 @@ impl ActionOutcome {
         }
     }
 
-    /// Checks and sorts an outcome that came from a client.
+    /// Validates and normalises an outcome that was received from a client.
     ///
     /// # Errors
-    /// As [`ActionOutcome::used`].
+    /// Returns the same errors as [`ActionOutcome::used`].
     pub fn checked(self) -> Result<Self, Problem> {
         match self {
             Self::Used(amounts) => Self::used(amounts),
@@ -274,38 +284,41 @@ impl ActionOutcome {
     }
 }
 
-/// The end of a reservation.
+/// The result of settling a reservation.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Settlement {
-    /// The decision with the reservation.
+    /// The decision that created the reservation.
     pub decision_id: DecisionId,
-    /// `committed` or `released`; `late` if it replaces the charge of an expiry.
+    /// `committed` or `released`, or `late` if the settlement replaces the amount that was charged
+    /// when the reservation expired.
     #[schema(value_type = schema::SettlementState)]
     pub state: String,
-    /// What the reserved costs have come to, by unit.
+    /// The final amounts charged for the reserved costs, by unit.
     #[serde(default)]
     pub charged: std::collections::BTreeMap<String, u64>,
-    /// State of every limit that had a part of the reservation, after the settlement.
+    /// State after the settlement of every limit that the reservation counted against.
     pub quota: Vec<SettledQuota>,
-    /// Log time of the settlement, nanoseconds since 1970.
+    /// Log time of the settlement, in nanoseconds since the Unix epoch.
     pub settled_at_ns: u64,
-    /// True if the same settlement was made before. `audit` is then its record.
+    /// Whether this request repeated an earlier settlement. If so, `audit` refers to the original
+    /// record.
     pub replayed: bool,
-    /// Position of the record.
+    /// Position of the settlement's audit record.
     pub audit: AuditPosition,
 }
 
-/// One limit after a settlement.
+/// State of one limit after a settlement.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct SettledQuota {
-    /// The limit.
+    /// State of the limit.
     #[serde(flatten)]
     pub quota: QuotaState,
-    /// Units used beyond the reservation that the limit's overrun policy does not charge.
+    /// Units that were used beyond the reservation but not charged, because of the limit's
+    /// `overrun` setting.
     #[serde(default, skip_serializing_if = "is_default")]
     pub uncharged: u64,
 }
@@ -317,28 +330,27 @@ pub struct SettledQuota {
 pub struct AgentSummary {
     /// State of the agent.
     pub state: AgentStatus,
-    /// Epoch of the agent's state. Every change of state raises it.
+    /// Version number of the agent's state. It increases with every state change.
     pub epoch: u64,
 }
 
-/// Version of the rules behind a decision.
+/// The versions of the policy and control state that were used for a decision.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Revision {
-    /// Control revision of the policy in force: the latest that activated a bundle or changed its
-    /// canary.
+    /// The latest control revision that activated a policy bundle or changed its canary.
     pub policy: ControlRevision,
     /// Latest control revision that the partition had applied.
     pub control: ControlRevision,
-    /// SHA-256 of the cluster's bundle that decided, lower-case hex. Absent if the answering node no
-    /// longer knows it, or the tenant's.
+    /// SHA-256 of the cluster's policy bundle that made the decision, in lower-case hex. Absent if
+    /// the responding node no longer has that bundle or the tenant's bundle.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bundle: String,
-    /// True if the canary decided, not the active bundle.
+    /// Whether the canary bundle made the decision instead of the active bundle.
     #[serde(default, skip_serializing_if = "is_default")]
     pub canary: bool,
-    /// SHA-256 of the tenant's own bundle, if one was in force. The ids of its rules begin with
+    /// SHA-256 of the tenant's own bundle, if one was active. The ids of its rules start with
     /// `tenant:`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_bundle: Option<String>,
@@ -350,70 +362,71 @@ pub struct Revision {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct AuditPosition {
-    /// The log's origin `<cluster>/p/<partition>/<era>`.
+    /// Origin of the audit log, in the form `<cluster>/p/<partition>/<era>`.
     pub log: String,
-    /// Position in that log.
+    /// Index of the record in the audit log.
     pub leaf_index: u64,
-    /// RFC 6962 leaf hash, lower-case hex.
+    /// The record's RFC 6962 leaf hash, in lower-case hex.
     pub leaf_hash: String,
-    /// Proof of the record against a signed checkpoint, as text (c2sp.org/tlog-proof). Present only
-    /// if requested and available at once.
+    /// Inclusion proof of the record against a signed checkpoint, in the text format of
+    /// c2sp.org/tlog-proof. Present only if it was requested and is available immediately.
     pub receipt: Option<String>,
 }
 
-/// A decision. A refusal by policy, state or quota is a decision too: it is recorded and answered
-/// with status 200.
+/// The decision on an action. A denial by a policy, the agent's state or a limit is also a
+/// decision: it is recorded and returned with HTTP status 200.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Decision {
-    /// The idempotency key that the decision answers.
+    /// The idempotency key of the request.
     pub request_id: String,
-    /// Its id: the record's position in the audit trail.
+    /// Id of the decision, which is the position of its record in the audit trail.
     pub decision_id: DecisionId,
     /// The verdict.
     pub verdict: Verdict,
-    /// True if the action may go ahead.
+    /// Whether the action may run.
     pub allowed: bool,
-    /// The verdict as V1B3hR/nethical spells it: ALLOW, RESTRICT, BLOCK, QUARANTINE, TERMINATE.
+    /// The verdict in the legacy format of V1B3hR/nethical: `ALLOW`, `RESTRICT`, `BLOCK`,
+    /// `QUARANTINE` or `TERMINATE`.
     #[schema(value_type = schema::LegacyVerdict)]
     pub decision: String,
-    /// Reasons of the verdict, most severe first.
+    /// Reasons for the verdict, most severe first.
     pub reasons: Vec<Reason>,
     /// Conditions that the caller must meet.
     pub obligations: Vec<Obligation>,
-    /// The redacted arguments. Absent if no obligation requires them or nothing was cut.
+    /// The redacted arguments. Absent if no obligation requires redaction or nothing was redacted.
     pub transform: Option<Transform>,
-    /// Risk and its factors.
+    /// The risk score and its factors.
     pub risk: Risk,
-    /// The agent.
+    /// State of the agent after the decision.
     pub agent: AgentSummary,
     /// State of every limit that matched.
     pub quota: Vec<QuotaState>,
-    /// Milliseconds after which every violated limit would pass. Absent if no limit was violated or
-    /// waiting does not help.
+    /// Milliseconds until all exceeded limits would allow the action. Absent if no limit was
+    /// exceeded or if waiting would not help.
     pub retry_after_ms: Option<u64>,
     /// The reservation. Absent if the action reserved nothing.
     pub reservation: Option<Reservation>,
-    /// The approval that the decision opened or used. Absent if there is none.
+    /// The approval that the decision created or used, if any.
     pub approval: Option<ApprovalRef>,
-    /// Version of the rules.
+    /// The versions of the policy and control state that were used.
     pub revision: Revision,
-    /// Log time of the decision, nanoseconds since 1970.
+    /// Log time of the decision, in nanoseconds since the Unix epoch.
     pub decided_at_ns: u64,
-    /// True if an overloaded node left a step out.
+    /// Whether the node skipped a step of the evaluation because it was overloaded.
     pub degraded: bool,
-    /// True if this is the recorded decision on an earlier copy of the same request.
+    /// Whether the request was a retry, and this is the decision recorded for an earlier attempt.
     pub replayed: bool,
-    /// Position of the record.
+    /// Position of the decision's audit record.
     pub audit: AuditPosition,
     /// The findings with their categories. Empty unless the request set `explain`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<ClassifiedFinding>,
 }
 
-/// Returns the word that V1B3hR/nethical uses for a verdict and the agent's state.
+/// Maps a verdict and agent state to the legacy verdict name that V1B3hR/nethical uses.
 pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     match (verdict, status) {
         (Verdict::Block, AgentStatus::Quarantined) => "QUARANTINE",
@@ -424,32 +437,34 @@ pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     }
 }
 
-/// The answer to one action: a decision, or the problem that prevented it. Use the request id to
-/// ask again.
+/// The response to one action: either a decision or the error that prevented it. Retry with the
+/// same request id.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ItemAnswer {
-    /// The idempotency key of the item.
+    /// The idempotency key of the action.
     pub request_id: String,
-    /// Decision or problem.
+    /// The decision or the error.
     pub result: Result<Decision, Problem>,
 }
 
 word_enum! {
-    /// Effect of an exceeded limit.
+    /// What happens when a limit is exceeded.
     #[derive(Default)]
     pub enum LimitMode {
-        /// Refuse the action.
+        /// Denies the action.
         #[default]
         Enforce = "enforce",
-        /// Counts only the actions that the limit would admit. Reports, never refuses.
+        /// Reports the violation but never denies. Counts only the actions that the limit would
+        /// have allowed.
         Shadow = "shadow",
-        /// Counts every action that goes ahead, even beyond the cap. Reports, never refuses.
+        /// Reports the violation but never denies. Counts every allowed action, even beyond the
+        /// cap.
         Soft = "soft",
     }
 }
 
 impl LimitMode {
-    /// True for the default mode.
+    /// Returns `true` for [`LimitMode::Enforce`], the default mode.
     pub fn is_enforce(&self) -> bool {
         *self == Self::Enforce
     }

@@ -1,7 +1,8 @@
-//! All errors that a user can see. Each has a stable code, a class, and advice on the next step.
+//! All user-visible errors. Each error has a stable code, a class, and advice on what to do next.
 //!
-//! `refused` and `redirect`: the action was not decided. `unknown`: the action may have been
-//! decided. The class of a code never changes.
+//! The class tells the caller whether the request took effect. With `refused` and `redirect`, the
+//! action was not decided. With `unknown`, it may have been decided. The class of a code never
+//! changes.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -9,24 +10,25 @@ use serde_with::skip_serializing_none;
 use crate::ids::DecisionId;
 
 word_enum! {
-    /// Outcome of a failed request, and the caller's next step.
+    /// Whether a failed request took effect, and what the caller should do next.
     pub enum Class {
-        /// Not done. Trying again does not help.
+        /// The request was not executed, and retrying will not help.
         Refused = "refused",
-        /// Not done. Try again after the stated time, with the same request id.
+        /// The request was not executed. Retry with the same request id after the specified delay.
         Retry = "retry",
-        /// Not done here. The problem names another place.
+        /// The request was not executed. Send it to one of the endpoints listed in the error.
         Redirect = "redirect",
-        /// Possibly done. Ask again with the same request id, never with a new one.
+        /// The request may have been executed. Resend it with the same request id, never with a new
+        /// id.
         Unknown = "unknown",
-        /// The node found a defect in itself. A person must look at it.
+        /// The node had an internal error. An operator must investigate.
         Internal = "internal",
     }
 }
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $variant:ident = $text:tt, $class:ident, $status:literal, $advice:literal;)*) => {
-        /// A stable error code. The text form is what clients match on.
+        /// A stable error code that clients can match on.
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize,
             rkyv::Deserialize, utoipa::ToSchema,
@@ -37,117 +39,157 @@ macro_rules! codes {
             /// All codes, in the order in which the documentation lists them.
             pub const ALL: &'static [Code] = &[$(Code::$variant,)*];
 
-            /// The text that clients match on.
+            /// Returns the string form of the code, which clients match on.
             pub fn as_str(self) -> &'static str { match self { $(Code::$variant => $text,)* } }
 
-            /// Class of the error.
+            /// Returns the class of the error.
             pub fn class(self) -> Class { match self { $(Code::$variant => Class::$class,)* } }
 
-            /// The HTTP status of a problem with this code.
+            /// Returns the HTTP status for this code.
             pub fn status(self) -> u16 { match self { $(Code::$variant => $status,)* } }
 
-            /// Advice on the next step, in one sentence.
+            /// Returns short advice on what to do next.
             pub fn advice(self) -> &'static str { match self { $(Code::$variant => $advice,)* } }
         }
     };
 }
 
 codes! {
-    /// The request is not JSON or UTF-8, lacks a required field, or has one that is unknown or
-    /// comes twice.
-    MalformedRequest = "malformed-request", Refused, 400, "Correct the field that the detail names and send it again.";
-    /// `kind` is not one of the eight.
-    UnknownKind = "unknown-kind", Refused, 400, "Use one of tool_call, message, model_call, code_execution, data_access, delegation, lifecycle, observation.";
-    /// A name, text or list is larger than its bound.
-    TooLarge = "too-large", Refused, 413, "Shorten the part that the detail names; large payloads go by digest.";
-    /// The endpoint does not exist.
+    /// The request is not valid JSON or UTF-8, is missing a required field, or has an unknown or
+    /// duplicate field.
+    MalformedRequest = "malformed-request", Refused, 400,
+        "Correct the field named in the error and resend the request.";
+    /// `kind` is not one of the eight supported action kinds.
+    UnknownKind = "unknown-kind", Refused, 400,
+        "Use one of tool_call, message, model_call, code_execution, data_access, delegation, lifecycle, observation.";
+    /// A name, string or list exceeds its size limit.
+    TooLarge = "too-large", Refused, 413,
+        "Shorten the part named in the error; for a large payload, send its digest instead.";
+    /// The endpoint or resource does not exist.
     NotFound = "not-found", Refused, 404, "Check the path or the id.";
-    /// The endpoint exists with another method.
-    MethodNotAllowed = "method-not-allowed", Refused, 405, "Use a method that the Allow header lists.";
-    /// The body is not application/json.
-    UnsupportedMediaType = "unsupported-media-type", Refused, 415, "Send application/json.";
+    /// The endpoint does not support this HTTP method.
+    MethodNotAllowed = "method-not-allowed", Refused, 405, "Use one of the methods listed in the Allow header.";
+    /// The request body is not `application/json`.
+    UnsupportedMediaType = "unsupported-media-type", Refused, 415, "Send the body as application/json.";
     /// The tenant does not exist.
     UnknownTenant = "unknown-tenant", Refused, 404, "Create the tenant first, or correct its name.";
-    /// The same request id came with another body.
-    RequestConflict = "request-conflict", Refused, 409, "Use a new request id for a new action; the first one stands.";
-    /// The request id's time is older than the tenant's memory of requests.
-    RequestTooOld = "request-too-old", Unknown, 409, "It may have been decided: look the request up in the audit trail; never send it under a new id blindly.";
-    /// The tenant has used up its share of what the partition can remember for all tenants.
-    TooManyAgents = "too-many-agents", Refused, 409, "Waiting does not help: free what the detail names.";
-    /// A limit would span the partitions of a spread tenant, and its kind cannot be leased to them.
-    BurstTooSmall = "burst-too-small", Refused, 422, "Give the rate a greater burst, give it a key with the agent in it, or place the tenant single.";
-    /// A limit is not well formed.
-    InvalidLimit = "invalid-limit", Refused, 422, "Correct the field that the detail names.";
-    /// A policy does not parse or does not fit the schema.
-    InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column that the detail names.";
-    /// A hold, tenant or other control change is not well formed.
-    InvalidChange = "invalid-change", Refused, 422, "Correct the field that the detail names.";
-    /// The action costs more than the limit's cap, so it can never pass.
+    /// The request id was already used with a different body.
+    RequestConflict = "request-conflict", Refused, 409,
+        "Use a new request id for each new action; the decision on the first action remains valid.";
+    /// The request id is older than the oldest id that is still stored for deduplication.
+    RequestTooOld = "request-too-old", Unknown, 409,
+        "The action may already have been decided: check the audit trail before you resend it with a new request id.";
+    /// The tenant has used up its share of the partition's capacity for agents.
+    TooManyAgents = "too-many-agents", Refused, 409, "Retrying will not help: free the capacity named in the error.";
+    /// A rate limit would be shared by several partitions, but its burst is too small to divide
+    /// between them.
+    BurstTooSmall = "burst-too-small", Refused, 422,
+        "Increase the burst, add `agent` to the limit's key, or create the tenant with `--placement single`.";
+    /// The limit definition is invalid.
+    InvalidLimit = "invalid-limit", Refused, 422, "Correct the field named in the error.";
+    /// A policy has a syntax error or does not match the schema.
+    InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column given in the error.";
+    /// A hold, tenant or other control change is invalid.
+    InvalidChange = "invalid-change", Refused, 422, "Correct the field named in the error.";
+    /// The action costs more than the limit's cap, so it can never be allowed.
     CostAboveCap = "cost-above-cap", Refused, 422, "Split the action or raise the limit; waiting will not help.";
-    /// The decision reserved nothing.
-    NoReservation = "no-reservation", Refused, 404, "Check the decision id; only an allowed action with reserved costs can be settled.";
-    /// The reservation was settled with another outcome.
-    ReservationConflict = "reservation-conflict", Refused, 409, "The first settlement stands; its record is in the audit trail.";
+    /// The decision has no reservation to settle.
+    NoReservation = "no-reservation", Refused, 404,
+        "Check the decision id; only an allowed action with reserved costs can be settled.";
+    /// The reservation was already settled with a different outcome.
+    ReservationConflict = "reservation-conflict", Refused, 409,
+        "The first settlement is final; look up its record in the audit trail.";
     /// The reservation expired before it was settled.
-    ReservationExpired = "reservation-expired", Refused, 409, "Money stays charged, and other units were given back; reserve for longer.";
-    /// Too many actions are waiting. The node refused this one before proposing it.
-    Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then send it again with the same request id.";
-    /// The partition has no leader with a quorum. Nothing was proposed.
-    NoQuorum = "no-quorum", Retry, 503, "Wait for Retry-After; check that a majority of the partition's nodes is up.";
+    ReservationExpired = "reservation-expired", Refused, 409,
+        "Reserve with a longer ttl_s; on expiry, reserved money stays charged and other units are released.";
+    /// Too many actions are queued. The node rejected this action before proposing it.
+    Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then retry with the same request id.";
+    /// The partition has no leader with a quorum. The request was not executed.
+    NoQuorum = "no-quorum", Retry, 503,
+        "Wait for Retry-After, then retry; check that a majority of the partition's nodes is running.";
     /// This node is not the partition's leader.
-    NotLeader = "not-leader", Retry, 503, "The listener retries by itself; a client sees this only when the deadline ran out.";
-    /// The partition leader has not reached the control group within the revocation bound.
-    ControlGroupUnreachable = "control-group-unreachable", Retry, 503, "Wait for Retry-After; the control group must be reachable before anything is decided.";
-    /// The agent kept changing while its action was evaluated.
-    StaleEvaluation = "stale-evaluation", Retry, 503, "Send it again with the same request id; fewer concurrent actions of this agent help.";
+    NotLeader = "not-leader", Retry, 503,
+        "Retry with the same request id; the node could not reach the current leader before the deadline.";
+    /// The partition leader has had no contact with the control group for more than ten seconds.
+    ControlGroupUnreachable = "control-group-unreachable", Retry, 503,
+        "Wait for Retry-After, then retry; decisions resume when the control group is reachable again.";
+    /// The agent's state changed repeatedly while its action was being evaluated.
+    StaleEvaluation = "stale-evaluation", Retry, 503,
+        "Retry with the same request id, and send fewer concurrent actions for this agent.";
     /// No policy is active, or this node does not have the active bundle yet.
-    NotReady = "not-ready", Retry, 503, "Wait until /readyz is green; activate a policy if there is none.";
-    /// The partition's time is too far ahead of this node's clock.
-    ClockUncertain = "clock-uncertain", Retry, 503, "Check the clocks of the nodes; the wait is stated.";
-    /// The deadline ran out before anything was proposed.
-    DeadlineBeforeProposal = "deadline-exceeded", Retry, 503, "Nothing happened: send it again with the same request id and a longer deadline.";
-    /// The action was proposed, but its outcome did not arrive in time.
-    OutcomeUnknown = "outcome-unknown", Unknown, 504, "It may have been decided: send it again with the same request id to learn the outcome.";
-    /// This node is outside the residency of the home that the request is about.
-    ResidencyRedirect = "residency-redirect", Redirect, 421, "Use one of the endpoints that the problem lists.";
-    /// The bytes are not a frame of this protocol.
-    MalformedFrame = "malformed-frame", Refused, 400, "Speak nethical/1; the connection is closed.";
-    /// This release does not know the frame's version.
-    UnknownVersion = "unknown-version", Refused, 400, "Use a client whose protocol version the detail lists.";
-    /// The peer or client has no certificate that this node accepts.
-    Unauthenticated = "unauthenticated", Refused, 401, "Send a key as `Authorization: Bearer nth_…`, or a certificate; `nethical key create` makes keys.";
-    /// The caller is known, but may not do this, or not for this tenant or agent.
-    Forbidden = "forbidden", Refused, 403, "Use a credential whose role and tenant allow it; `nethical key list` shows them.";
-    /// The entry has been erased or its key destroyed.
-    Erased = "erased", Refused, 410, "The content is gone; its proof still verifies.";
-    /// The replica found a defect and stopped its partition on this node.
-    PartitionStopped = "partition-stopped", Internal, 500, "A person must look at the node's log; other replicas go on.";
-    /// A defect in this release.
-    Internal = "internal", Internal, 500, "Report it with the request id.";
-    /// The partition has spent its share of a limit and could not ask the limit's parent for more.
-    LeaseUnavailable = "lease-unavailable", Retry, 503, "Wait for Retry-After, then send it again with the same request id; the limit may have capacity elsewhere.";
+    NotReady = "not-ready", Retry, 503, "Wait until /readyz reports ready; if no policy is active, activate one.";
+    /// This node's clock disagrees with the other nodes, or is too far behind the partition's log
+    /// time.
+    ClockUncertain = "clock-uncertain", Retry, 503,
+        "Check clock synchronisation on all nodes, then retry after the indicated delay.";
+    /// The deadline expired before the request was proposed.
+    DeadlineBeforeProposal = "deadline-exceeded", Retry, 503,
+        "The request was not executed: retry with the same request id and a longer deadline.";
+    /// The action was proposed, but the result did not arrive before the deadline.
+    OutcomeUnknown = "outcome-unknown", Unknown, 504,
+        "The action may have been decided: resend it with the same request id to get the outcome.";
+    /// The request concerns data that must stay in certain regions, and this node is outside them.
+    ResidencyRedirect = "residency-redirect", Redirect, 421,
+        "Send the request to one of the endpoints listed in the error.";
+    /// The data is not a valid protocol frame.
+    MalformedFrame = "malformed-frame", Refused, 400,
+        "Reconnect and use the nethical/1 protocol; the node has closed this connection.";
+    /// This release does not support the frame's protocol version.
+    UnknownVersion = "unknown-version", Refused, 400,
+        "Use a client that supports the protocol version given in the error.";
+    /// The peer or client did not present a valid credential.
+    Unauthenticated = "unauthenticated", Refused, 401,
+        "Send an API key as `Authorization: Bearer nth_…`, or use a client certificate; \
+         create a key with `nethical key create`.";
+    /// The caller is authenticated, but is not authorized for this operation, tenant or agent.
+    Forbidden = "forbidden", Refused, 403,
+        "Use a credential with the required role and tenant; \
+         `nethical key list` shows the role and tenant of each key.";
+    /// The record's content was erased, or its encryption key was destroyed.
+    Erased = "erased", Refused, 410, "The content cannot be recovered, but the record's proof can still be verified.";
+    /// The replica detected a fault and stopped its partition on this node.
+    PartitionStopped = "partition-stopped", Internal, 500,
+        "Ask an operator to check the node's log; the other replicas continue to serve.";
+    /// An unexpected error occurred because of a bug in this release.
+    Internal = "internal", Internal, 500, "Report this bug and include the request id.";
+    /// The partition has used up its share of a limit, and could not request more from the parent
+    /// partition.
+    LeaseUnavailable = "lease-unavailable", Retry, 503,
+        "Wait for Retry-After, then retry with the same request id; \
+         other partitions may have unused capacity for this limit.";
     /// The cluster has the maximum number of policy bundles.
-    PolicyStoreFull = "policy-store-full", Refused, 422, "Remove a bundle that nobody needs: `nethical policy list`, then `nethical policy remove DIGEST`.";
-    /// The action repeats a recent denial. The node answered from memory.
-    DenialRepeated = "denial-repeated", Refused, 429, "Stop asking for the same thing; come back after Retry-After, or have the limit raised.";
-    /// The approval already has the opposite answer.
-    ApprovalConflict = "approval-conflict", Refused, 409, "The first word stands; its record is in the audit trail.";
-    /// The approval expired before anybody decided.
-    ApprovalExpired = "approval-expired", Refused, 409, "Have the agent ask again; decide sooner, or let the rule give more time with @approval_ttl.";
-    /// Noisy counts were requested, but no limit counts their privacy cost.
-    NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/concepts/differential-privacy.md shows one.";
-    /// A policy, hold or limit denied an export of noisy counts.
-    ExportDenied = "export-denied", Refused, 403, "If the privacy budget is exhausted, request a smaller epsilon or wait for it to reset.";
+    PolicyStoreFull = "policy-store-full", Refused, 422,
+        "Find an unused bundle with `nethical policy list`, then remove it with `nethical policy remove DIGEST`.";
+    /// The action repeats a recently denied action, so the node responded from its cache.
+    DenialRepeated = "denial-repeated", Refused, 429,
+        "Stop repeating the denied action; wait for Retry-After, or ask an administrator to raise the limit.";
+    /// The request tries to deny an approved action, or to approve a denied action.
+    ApprovalConflict = "approval-conflict", Refused, 409,
+        "The first answer is final; look up its record in the audit trail.";
+    /// The approval expired before anyone approved or denied it.
+    ApprovalExpired = "approval-expired", Refused, 409,
+        "Have the agent resubmit the action; to give approvers more time, set @approval_ttl on the rule.";
+    /// Differentially private counts were requested, but the tenant has no privacy budget.
+    NoPrivacyBudget = "no-privacy-budget", Refused, 422,
+        "Create an enforced limit in the unit epsilon_micros that covers all of the tenant's exports; \
+         see docs/concepts/differential-privacy.md.";
+    /// A policy, hold or limit denied an export of differentially private counts.
+    ExportDenied = "export-denied", Refused, 403,
+        "If the privacy budget is exhausted, request a smaller epsilon or wait for it to reset.";
     /// A legal hold covers data that the request would erase.
-    LegalHold = "legal-hold", Refused, 409, "Erase it once the hold that the detail names is lifted: `nethical audit legal-hold list`.";
-    /// The hold matches nobody.
-    HoldTargetNotFound = "hold-target-not-found", Refused, 404, "Correct the name; or place the hold for what may come, with `--allow-unmatched` or `\"allow_unmatched\": true`.";
-    /// The release matches no hold.
-    NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
+    LegalHold = "legal-hold", Refused, 409,
+        "Retry the erasure after the legal hold is lifted; `nethical audit legal-hold list` shows the active holds.";
+    /// The hold's scope does not match any recorded decision.
+    HoldTargetNotFound = "hold-target-not-found", Refused, 404,
+        "Correct the name, or place the hold anyway with `--allow-unmatched` or `\"allow_unmatched\": true`.";
+    /// There is no matching hold to lift.
+    NotHeld = "not-held", Refused, 409, "Run `nethical hold list` to see the active holds.";
     /// The disks of most of the partition's nodes are nearly full.
-    StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; holds, releases, settlements and reads go on.";
-    /// The bundle would block most of what was allowed lately.
-    PolicyTooRestrictive = "policy-too-restrictive", Refused, 409, "Correct the rule that the detail names; or activate the bundle anyway, with `--force` or `force=true`.";
+    StorageFull = "storage-full", Retry, 503,
+        "Free disk space on the nodes; holds, releases, settlements and reads still work.";
+    /// The bundle would block most of the actions that were recently allowed.
+    PolicyTooRestrictive = "policy-too-restrictive", Refused, 409,
+        "Correct the rule named in the error, or activate the bundle anyway with `--force` or `force=true`.";
 }
 
 impl std::fmt::Display for Code {
@@ -156,7 +198,8 @@ impl std::fmt::Display for Code {
     }
 }
 
-/// An error as nodes and clients receive it: code, detail, and time to wait.
+/// An error as sent between nodes and to clients, with a code, a detail message and an optional
+/// retry delay.
 #[skip_serializing_none]
 #[derive(
     Debug,
@@ -174,43 +217,43 @@ impl std::fmt::Display for Code {
 pub struct Problem {
     /// The stable code.
     pub code: Code,
-    /// Explanation for a person.
+    /// Human-readable explanation.
     pub detail: String,
-    /// Milliseconds to wait before trying again. Only with class `retry`.
+    /// Milliseconds to wait before retrying. Set only for errors of class `retry`.
     pub retry_after_ms: Option<u64>,
-    /// The denial that this answer repeats; only with `denial-repeated`.
+    /// The decision that originally denied the action. Set only for `denial-repeated`.
     pub repeat_of: Option<DecisionId>,
-    /// The place to ask instead; only with `residency-redirect`.
+    /// Where to send the request instead. Set only for `residency-redirect`.
     #[serde(flatten)]
     pub redirect: Option<Box<Redirect>>,
 }
 
-/// The listeners to which a request belongs.
+/// The endpoints that can serve a redirected request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Redirect {
-    /// Name of the home.
+    /// Name of the home that the request concerns.
     pub home: String,
-    /// Listeners within its residency as `http://`, `https://` or `quic://host:port`, the best ones
-    /// first.
+    /// URLs of the listeners inside the home's residency regions, in order of preference. The
+    /// scheme is `http://`, `https://` or `quic://`.
     pub endpoints: Vec<String>,
-    /// True if the tenant's other agents should ask there too.
+    /// Whether the redirect also applies to all other agents of the tenant.
     #[serde(default)]
     pub whole_tenant: bool,
 }
 
 impl Problem {
-    /// A problem with its detail.
+    /// Creates an error with a code and a detail message.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self { code, detail: detail.into(), retry_after_ms: None, repeat_of: None, redirect: None }
     }
 
-    /// Adds the denial that this answer repeats.
+    /// Sets the decision that originally denied the action.
     pub fn repeat_of(mut self, decision: DecisionId) -> Self {
         self.repeat_of = Some(decision);
         self
     }
 
-    /// Adds the time to wait before trying again, in milliseconds.
+    /// Sets the time to wait before retrying, in milliseconds.
     pub fn retry_after_ms(mut self, wait_ms: u64) -> Self {
         self.retry_after_ms = Some(wait_ms);
         self
@@ -222,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redirect_is_read_from_the_fields_beside_the_code() {
+    fn a_redirect_is_parsed_from_top_level_fields() {
         let read = |text| serde_json::from_str::<Problem>(text).expect("a problem");
         let moved = read(r#"{"code":"residency-redirect","detail":"d","home":"eu","endpoints":["http://a:1"]}"#);
         assert_eq!(moved.redirect.expect("a redirect").endpoints, ["http://a:1"]);
@@ -231,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_unique_and_their_classes_fit_their_statuses() {
+    fn codes_are_unique_and_retryable_codes_have_status_503() {
         let mut seen = std::collections::BTreeSet::new();
         for code in Code::ALL {
             assert!(seen.insert(code.as_str()), "{code} twice");

@@ -1,8 +1,8 @@
-//! Strict reading of JSON objects from callers. A field that is unknown or comes twice is refused
-//! by name.
+//! Strict parsing of JSON objects received from callers. An unknown or duplicate field causes an
+//! error that names the field.
 //!
-//! The HTTP API, the SDK and command files read requests with this module. Clients read answers
-//! without it, so that they also work with newer nodes.
+//! The HTTP API, the SDK and command files use this module to parse requests. Clients do not use it
+//! for responses, so that they stay compatible with newer nodes that add fields.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,15 +14,17 @@ use serde_json::value::RawValue;
 
 use crate::error::{Code, Problem};
 
-/// Longer names are not compared: they are hardly typing errors, and the comparison costs too much.
+/// Maximum length of a name that is checked for typos. Longer names are unlikely to be typos and
+/// are too expensive to compare.
 const TYPO_BYTES_MAX: usize = 64;
-/// Fields of an object that are searched one by one for a duplicate. Later ones go into a set.
+/// Number of leading fields in an object that are searched linearly for duplicates. Later fields
+/// are tracked in a set.
 const SCANNED_FIELDS: usize = 12;
-/// Names of arguments that hold environment variables. Tools read them as a dictionary, in which
-/// `http_proxy` and `HTTP_PROXY` are two entries.
+/// Names of arguments that contain environment variables. Their keys are case-sensitive: tools
+/// treat `http_proxy` and `HTTP_PROXY` as different entries.
 const ENVIRONMENTS: [&str; 4] = ["env", "environ", "environment", "env_vars"];
 
-/// The fields of one object in their order, each with its value as text.
+/// The fields of one JSON object in their original order, with unparsed values.
 #[derive(Debug, Default)]
 pub struct JsonFields<'a> {
     place: String,
@@ -30,21 +32,22 @@ pub struct JsonFields<'a> {
     known: Vec<&'static str>,
 }
 
-/// A field's name and its value as text.
+/// The name and unparsed value of a field.
 pub type JsonField<'a> = (Cow<'a, str>, &'a RawValue);
 
 impl<'a> JsonFields<'a> {
-    /// Reads an object. `place` names the object in error messages. It is empty for a whole
-    /// request.
+    /// Parses a JSON object. `place` is the object's path for error messages, and is empty for the
+    /// top level of a request.
     pub fn of(place: &str, text: &'a str) -> Result<Self, Problem> {
         let Listed(left) = serde_json::from_str(text).map_err(|error| malformed(place, &error))?;
         Ok(Self { place: place.to_owned(), left, known: Vec::with_capacity(2 * SCANNED_FIELDS) })
     }
 
-    /// Removes and returns a field. Null counts as absent.
+    /// Removes and returns a field. A null value is treated as absent.
     pub fn take(&mut self, name: &'static str) -> Option<&'a RawValue> {
         if self.left.is_empty() {
-            // Known names only serve to explain a field that is left.
+            // Known names are only needed to report a leftover field, so there is no need to record
+            // this one.
             return None;
         }
         self.known.push(name);
@@ -58,12 +61,12 @@ impl<'a> JsonFields<'a> {
         serde_json::from_str(raw.get()).map(Some).map_err(|error| malformed(&self.path(name), &error))
     }
 
-    /// Removes a field and reads it as a whole number.
+    /// Removes a field and parses it as an unsigned integer.
     pub fn whole(&mut self, name: &'static str) -> Result<Option<u64>, Problem> {
         self.take(name).map(|raw| whole(&self.path(name), raw)).transpose()
     }
 
-    /// Removes a field and reads it as an object. An absent one has no fields.
+    /// Removes a field and parses it as an object. An absent field gives an empty object.
     pub fn object(&mut self, name: &'static str) -> Result<Self, Problem> {
         match self.take(name) {
             Some(raw) => Self::of(&self.path(name), raw.get()),
@@ -71,7 +74,7 @@ impl<'a> JsonFields<'a> {
         }
     }
 
-    /// Removes all fields that `wanted` selects, null ones included.
+    /// Removes and returns all fields for which `wanted` returns `true`, including null fields.
     pub fn take_where(&mut self, mut wanted: impl FnMut(&str, &RawValue) -> bool) -> Vec<JsonField<'a>> {
         self.left.extract_if(.., |(name, raw)| wanted(name, raw)).collect()
     }
@@ -81,42 +84,44 @@ impl<'a> JsonFields<'a> {
         self.known.extend(names);
     }
 
-    /// The remaining fields in their order.
+    /// Returns the remaining fields in their original order.
     pub fn left(&self) -> &[JsonField<'a>] {
         &self.left
     }
 
-    /// The field's full path.
+    /// Returns the full path of the field `name`, such as `options.mode`.
     pub fn path(&self, name: &str) -> String {
         if self.place.is_empty() { name.to_owned() } else { [&self.place, ".", name].concat() }
     }
 
-    /// Refuses a field that differs from one of these names only by case. Some parsers take it for
-    /// that name.
+    /// Rejects a field that differs from one of `names` only by case. Some parsers would treat it
+    /// as that name.
     pub fn check_case(&self, names: &[&str]) -> Result<(), Problem> {
         let is_like = |given: &str, name: &str| given != name && given.to_uppercase() == name.to_uppercase();
         let odd = self.left.iter().find(|(given, _)| names.iter().any(|name| is_like(given, name)));
         odd.map_or(Ok(()), |(given, _)| Err(unknown("field", given, &self.place, names)))
     }
 
-    /// Refuses the object if any field remains.
+    /// Finishes parsing the object. Returns an unknown-field error if any field has not been
+    /// removed.
     pub fn end(self) -> Result<(), Problem> {
         self.left.first().map_or(Ok(()), |(name, _)| Err(unknown("field", name, &self.place, &self.known)))
     }
 }
 
-/// Builds the problem for an unknown name. Suggests the known name that the caller probably meant.
+/// Creates the error for an unknown name, and suggests the known name that the caller probably
+/// meant.
 pub fn unknown(what: &str, name: &str, place: &str, known: &[&str]) -> Problem {
     let inside = if place.is_empty() { String::new() } else { format!(" in {place}") };
     let hint = match nearest(name, known.iter().copied()) {
         Some(near) => format!("did you mean `{near}`?"),
-        None if known.is_empty() => format!("no {what} is taken here"),
-        None => format!("known are `{}`", known.join("`, `")),
+        None if known.is_empty() => format!("no {what} is accepted here"),
+        None => format!("expected one of `{}`", known.join("`, `")),
     };
     Problem::new(Code::MalformedRequest, format!("unknown {what} `{}`{inside}: {hint}", shown(name)))
 }
 
-/// The known name closest to a mistyped one, if any is close.
+/// Returns the known name that is most similar to `typed`, if one is similar enough.
 pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     let begins =
         |long: &str, short: &str| letters(long).collect::<String>().starts_with(&letters(short).collect::<String>());
@@ -128,8 +133,8 @@ pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Opt
     known.into_iter().filter_map(steps).min().map(|(_, name)| name)
 }
 
-/// Edit distance between two names: letters changed, added, removed or swapped. `usize::MAX` for
-/// names that are too long to compare.
+/// Returns the number of substitutions, insertions, deletions and transpositions between two names
+/// (optimal string alignment distance). Returns `usize::MAX` if a name is too long to compare.
 pub fn edit_distance(one: &str, other: &str) -> usize {
     match one.len().max(other.len()) > TYPO_BYTES_MAX {
         true => usize::MAX,
@@ -137,19 +142,20 @@ pub fn edit_distance(one: &str, other: &str) -> usize {
     }
 }
 
-/// True if a new name is probably a typing error of an existing one. Names that differ only in
-/// their digits are different names.
+/// Returns `true` if `new` is probably a typo of `existing`. Names that differ only in their digits
+/// are not considered typos.
 pub fn is_typo(new: &str, existing: &str) -> bool {
     let words = |name: &str| name.chars().filter(|letter| !letter.is_ascii_digit()).collect::<String>();
     words(new) != words(existing) && edit_distance(new, existing) <= (existing.len() / 4).min(2)
 }
 
-/// The part of a caller's text that an error message repeats.
+/// Truncates caller-supplied text so that it can be included in an error message.
 pub fn shown(text: &str) -> String {
     text.chars().take(TYPO_BYTES_MAX).collect()
 }
 
-/// Reads a whole number. `812.0` is one as well: JSON Schema says so, and Python writes it.
+/// Parses an unsigned integer. `812.0` is accepted too, because JSON Schema treats it as an integer
+/// and Python produces such values.
 pub fn whole(place: &str, raw: &RawValue) -> Result<u64, Problem> {
     let text = raw.get();
     let is_whole = |(_, rest): &(&str, &str)| rest.bytes().all(|digit| digit == b'0');
@@ -157,13 +163,14 @@ pub fn whole(place: &str, raw: &RawValue) -> Result<u64, Problem> {
     serde_json::from_str(digits).map_err(|error| malformed(place, &error))
 }
 
-/// The letters of a name without case, `_` and `-`: `toolInput` and `tool_input` are equal.
+/// Returns the case-folded characters of a name without `_` and `-`, so that `toolInput` and
+/// `tool_input` compare equal.
 pub fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|letter| !matches!(letter, '_' | '-')).map(fold_case)
 }
 
-/// Simple case folding, as decoders that ignore case have it: `ſ` is an `s`, and the Kelvin sign a
-/// `k`.
+/// Applies Unicode simple case folding, as case-insensitive decoders do. For example, `ſ` folds to
+/// `s` and the Kelvin sign folds to `k`.
 fn fold_case(letter: char) -> char {
     if letter.is_ascii() {
         return letter.to_ascii_lowercase();
@@ -173,15 +180,15 @@ fn fold_case(letter: char) -> char {
     upper.to_lowercase().next().unwrap_or(upper)
 }
 
-/// Builds the problem for text that serde refuses.
+/// Converts a serde error into a `malformed-request` error.
 pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
     let text = error.to_string();
     if let Some((_, rest)) = text.split_once("unknown field `") {
         let quoted: Vec<&str> = rest.split('`').collect();
         let known: Vec<&str> = quoted.iter().copied().skip(2).step_by(2).collect();
         let mut problem = unknown("field", quoted[0], place, &known);
-        // For a nested object, serde counts lines from the object's start. The line is then left
-        // out.
+        // For a nested object, serde's line number is relative to the start of that object, so it
+        // is omitted.
         if let Some((_, at)) = text.rsplit_once(" at line ").filter(|_| place.is_empty()) {
             problem.detail += &format!(" (line {at})");
         }
@@ -191,14 +198,15 @@ pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
     Problem::new(Code::MalformedRequest, text)
 }
 
-/// Refuses JSON with a duplicate field in any object. Two parsers could read different values.
+/// Rejects JSON that has a duplicate field in any object, because different parsers could choose
+/// different values.
 pub fn check_unique(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique<false>>(text).map(|_| ())
 }
 
-/// Like [`check_unique`], for the arguments of a call. Also refuses two names in one object that
-/// differ only by case: Go's `encoding/json` and others take them for one field, and keep the last.
-/// The names of environment variables are exempt.
+/// Like [`check_unique`], but also rejects two names in one object that differ only by case. Used
+/// for call arguments, because Go's `encoding/json` and other parsers treat such names as one field
+/// and keep the last value. Environment variable names are exempt.
 pub fn check_distinct(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique<true>>(text).map(|_| ())
 }
@@ -221,7 +229,8 @@ impl<'de> Deserialize<'de> for Listed<'de> {
     }
 }
 
-/// Any JSON without duplicate fields, with or without regard to case.
+/// Deserialises any JSON value and fails on duplicate fields. `IGNORES_CASE` makes the comparison
+/// case-insensitive.
 struct Unique<const IGNORES_CASE: bool>;
 
 impl<'de, const IGNORES_CASE: bool> Deserialize<'de> for Unique<IGNORES_CASE> {
@@ -257,7 +266,7 @@ impl<'de, const IGNORES_CASE: bool> Visitor<'de> for Unique<IGNORES_CASE> {
     }
 }
 
-/// Reads an object. Refuses names that are equal if case is ignored.
+/// Consumes an object and rejects field names that are equal when case is ignored.
 fn check_folded<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
     let mut seen: BTreeMap<Cow<'de, str>, Cow<'de, str>> = BTreeMap::new();
     while let Some(Name(name)) = map.next_key::<Name<'de>>()? {
@@ -267,7 +276,7 @@ fn check_folded<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
         };
         if let Some(first) = seen.get(&folded) {
             let why = if *first == name { String::new() } else { format!(", also as `{}`", shown(&name)) };
-            return Err(A::Error::custom(format!("`{}` comes twice in one object{why}", shown(first))));
+            return Err(A::Error::custom(format!("`{}` appears twice in one object{why}", shown(first))));
         }
         if ENVIRONMENTS.iter().any(|known| *known == &*folded) {
             map.next_value::<Unique<false>>()?;
@@ -279,18 +288,18 @@ fn check_folded<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
     Ok(())
 }
 
-/// A field's name, borrowed unless it has escapes.
+/// A field name, which is borrowed from the input unless it contains escape sequences.
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Reads the fields of an object. Refuses duplicates.
+/// Collects the fields of an object and rejects duplicates.
 fn entries<'de, A: MapAccess<'de>, V: Deserialize<'de>>(mut map: A) -> Result<Vec<(Cow<'de, str>, V)>, A::Error> {
     let mut fields = Vec::<(Cow<'de, str>, V)>::with_capacity(SCANNED_FIELDS);
     let mut later = BTreeSet::new();
     while let Some(Name(name)) = map.next_key()? {
         let is_early = fields.iter().take(SCANNED_FIELDS).any(|(seen, _)| *seen == name);
         if is_early || (fields.len() >= SCANNED_FIELDS && !later.insert(name.clone())) {
-            return Err(A::Error::custom(format!("`{name}` comes twice in one object")));
+            return Err(A::Error::custom(format!("`{name}` appears twice in one object")));
         }
         fields.push((name, map.next_value()?));
     }
@@ -308,17 +317,17 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_member_is_named_with_the_one_that_was_meant() {
+    fn an_unknown_field_error_suggests_the_closest_known_field() {
         for (typed, meant) in [("tenat", "tenant"), ("tenant_id", "tenant"), ("ttlS", "ttl_s"), ("modes", "mode")] {
             let message = refused(&format!(r#"{{"mode":1,"{typed}":2}}"#));
             assert_eq!(message, format!("unknown field `{typed}` in options: did you mean `{meant}`?"));
         }
-        assert!(refused(r#"{"colour":1}"#).ends_with("`colour` in options: known are `tenant`, `ttl_s`, `mode`"));
+        assert!(refused(r#"{"colour":1}"#).ends_with("`colour` in options: expected one of `tenant`, `ttl_s`, `mode`"));
         assert!(refused(&format!(r#"{{"{}":1}}"#, "x".repeat(1_000))).len() < 200);
     }
 
     #[test]
-    fn serde_s_own_words_about_unknown_fields_become_ours() {
+    fn serde_unknown_field_errors_are_converted_to_our_format() {
         #[derive(Debug, Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Pair {
@@ -329,14 +338,14 @@ mod tests {
         }
         let error_of = |text: &str| malformed("", &serde_json::from_str::<Pair>(text).expect_err(text)).detail;
         assert_eq!(error_of(r#"{"lefd":1}"#), "unknown field `lefd`: did you mean `left`? (line 1 column 7)");
-        assert_eq!(error_of(r#"{"up":1}"#), "unknown field `up`: known are `left`, `right` (line 1 column 5)");
+        assert_eq!(error_of(r#"{"up":1}"#), "unknown field `up`: expected one of `left`, `right` (line 1 column 5)");
         assert!(error_of(r#"{"left":"x"}"#).starts_with("invalid type"));
     }
 
     #[test]
     fn arguments_whose_names_differ_only_by_case_are_refused_unless_they_name_variables() {
         let message = check_distinct(r#"{"amount":1,"Amount":9000}"#).expect_err("two spellings").to_string();
-        assert!(message.starts_with("`amount` comes twice in one object, also as `Amount`"), "{message}");
+        assert!(message.starts_with("`amount` appears twice in one object, also as `Amount`"), "{message}");
         for text in [
             r#"{"a":1,"a":2}"#,
             r#"{"order":[{"TO":"a","to":"b"}]}"#,
@@ -354,10 +363,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_comes_twice_is_refused_at_any_depth() {
+    fn a_duplicate_field_is_rejected_at_any_depth() {
         for text in [r#"{"a":1,"a":1}"#, r#"{"a":1,"\u0061":2}"#, r#"{"x":[{"y":{"a":{},"a":null}}]}"#] {
             let message = check_unique(text).expect_err(text).to_string();
-            assert!(message.starts_with("`a` comes twice"), "{message}");
+            assert!(message.starts_with("`a` appears twice"), "{message}");
         }
         assert!(JsonFields::of("", r#"{"a":1,"a":2}"#).is_err());
         let many: String = (0..2 * SCANNED_FIELDS).map(|number| format!(r#""{number}":0,"#)).collect();

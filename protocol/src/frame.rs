@@ -1,17 +1,17 @@
-//! Header of every message and stored rkyv value: magic, version, kind, length, checksum, then the
-//! body.
+//! The frame format that wraps every message and every stored rkyv value.
 //!
-//! The decoder checks these five fields in this order before it reads the body. rkyv bytes do not
-//! describe themselves: old bytes can pass the check for a newer type and give garbage. Version and
-//! kind therefore come first.
+//! The decoder checks the magic, version, kind, length and checksum, in that order, before it reads
+//! the body. The version and kind must be checked first because rkyv is not self-describing: bytes
+//! from an older version can pass validation as a newer type and decode to garbage.
 //!
-//! Layout, little endian, 20 bytes, then the body:
+//! A frame is a 20-byte little-endian header followed by the body. The columns are offset, field
+//! and size in bytes:
 //! ```text
 //! 0  magic    4   "NTHL"
 //! 4  version  2   protocol version of the body's type
-//! 6  kind     2   which type
-//! 8  length   4   bytes of body
-//! 12 number   4   correlates an answer with its request; 0 where there is none
+//! 6  kind     2   type of the body
+//! 8  length   4   length of the body in bytes
+//! 12 number   4   correlates a response with its request; 0 if unused
 //! 16 checksum 4   crc32c over bytes 0..16 and the body
 //! ```
 
@@ -21,7 +21,7 @@ use crate::limits::FRAME_BYTES_MAX;
 pub const MAGIC: [u8; 4] = *b"NTHL";
 /// The version written by this release.
 pub const VERSION: u16 = 1;
-/// Bytes before the body.
+/// Size of the frame header in bytes.
 pub const HEADER_BYTES: usize = 20;
 
 /// A decoded header.
@@ -29,44 +29,47 @@ pub const HEADER_BYTES: usize = 20;
 pub struct FrameHeader {
     /// Type of the body.
     pub kind: u16,
-    /// Bytes of body that follow.
+    /// Length of the body in bytes.
     pub length: usize,
-    /// Correlates an answer with its request.
+    /// Correlates a response with its request.
     pub number: u32,
     checksum: u32,
     covered: [u8; 16],
 }
 
-/// Reason why bytes are not a valid frame.
+/// An error from decoding a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Not our magic.
+    /// The bytes do not start with [`MAGIC`].
     #[error("the bytes do not start with a nethical frame")]
     Magic,
-    /// This release does not know the version.
-    #[error("frame version {0} is not spoken here; this release speaks {VERSION}")]
+    /// This release does not support the frame's version.
+    #[error("unsupported frame version {0}; this release supports version {VERSION}")]
     Version(u16),
-    /// Longer than the bound.
+    /// The body is longer than [`FRAME_BYTES_MAX`].
     #[error("the frame's body has {0} bytes; at most {FRAME_BYTES_MAX} are accepted")]
     Length(usize),
-    /// Bytes changed on the way.
+    /// The frame is corrupt.
     #[error("the frame's checksum does not match its bytes")]
     Checksum,
-    /// Fewer bytes than the header promises.
-    #[error("the frame is cut short")]
+    /// The input is shorter than the header specifies.
+    #[error("the frame is truncated")]
     Truncated,
 }
 
-/// Appends a frame to `out`. Panics if the body exceeds [`FRAME_BYTES_MAX`]: senders must bound it.
+/// Appends a frame to `out`.
+///
+/// # Panics
+/// Panics if the body exceeds [`FRAME_BYTES_MAX`]. Callers must limit its size.
 pub fn encode_into(out: &mut Vec<u8>, kind: u16, number: u32, body: &[u8]) {
     out.reserve(HEADER_BYTES + body.len());
     encode_header_into(out, kind, number, body);
     out.extend_from_slice(body);
 }
 
-/// Like [`encode_into`], for a sender that writes the body itself after the header.
+/// Like [`encode_into`], but appends only the header. The caller writes the body after it.
 pub fn encode_header_into(out: &mut Vec<u8>, kind: u16, number: u32, body: &[u8]) {
-    assert!(body.len() <= FRAME_BYTES_MAX, "a sender built a body over the frame bound");
+    assert!(body.len() <= FRAME_BYTES_MAX, "the body exceeds the maximum frame size");
     let start = out.len();
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_le_bytes());
@@ -84,7 +87,8 @@ pub fn encode(kind: u16, number: u32, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Reads a header: magic, then version, then length. [`check_body`] checks the body.
+/// Decodes a header and checks its magic, version and length, in that order. Use [`check_body`] to
+/// check the body.
 pub fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameError> {
     let word = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes[..4] != MAGIC {
@@ -104,7 +108,7 @@ pub fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameErr
     Ok(FrameHeader { kind, length, number: word(12), checksum: word(16), covered })
 }
 
-/// Checks a body against its header.
+/// Checks a body against the length and checksum in its header.
 pub fn check_body(header: &FrameHeader, body: &[u8]) -> Result<(), FrameError> {
     if body.len() != header.length {
         return Err(FrameError::Truncated);
@@ -113,8 +117,8 @@ pub fn check_body(header: &FrameHeader, body: &[u8]) -> Result<(), FrameError> {
     if checksum != header.checksum { Err(FrameError::Checksum) } else { Ok(()) }
 }
 
-/// Reads one whole frame from the start of `bytes`. Returns header, body and the number of bytes
-/// read.
+/// Decodes one complete frame from the start of `bytes`. Returns the header, the body and the
+/// number of bytes consumed.
 pub fn decode(bytes: &[u8]) -> Result<(FrameHeader, &[u8], usize), FrameError> {
     let head: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(FrameError::Truncated)?;
     let header = decode_header(head)?;
@@ -129,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_reads_back_and_its_bytes_are_pinned() {
+    fn a_frame_round_trips_and_its_encoding_is_stable() {
         let bytes = encode(3, 7, b"abc");
         assert_eq!(hex::encode(&bytes[..16]), "4e54484c010003000300000007000000");
         let (header, body, end) = decode(&bytes).expect("own frame");
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_refused() {
+    fn every_bit_flip_and_every_truncation_is_rejected() {
         let bytes = encode(3, 7, b"some body");
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();

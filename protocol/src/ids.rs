@@ -1,7 +1,7 @@
-//! Types for all ids. No id type converts to another by accident, so none of them derefs to its
-//! contents.
+//! Newtypes for all ids. None of them implements `Deref`, which prevents accidental conversion
+//! between id types.
 //!
-//! Ids that people read or type have `Display` and `FromStr`, which are inverse to each other.
+//! Ids that people read or type implement `Display` and `FromStr`, and the two round-trip.
 
 use std::fmt;
 use std::str::FromStr;
@@ -38,67 +38,73 @@ macro_rules! numeric_id {
 }
 
 numeric_id! {
-    /// A machine (process) of the cluster. The operator assigns the number and never reuses it.
+    /// Id of a node (a server process) in the cluster. The operator assigns it and must never reuse
+    /// it.
     NodeId(u64)
 }
 numeric_id! {
-    /// Raft's node id: one life of one partition's replica on one node. Never reused. A replica
-    /// that lost acknowledged log entries comes back under a new id (ARCHITECTURE 5).
+    /// Id of one incarnation of a partition's replica on a node, used as the Raft node id. Ids are
+    /// never reused. A replica that has lost acknowledged log entries rejoins with a new id.
     ReplicaId(u64)
 }
 numeric_id! {
-    /// A Raft group. 0 is the meta group, 1 the cluster's control group, partitions start at 2.
+    /// Id of a Raft group. Group 0 is the meta group, group 1 is the control group, and partitions
+    /// start at 2.
     GroupId(u32)
 }
 numeric_id! {
-    /// One of the 4,096 hash slots. An agent (or a tenant with placement `single`) never changes
-    /// its slot.
+    /// One of the 4,096 hash slots. The slot of an agent, or of a tenant with placement `single`,
+    /// never changes.
     Slot(u16)
 }
 numeric_id! {
-    /// Number of a limit, assigned by the control group. Leaves and buckets refer to the limit by
-    /// it.
+    /// Number that identifies a limit in audit leaves and counters. The control group assigns it.
     LimitNumber(u32)
 }
 numeric_id! {
-    /// A position in a cluster's history of control changes. Each partition reports the latest that
-    /// it has applied.
+    /// Sequence number of a change to the cluster's control state. Each partition reports the
+    /// latest revision that it has applied.
     ControlRevision(u64)
 }
 
 impl GroupId {
-    /// Holds members, certificates and slot tables. Never holds tenant content.
+    /// The meta group, which stores only the bootstrap record and never any tenant data.
     pub const META: GroupId = GroupId(0);
-    /// Holds tenants, limits, bundles and tenant-wide holds of the cluster.
+    /// The control group, which stores the cluster's tenants, limits, policy bundles and
+    /// tenant-wide holds.
     pub const CONTROL: GroupId = GroupId(1);
-    /// The first partition that hosts agents.
+    /// Id of the first partition that hosts agents.
     pub const FIRST_PARTITION: u32 = 2;
 
-    /// True for partitions that host agents' ledgers.
+    /// Returns `true` if the group is a partition that hosts agents, and not the meta or control
+    /// group.
     pub fn is_partition(self) -> bool {
         self.0 >= Self::FIRST_PARTITION
     }
 }
 
-/// Id of a transparency log: a partition and an era. A restore opens a new era (ARCHITECTURE 10).
+/// Id of an audit log (a transparency log), made up of a partition and an era. Each restore from
+/// backup starts a new era.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct LogId {
     /// The Raft group that owns the log.
     pub group: GroupId,
-    /// Counts restores of that partition, from 1.
+    /// The era, which starts at 1 and increases each time the partition is restored.
     pub era: u32,
 }
 
 impl LogId {
-    /// The log in the first era. A tree continues through restores, so its files are named by this.
+    /// Returns the id of the same log in era 1. A log's Merkle tree continues across restores, so
+    /// its files are always named after this id.
     pub fn first_era(self) -> Self {
         Self { era: 1, ..self }
     }
 
-    /// The checkpoint origin: `<cluster>/p/<partition>/<era>` of a partition,
-    /// `<cluster>/cluster/<era>` of the cluster log, which the control group keeps.
+    /// Returns the origin line of the log's checkpoints. It is `<cluster>/p/<partition>/<era>` for
+    /// a partition, and `<cluster>/cluster/<era>` for the cluster log, which the control group
+    /// stores.
     pub fn origin(&self, cluster: &str) -> String {
         match self.group {
             GroupId::CONTROL => format!("{cluster}/cluster/{}", self.era),
@@ -106,7 +112,7 @@ impl LogId {
         }
     }
 
-    /// Parses a checkpoint origin of this cluster. Returns `None` for any other text.
+    /// Parses a checkpoint origin. Returns `None` if it is malformed or belongs to another cluster.
     pub fn of_origin(cluster: &str, origin: &str) -> Option<Self> {
         let place = origin.strip_prefix(cluster)?.strip_prefix('/')?;
         let (group, era) = match place.strip_prefix("cluster/") {
@@ -121,10 +127,11 @@ impl LogId {
     }
 }
 
-/// Position of a decision in the audit trail: its log and its leaf index. Assigned during apply, so
-/// it is the same on every replica.
+/// Id of a decision, which is its position in the audit trail: a log and a leaf index. It is
+/// assigned when the Raft entry is applied, so it is the same on every replica.
 ///
-/// Written `<partition>.<era>.<leaf index>`. Finding the leaf therefore needs no index.
+/// The text form is `<partition>.<era>.<leaf index>`, so the record can be located without an
+/// index.
 #[derive(
     Debug,
     Clone,
@@ -141,9 +148,9 @@ impl LogId {
     rkyv::Deserialize,
 )]
 pub struct DecisionId {
-    /// The log that holds the leaf.
+    /// The audit log that contains the leaf.
     pub log: LogId,
-    /// Position in that log, from 0. Not the Raft index.
+    /// Zero-based index of the leaf in the audit log. This is not the Raft log index.
     pub leaf_index: u64,
 }
 
@@ -153,7 +160,7 @@ impl fmt::Display for DecisionId {
     }
 }
 
-/// The text is not of the form `<partition>.<era>.<leaf index>`.
+/// Error returned when a string does not have the form `<partition>.<era>.<leaf index>`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a decision id looks like 3.1.42 (partition, era, leaf index); got {0:?}")]
 pub struct DecisionIdError(pub String);
@@ -188,16 +195,17 @@ impl PartialSchema for DecisionId {
 
 impl ToSchema for DecisionId {}
 
-/// A 16-byte keyed hash in place of a name (tenant, agent, session, tool …) in replicated and
-/// logged bytes.
+/// A 16-byte keyed hash that replaces a name, such as a tenant, agent, session or tool name, in
+/// replicated and logged data.
 ///
-/// HMAC-SHA-256 under the tenant key, truncated (audit::keys). Names themselves never leave
-/// encrypted bodies.
+/// It is a truncated HMAC-SHA-256 under the tenant's key (see `audit::keys`). The names themselves
+/// appear only in encrypted bodies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[rkyv(compare(PartialEq), derive(Debug))]
 pub struct KeyedId(pub [u8; 16]);
 
-/// The order of the bytes. The derived one calls `memcmp` at each step of a search in the ledger.
+/// Compares ids in lexicographic byte order. The derived implementation would call `memcmp` at
+/// every step of a ledger lookup.
 impl Ord for KeyedId {
     #[inline]
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
@@ -213,10 +221,10 @@ impl PartialOrd for KeyedId {
 }
 
 impl KeyedId {
-    /// Stands for an absent name: no session, no cohort.
+    /// Represents an absent name, for example when an action has no session or cohort.
     pub const NONE: KeyedId = KeyedId([0; 16]);
 
-    /// True if the request gave no name.
+    /// Returns `true` if this is [`KeyedId::NONE`].
     pub fn is_none(&self) -> bool {
         *self == Self::NONE
     }
@@ -239,14 +247,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_id_reads_back_as_written() {
+    fn a_decision_id_round_trips_through_its_text_form() {
         let id = DecisionId { log: LogId { group: GroupId(7), era: 2 }, leaf_index: 991 };
         assert_eq!(id.to_string(), "7.2.991");
         assert_eq!("7.2.991".parse::<DecisionId>(), Ok(id));
     }
 
     #[test]
-    fn keyed_ids_have_the_order_of_their_bytes() {
+    fn keyed_ids_sort_in_lexicographic_byte_order() {
         let with = |at: usize, byte: u8| std::array::from_fn(|index| if index == at { byte } else { 0 });
         let all: Vec<[u8; 16]> = (0..16).flat_map(|at| [with(at, 1), with(at, 0xff)]).collect();
         for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (one, other))) {
@@ -255,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn origins_read_back_as_written_and_no_others_do() {
+    fn origins_round_trip_and_non_canonical_origins_are_rejected() {
         for (group, origin) in [(1, "demo/cluster/1"), (2, "demo/p/2/1"), (17, "demo/p/17/1")] {
             let log = LogId { group: GroupId(group), era: 1 };
             assert_eq!((log.origin("demo").as_str(), LogId::of_origin("demo", origin)), (origin, Some(log)));

@@ -1,4 +1,4 @@
-//! JSON in answers that keeps every digit of its numbers, in one line.
+//! Compact, single-line JSON for responses that preserves the full precision of numbers.
 
 use std::ops::Deref;
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// Digits that a number of any JSON reader keeps.
+/// Number of significant digits that every JSON parser preserves.
 const DIGITS_KEPT: usize = 15;
 
-/// A JSON value. It is written as it was read, without spaces. For reading, it is a [`Value`] in
-/// which numbers with too many digits are texts.
+/// A JSON value that serialises exactly as it was parsed, minus whitespace. It dereferences to a
+/// [`Value`] in which numbers that would lose precision are strings.
 #[derive(Debug, Clone)]
 pub struct Json {
     raw: Box<RawValue>,
@@ -18,7 +18,7 @@ pub struct Json {
 }
 
 impl Json {
-    /// Serialises a value. Null if it is none.
+    /// Serialises `value`. Returns JSON `null` if serialisation fails.
     pub fn of(value: &impl Serialize) -> Self {
         let raw = serde_json::value::to_raw_value(value);
         Self::from(raw.unwrap_or_else(|_| RawValue::NULL.to_owned()))
@@ -60,12 +60,13 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
-/// The same JSON without spaces and line ends between its parts. Null if the text is not JSON.
+/// Removes the whitespace between JSON tokens. Returns JSON `null` if `json` is not valid JSON.
 pub(crate) fn compact(json: &str) -> Box<RawValue> {
     RawValue::from_string(rewritten(json, false)).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
-/// Removes spaces. If asked to, puts quotes around the numbers that a [`Value`] would round.
+/// Removes the whitespace between JSON tokens. If `quotes_long_numbers` is set, also quotes the
+/// numbers that a [`Value`] would round.
 fn rewritten(json: &str, quotes_long_numbers: bool) -> String {
     let mut out = String::with_capacity(json.len());
     let mut rest = json;
@@ -101,7 +102,7 @@ fn number_length(text: &str) -> usize {
     text.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c)).unwrap_or(text.len())
 }
 
-/// True if a [`Value`] would round the number, or cannot hold it.
+/// Returns `true` if a [`Value`] would round the number or cannot represent it.
 fn is_rounded(number: &str) -> bool {
     let is_whole = number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok();
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_they_were_read_and_long_ones_are_read_as_texts() {
+    fn numbers_serialise_unchanged_and_long_numbers_are_exposed_as_strings() {
         let text = r#"{"wei":2500000000000000000001,"a":[1.50,-7,0.1234567890123456789],"t":"9\\\"2500000000000000000001","big":1e400}"#;
         let read: Json = serde_json::from_str(text).expect("JSON");
         assert_eq!(serde_json::to_string(&read).expect("JSON"), text);

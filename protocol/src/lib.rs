@@ -1,8 +1,9 @@
-//! Types and rules that all machines must agree on: ids, units, limits, errors, frames, messages,
-//! slots and the hash ring.
+//! Types and algorithms that all nodes and clients must agree on: ids, units, limits, errors,
+//! frames, messages, slots and the hash ring.
 //!
-//! Pure code: no clock, no random numbers, no sockets, no files, no hash-map iteration. All other
-//! crates use this crate. It uses none of them.
+//! This crate is deterministic. It does not use clocks, random numbers, sockets or files, and it
+//! never iterates over a hash map. All other crates in the workspace depend on it, and it depends
+//! on none of them.
 
 #[macro_use]
 mod word;
@@ -33,7 +34,8 @@ pub mod time;
 pub mod topology;
 pub mod wildcard;
 
-/// True for 0, `false` and default variants. Fields name it in `skip_serializing_if`.
+/// Returns `true` if `value` is the default of its type, such as 0 or `false`. Used with
+/// `skip_serializing_if`.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,7 +1,7 @@
-//! Callers of the API: who they are, for whom they may speak, and what each role may do.
+//! Caller identities and role-based access control (RBAC) for the API.
 //!
-//! A listener turns a credential into a [`Caller`]. Nothing behind the listener takes a tenant or a
-//! person's name from a request instead.
+//! A listener authenticates a credential and produces a [`Caller`]. All later code takes the tenant
+//! and the person's name from the `Caller`, never from the request.
 
 use std::sync::Arc;
 
@@ -12,49 +12,52 @@ use crate::ids::ControlRevision;
 use crate::wildcard;
 
 word_enum! {
-    /// Role of a caller, which determines the verbs that it has.
+    /// A caller's role, which determines its permissions.
     pub enum Role {
-        /// Anybody who reaches a listener and shows no credential.
+        /// A client that connects without a credential.
         Public = "public",
-        /// An agent that asks for itself. What it says about itself binds nothing.
+        /// An agent that requests decisions for its own actions. The attributes that it reports
+        /// about itself are not trusted.
         Agent = "agent",
-        /// An enforcement point that asks for agents: a gateway, a proxy, an agent framework.
+        /// An enforcement point that requests decisions on behalf of agents, such as a gateway,
+        /// proxy or agent framework.
         Gateway = "gateway",
         /// A person or program that reads the audit trail.
         Auditor = "auditor",
-        /// A person who stops and releases agents and answers approvals.
+        /// A person who quarantines and releases agents, and approves or denies actions.
         Operator = "operator",
-        /// Manages a tenant's limits, credentials and own policy bundles.
+        /// An administrator who manages one tenant's limits, credentials and policy bundles.
         TenantAdmin = "tenant_admin",
-        /// Manages the cluster: tenants, policies, members, erasures.
+        /// An administrator who manages the cluster's tenants, policies, members and erasures.
         ClusterAdmin = "cluster_admin",
-        /// May do everything: the admin token of a node's configuration, and the developer of a
-        /// `nethical dev` cluster. No credential is created with it.
+        /// Has all permissions. This role belongs to the admin token in a node's configuration and
+        /// to the developer on a `nethical dev` cluster. Credentials cannot be created with it.
         Root = "root",
     }
 }
 
 word_enum! {
-    /// A sort of request. Every route and every method behind the listeners has one.
+    /// A permission to make a category of requests. Every API route and method requires one.
     pub enum Permission {
-        /// Have actions decided, or ask what a decision would be.
+        /// Request decisions and dry runs.
         Decide = "decide",
-        /// State facts about agents that bind: costs to reserve, regions, priorities, outcomes.
+        /// Assert trusted attributes of agents: costs to reserve, regions, priorities and outcomes.
         Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
         /// Place and lift holds.
         Hold = "hold",
-        /// Answer approvals.
+        /// Approve or deny actions that require approval.
         Approve = "approve",
-        /// Change limits, rules for automatic quarantine, credentials, and a tenant's own bundles.
+        /// Change limits, automatic quarantine rules, credentials and a tenant's own policy
+        /// bundles.
         Manage = "manage",
-        /// Change tenants, the cluster's policies, members and signing keys; erase.
+        /// Change tenants, cluster policies, members and signing keys, and erase data.
         Operate = "operate",
     }
 }
 
-/// Verbs of each role. Everything that is not listed is denied.
+/// The permissions of each role. A permission that is not listed is denied.
 pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
     (Role::Public, &[]),
     (Role::Agent, &[Permission::Decide]),
@@ -67,44 +70,47 @@ pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
 ];
 
 impl Role {
-    /// True if the role has this verb.
+    /// Returns `true` if the role has `permission`.
     pub fn may(self, permission: Permission) -> bool {
         GRANTS.iter().any(|(role, permissions)| *role == self && permissions.contains(&permission))
     }
 
-    /// Roles that have a verb, without [`Role::Root`].
+    /// Returns the roles that have `permission`, excluding [`Role::Root`].
     pub fn all_with(permission: Permission) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |role| *role != Self::Root && role.may(permission))
     }
 
-    /// True if a credential of this role must belong to one tenant.
+    /// Returns `true` if a credential with this role must belong to a single tenant.
     pub fn needs_tenant(self) -> bool {
         matches!(self, Self::Agent | Self::TenantAdmin)
     }
 }
 
-/// Name of the caller on a development cluster, who types whatever name is wanted.
+/// Name of the developer on a development cluster. This caller may act under any name.
 pub const DEVELOPER: &str = "developer";
-/// Name of the callers without a credential on the machine of a development cluster.
+/// Name given to callers that connect to a development cluster from its own host without a
+/// credential.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// Somebody who has proved who they are.
+/// The authenticated identity behind a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// Id of the credential. Records of administrative changes have it.
+    /// Id of the caller's credential. It is included in the audit records of administrative
+    /// changes.
     pub credential: String,
-    /// Name of the person or program, as written when the credential was created.
+    /// Name of the person or program, as given when the credential was created.
     pub name: String,
-    /// The role.
+    /// The caller's role.
     pub role: Role,
-    /// The tenant. `None` for all tenants.
+    /// The tenant that the caller is limited to, or `None` for all tenants.
     pub tenant: Option<String>,
-    /// Agents for which it may ask. `*` stands for any text. Empty for all.
+    /// Patterns for the agents that the caller may act for. `*` matches any text. If empty, the
+    /// caller may act for all agents.
     pub agents: Vec<String>,
-    /// Groups of approvers to which it belongs.
+    /// Approver groups that the caller belongs to.
     #[serde(default)]
     pub groups: Vec<String>,
-    /// The token that it has shown; absent for a key or a certificate.
+    /// The OIDC token that the caller presented. `None` if it used an API key or a certificate.
     #[serde(skip)]
     pub token: Option<Token>,
     /// See [`HoldAuthority::minted_at`].
@@ -112,26 +118,28 @@ pub struct Caller {
     pub minted_at: ControlRevision,
 }
 
-/// The facts about a caller, beside its name, that say which holds it may weaken or lift.
+/// The attributes of a caller that, together with its name, determine which holds it may weaken or
+/// lift.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldAuthority {
-    /// True if its credential is not bound to one tenant.
+    /// Whether the caller's credential is valid for all tenants.
     pub is_cluster_wide: bool,
-    /// Revision at which its tenant created its key, and so chose its name. 0 for an identity that
-    /// no tenant can create: a token, or a key that a cluster-wide key created.
+    /// Control revision at which the tenant created the caller's API key, and thereby chose the
+    /// caller's name. It is 0 for identities that a tenant cannot create: OIDC tokens, and keys
+    /// created by a cluster-wide key.
     pub minted_at: ControlRevision,
 }
 
-/// A token by which a caller was recognised.
+/// The OIDC token that authenticated a caller.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// Name of its issuer.
+    /// Name of the token's issuer.
     pub issuer: String,
-    /// Time from which it is worth nothing, nanoseconds since 1970.
+    /// Expiry time in nanoseconds since the Unix epoch.
     pub until_ns: u64,
-    /// SHA-256 of its text.
+    /// SHA-256 of the encoded token.
     pub digest: [u8; 32],
-    /// Its text, so that it can be checked again. A secret.
+    /// The encoded token, retained so that it can be validated again. This is a secret.
     pub text: Arc<str>,
 }
 
@@ -142,7 +150,8 @@ impl std::fmt::Debug for Token {
 }
 
 impl Caller {
-    /// A caller that may do everything. `name` says why: `admin-token` or `developer`.
+    /// Creates a caller with all permissions. `name` identifies the source of the access:
+    /// `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
         let credential = name.to_owned();
         let name = name.to_owned();
@@ -150,43 +159,43 @@ impl Caller {
         Self { credential, name, role: Role::Root, tenant, agents, groups, token, minted_at }
     }
 
-    /// Returns its authority over holds.
+    /// Returns the attributes that determine which holds the caller may weaken or lift.
     pub fn authority(&self) -> HoldAuthority {
         HoldAuthority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
     }
 
-    /// Somebody without a credential.
+    /// Creates an unauthenticated caller, which has no permissions.
     pub fn public() -> Self {
         Self { role: Role::Public, ..Self::root("public") }
     }
 
-    /// Somebody without a credential on the machine of a development cluster, who may ask as a
-    /// gateway does.
+    /// Creates the caller for local, unauthenticated requests to a development cluster. It has the
+    /// permissions of a gateway.
     pub fn anonymous() -> Self {
         Self { role: Role::Gateway, ..Self::root(ANONYMOUS) }
     }
 
-    /// True for [`Caller::anonymous`].
+    /// Returns `true` if this is the [`Caller::anonymous`] caller.
     pub fn is_anonymous(&self) -> bool {
         self.credential == ANONYMOUS
     }
 
-    /// Fails if the caller has shown no credential.
+    /// Checks that the caller presented a credential.
     ///
     /// # Errors
-    /// `unauthenticated`.
+    /// Returns `unauthenticated` if it did not.
     pub fn check_known(&self) -> Result<(), Problem> {
         match self.role == Role::Public || self.is_anonymous() {
-            true => Err(Problem::new(Code::Unauthenticated, "this needs a credential")),
+            true => Err(Problem::new(Code::Unauthenticated, "this request needs a credential")),
             false => Ok(()),
         }
     }
 
-    /// Fails if the caller's role does not have this verb.
+    /// Checks that the caller's role has `permission`.
     ///
     /// # Errors
-    /// `forbidden`, with the roles that have it; `unauthenticated` if the caller showed no
-    /// credential.
+    /// Returns `forbidden`, listing the roles that have the permission. Returns `unauthenticated`
+    /// instead if the caller did not present a credential.
     pub fn check(&self, permission: Permission) -> Result<(), Problem> {
         if self.role.may(permission) {
             return Ok(());
@@ -195,44 +204,49 @@ impl Caller {
         let others: Vec<&str> = Role::all_with(permission).map(Role::as_str).collect();
         let role = self.role.as_str();
         let permission = permission.as_str();
-        Err(forbidden(format!("role {role} may not {permission}; {} may", others.join(", "))))
+        Err(forbidden(format!("role {role} lacks the `{permission}` permission; allowed roles: {}", others.join(", "))))
     }
 
-    /// Fails if the caller may not do this in a tenant. `None` stands for the whole cluster.
+    /// Checks that the caller has `permission` in `tenant`. Pass `None` for an operation on the
+    /// whole cluster.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// Returns `forbidden` if the caller is limited to a different tenant, and otherwise the errors
+    /// of [`Caller::check`].
     pub fn check_in(&self, permission: Permission, tenant: Option<&str>) -> Result<(), Problem> {
         self.check(permission)?;
         match (self.tenant.as_deref(), tenant) {
             (None, _) => Ok(()),
             (Some(own), Some(asked)) if own == asked => Ok(()),
-            (Some(own), Some(_)) => Err(forbidden(format!("this credential is of tenant {own:?} alone"))),
+            (Some(own), Some(_)) => Err(forbidden(format!("this credential is limited to tenant {own:?}"))),
             (Some(own), None) => {
-                Err(forbidden(format!("this concerns all tenants, and the credential is of tenant {own:?} alone")))
+                Err(forbidden(format!("this request is cluster-wide; the credential is limited to tenant {own:?}")))
             }
         }
     }
 
-    /// Returns the tenant that a question concerns: the caller's own, or the one asked for.
+    /// Checks `permission` and returns the tenant that a query applies to: `asked` if it is given,
+    /// and otherwise the caller's own tenant.
     ///
     /// # Errors
-    /// `forbidden` if the caller asks for another tenant than its own.
+    /// Returns `forbidden` if the caller is limited to a tenant and requests a different one.
     pub fn narrowed(&self, permission: Permission, asked: Option<String>) -> Result<Option<String>, Problem> {
         let tenant = asked.or_else(|| self.tenant.clone());
         self.check_in(permission, tenant.as_deref()).map(|()| tenant)
     }
 
-    /// True if the caller belongs to this tenant, or to all.
+    /// Returns `true` if the caller belongs to `tenant` or has access to all tenants.
     pub fn sees(&self, tenant: &str) -> bool {
         self.tenant.as_ref().is_none_or(|own| own == tenant)
     }
 
-    /// Returns the name under which a person's decision is recorded: the caller's own. Only the
-    /// developer of a development cluster types names.
+    /// Returns the name to record for an operation that a person performs. This is always the
+    /// caller's own name, except that the developer on a development cluster may supply any name in
+    /// `typed`.
     ///
     /// # Errors
-    /// `forbidden` if the field `what` names somebody else.
+    /// Returns `forbidden` if `typed` is someone else's name. `what` is the field name for the
+    /// error message.
     pub fn person(&self, what: &str, typed: String) -> Result<String, Problem> {
         match () {
             () if self.credential == DEVELOPER => Ok(typed),
@@ -241,13 +255,13 @@ impl Caller {
         }
     }
 
-    /// True if the caller may ask for this agent of its tenant.
+    /// Returns `true` if the caller may make requests on behalf of `agent` in its tenant.
     pub fn may_act_for(&self, agent: &str) -> bool {
         self.agents.is_empty() || self.agents.iter().any(|pattern| wildcard::matches(pattern, agent))
     }
 }
 
-/// Builds the problem of a caller that is known and may not do this.
+/// Creates a `forbidden` error, for an authenticated caller that is not authorized.
 pub fn forbidden(detail: impl Into<String>) -> Problem {
     Problem::new(Code::Forbidden, detail)
 }
@@ -261,18 +275,21 @@ mod tests {
     }
 
     #[test]
-    fn every_role_has_its_own_line_and_nobody_may_do_what_is_not_listed() {
+    fn every_role_is_listed_once_and_unlisted_permissions_are_denied() {
         for role in Role::ALL {
             assert_eq!(GRANTS.iter().filter(|(listed, _)| *listed == role).count(), 1, "{role:?}");
         }
         assert!(!Role::Agent.may(Permission::Assert) && !Role::Gateway.may(Permission::Read));
-        assert!(!Role::ClusterAdmin.may(Permission::Approve), "who writes the rules does not make the exceptions");
+        assert!(!Role::ClusterAdmin.may(Permission::Approve), "policy authors must not approve exceptions");
         let refused = caller(Role::Auditor, None).check(Permission::Hold).expect_err("an auditor reads");
-        assert_eq!(refused.detail, "role auditor may not hold; operator, tenant_admin, cluster_admin may");
+        assert_eq!(
+            refused.detail,
+            "role auditor lacks the `hold` permission; allowed roles: operator, tenant_admin, cluster_admin"
+        );
     }
 
     #[test]
-    fn an_anonymous_caller_may_only_ask() {
+    fn an_anonymous_caller_has_only_the_gateway_permissions() {
         for permission in Permission::ALL {
             let expected = if matches!(permission, Permission::Decide | Permission::Assert) {
                 Ok(())
@@ -288,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_callers_tenant_is_its_own_and_no_other() {
+    fn a_tenant_scoped_caller_can_access_only_its_own_tenant() {
         let own = caller(Role::Operator, Some("bank"));
         assert_eq!(own.narrowed(Permission::Read, None), Ok(Some("bank".to_owned())));
         assert_eq!(own.narrowed(Permission::Read, Some("bank".into())), Ok(Some("bank".to_owned())));
@@ -300,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_are_named_by_patterns() {
+    fn a_caller_may_act_only_for_agents_that_match_its_patterns() {
         let speaks = |agents: &[&str], agent: &str| {
             let agents = agents.iter().map(|&agent| agent.to_owned()).collect();
             Caller { agents, ..Caller::root("x") }.may_act_for(agent)

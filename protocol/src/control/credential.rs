@@ -1,72 +1,76 @@
-//! Credentials of callers as the control group keeps them. They hold no secret: of a key, only its
-//! digest is known.
+//! Caller credentials as stored by the control group. They contain no secrets: only the digest of
+//! an API key is stored.
 
 use crate::control::caller::Role;
 use crate::ids::ControlRevision;
 
-/// Proof by which a caller is recognised.
+/// The proof of identity that a caller presents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
-    /// A key as [`KEY_PREFIX`] describes it.
+    /// An API key in the format described at [`KEY_PREFIX`].
     Key(String),
-    /// Names in a client certificate that the cluster's authority has signed: URIs, as SPIFFE has
-    /// them, and DNS names.
+    /// The URIs (as used by SPIFFE) and DNS names in a client certificate signed by the cluster's
+    /// CA.
     Certificate(Vec<String>),
 }
 
-/// Begins every key: `nth_<id>_<64 hex digits>`. Scanners for leaked secrets find it by this.
+/// Prefix of every API key. The full format is `nth_<id>_<64 hex digits>`. Secret scanners use the
+/// prefix to find leaked keys.
 pub const KEY_PREFIX: &str = "nth_";
 
-/// Mark by which a credential is recognised.
+/// The stored value that a caller's [`Proof`] is matched against.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum CredentialMatch {
-    /// SHA-256 of a key. A random key of 256 bits needs no slow hash.
+    /// SHA-256 of an API key. Keys have 256 random bits, so a slow password hash is not needed.
     Key([u8; 32]),
     /// A URI or DNS name in a client certificate.
     Certificate(String),
 }
 
-/// A credential.
+/// A stored credential and the access that it grants.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Credential {
-    /// Its id: random, and part of the key.
+    /// Random id of the credential. It is also part of the API key.
     pub id: String,
-    /// Name of the person or program.
+    /// Name of the person or program that owns the credential.
     pub name: String,
-    /// Its role.
+    /// The role that the credential grants.
     pub role: Role,
-    /// Its tenant; empty for all tenants.
+    /// The tenant that the credential is limited to, or empty for all tenants.
     pub tenant: String,
-    /// Agents for which it may ask; empty for all of its tenant. `*` stands for any text.
+    /// Patterns for the agents that the credential may act for. `*` matches any text. If empty, it
+    /// may act for all agents of its tenant.
     pub agents: Vec<String>,
-    /// Groups of approvers to which its holder belongs.
+    /// Approver groups that the credential's owner belongs to.
     pub groups: Vec<String>,
-    /// Mark by which it is recognised.
+    /// The key digest or certificate name that identifies the credential.
     pub mark: CredentialMatch,
-    /// Time from which it is worth nothing, nanoseconds since 1970; 0 for never.
+    /// Expiry time in nanoseconds since the Unix epoch. If 0, the credential never expires.
     pub until_ns: u64,
-    /// Time at which it was created, nanoseconds since 1970.
+    /// Creation time in nanoseconds since the Unix epoch.
     pub since_ns: u64,
-    /// Id of the credential that created it.
+    /// Id of the credential that created this credential.
     pub by: String,
-    /// Its place among the other credentials. The control group fills it in.
+    /// How the credential relates to other credentials. Set by the control group.
     pub lineage: Lineage,
 }
 
-/// Relations of a credential to others: what is revoked with it, and who chose its name.
+/// How a credential relates to other credentials. This determines which credentials are revoked
+/// together, and records who chose the credential's name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Lineage {
-    /// Id of the credential with which it is revoked. This is its creator at first. If the parent
-    /// is revoked and its children are kept, the grandparent takes its place.
+    /// Id of the parent credential, initially the creator. Revoking the parent also revokes this
+    /// credential. If the parent is revoked but its children are kept, the grandparent becomes the
+    /// parent.
     pub parent: String,
-    /// Id of the key that it replaced in a rotation.
+    /// Id of the API key that this key replaced in a key rotation.
     pub replaces: Option<String>,
     /// See [`crate::control::caller::HoldAuthority::minted_at`].
     pub minted_at: ControlRevision,
 }
 
 impl Credential {
-    /// True if it has not ended at this time.
+    /// Returns `true` if the credential has not expired at `now_ns`.
     pub fn is_valid(&self, now_ns: u64) -> bool {
         self.until_ns == 0 || now_ns < self.until_ns
     }

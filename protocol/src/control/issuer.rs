@@ -1,5 +1,5 @@
-//! Issuers of tokens, and the rights that their tokens give. An administrator declares them; a
-//! token only says who its bearer is.
+//! OIDC token issuers, and the access that their tokens grant. A token only establishes identity.
+//! An administrator configures which access each identity gets.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use utoipa::ToSchema;
 
 use crate::control::caller::Role;
 
-/// An issuer of OpenID Connect tokens, such as a company's identity provider or a cloud's workload
-/// identities.
+/// An issuer of OpenID Connect tokens, such as a company's identity provider or a cloud provider's
+/// workload identity service.
 #[skip_serializing_none]
 #[derive(
     Debug,
@@ -27,41 +27,44 @@ use crate::control::caller::Role;
     ToSchema,
 )]
 pub struct IssuerSpec {
-    /// Short name. Ids of its callers begin with it.
+    /// Short name of the issuer. It is used as the prefix of its callers' ids.
     #[serde(default)]
     pub name: String,
-    /// Its address, as its tokens have it in `iss`.
+    /// URL of the issuer, as it appears in the `iss` claim of its tokens.
     pub url: String,
-    /// Audiences of which a token must have one in `aud`.
+    /// Accepted audiences. The `aud` claim of a token must contain one of them.
     #[schema(min_items = 1, max_items = 16)]
     pub audience: Vec<String>,
-    /// Grants in order. The first one that fits a token counts; without one, the token is refused.
+    /// Ordered list of grants. The first grant that matches a token applies. A token that matches
+    /// no grant is rejected.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub grants: Vec<Grant>,
-    /// Claim that names callers in records. Empty for `sub`.
+    /// The claim that provides the caller's name in audit records. If empty, `sub` is used.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name_claim: String,
-    /// Client under which people log in with `nethical auth login`. Its own tokens count whatever
-    /// the audiences are. Empty if nobody can log in.
+    /// OAuth client id that people use to log in with `nethical auth login`. Tokens issued for this
+    /// client are accepted regardless of `audience`. If empty, login is disabled.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_id: String,
-    /// Other clients whose tokens count, as `azp` names them. `*` stands for any text. A token with
-    /// an `azp` that is neither one of these, nor `client_id`, nor an audience, is refused.
+    /// Other clients whose tokens are accepted, matched against the `azp` claim. `*` matches any
+    /// text. A token is rejected if it has an `azp` that is not in this list, is not `client_id`,
+    /// and is not in `audience`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authorized_parties: Vec<String>,
-    /// Longest lifetime of a token that counts, in seconds. Absent for a day.
+    /// Maximum lifetime of an accepted token, in seconds. Defaults to one day.
     pub lifetime_s_max: Option<u64>,
-    /// Address of its keys. Empty to learn it from the issuer.
+    /// URL of the issuer's JSON Web Key Set. If empty, the URL is discovered from the issuer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub jwks_url: String,
-    /// Its keys as a JSON Web Key Set, for nodes that cannot reach it. Absent to fetch them.
+    /// The issuer's keys as an inline JSON Web Key Set, for nodes that cannot reach the issuer. If
+    /// absent, nodes fetch the keys.
     #[serde(default, skip_serializing_if = "String::is_empty", with = "object")]
     #[schema(value_type = Object)]
     pub jwks: String,
 }
 
-/// Rights of the tokens that have certain claims.
+/// The access that is granted to tokens with matching claims.
 #[skip_serializing_none]
 #[derive(
     Debug,
@@ -77,33 +80,35 @@ pub struct IssuerSpec {
     ToSchema,
 )]
 pub struct Grant {
-    /// Values that the token's claims must have, all of them. `*` stands for any text. A name that
-    /// begins with `/` is a JSON pointer to an inner claim.
+    /// Claim values that a token must have. All of them must match, and `*` matches any text. A
+    /// name that starts with `/` is a JSON pointer to a nested claim.
     #[serde(rename = "if")]
     pub claims: BTreeMap<String, String>,
-    /// Role of the caller. Absent to refuse it.
+    /// The role to grant. If absent, matching tokens are rejected.
     pub role: Option<Role>,
-    /// Tenant of the caller: its name, or `{claim}` for the value of a claim. Empty for all
-    /// tenants.
+    /// The caller's tenant: either a name, or `{claim}` to use the value of a claim. If empty, the
+    /// caller has access to all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// Agents for which the caller may ask: patterns as in a credential, or `{claim}`. Empty for
-    /// all of its tenant.
+    /// Agents that the caller may act for. Each entry is a name pattern, as in a credential, or
+    /// `{claim}`. If empty, the caller may act for all agents of its tenant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
-    /// Groups of approvers to which the caller belongs: names, or `{claim}` for all values of a claim.
+    /// Approver groups that the caller belongs to. Each entry is a group name, or `{claim}` to use
+    /// all values of a claim.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub groups: Vec<String>,
 }
 
-/// Returns the claim that a text in braces stands for.
+/// Returns the claim name from a `{claim}` placeholder, or `None` if `text` is not a placeholder.
 pub fn claim_of(text: &str) -> Option<&str> {
     text.strip_prefix('{')?.strip_suffix('}')
 }
 
-/// Keeps a JSON object as text, since stored specifications hold no JSON values.
+/// Serde adapter that stores a JSON object as a string, because stored specs cannot contain JSON
+/// values.
 mod object {
     use super::*;
 

@@ -1,5 +1,5 @@
-//! Limits: the administrator's spec and the fact that partitions apply. The ledger does
-//! the counting.
+//! Limit definitions: the spec that an administrator submits, and the form that partitions store.
+//! Usage is counted by the ledger.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -11,10 +11,10 @@ use crate::ids::{KeyedId, LimitNumber};
 use crate::is_default;
 use crate::{schema, time};
 
-/// Stands for all tenants of the cluster together, in place of a tenant's name.
+/// Special tenant name for a limit that counts all tenants in the cluster together.
 pub const EVERY_TENANT: &str = "*";
 
-/// Algorithm of a limit.
+/// The algorithm that a limit uses, with its parameters.
 #[derive(
     Debug,
     Clone,
@@ -30,7 +30,8 @@ pub const EVERY_TENANT: &str = "*";
 )]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum LimitKind {
-    /// `amount` per `period_s`, with a burst, by the generic cell rate algorithm (ITU-T I.371).
+    /// Allows `amount` units per `period_s`, with bursts of up to `burst` units. Uses the generic
+    /// cell rate algorithm (GCRA, ITU-T I.371).
     Rate {
         /// Units per period.
         #[schema(value_type = schema::LimitUnits)]
@@ -38,11 +39,12 @@ pub enum LimitKind {
         /// Length of the period in seconds.
         #[schema(value_type = schema::LimitSeconds)]
         period_s: u64,
-        /// Units that may come at once.
+        /// Maximum number of units that can be used in a single burst.
         #[schema(value_type = schema::LimitUnits)]
         burst: u64,
     },
-    /// `cap` per calendar window in UTC, counted from 1970; 86,400 s is a UTC day.
+    /// Allows `cap` units per fixed window. Windows are aligned to the Unix epoch, so a window of
+    /// 86,400 seconds is a UTC day.
     Budget {
         /// Units per window.
         #[schema(value_type = schema::LimitUnits)]
@@ -51,14 +53,14 @@ pub enum LimitKind {
         #[schema(value_type = schema::LimitSeconds)]
         window_s: u64,
     },
-    /// `cap` for the lifetime of the limit. Its counters never reset.
+    /// Allows `cap` units over the lifetime of the limit. Its counters never reset.
     Lifetime {
-        /// Units.
+        /// Total number of units allowed.
         #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
-    /// At most `cap` in every window of this length, wherever it begins. A charge counts for
-    /// `window_s`, plus at most 1/32.
+    /// Allows `cap` units in any sliding window of `window_s` seconds. A charge is counted for
+    /// `window_s` seconds, plus at most 1/32 of the window.
     Rolling {
         /// Units per window.
         #[schema(value_type = schema::LimitUnits)]
@@ -67,25 +69,25 @@ pub enum LimitKind {
         #[schema(value_type = schema::LimitSeconds)]
         window_s: u64,
     },
-    /// At most `cap` live reservations, whatever they reserve. An action without a reservation
-    /// needs a free place but does not take it.
+    /// Allows at most `cap` open reservations, regardless of the amounts that they reserve. An
+    /// action without a reservation requires free capacity but does not consume it.
     Concurrency {
-        /// Reservations.
+        /// Maximum number of open reservations.
         #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
-    /// `cap` per day, week or month of the limit's time zone.
+    /// Allows `cap` units per calendar day, week or month in the limit's time zone.
     Calendar {
         /// Units per window.
         #[schema(value_type = schema::LimitUnits)]
         cap: u64,
-        /// The window.
+        /// The calendar period.
         window: CalendarWindow,
     },
 }
 
 word_enum! {
-    /// A window of people's calendar. It begins at midnight by the clocks of a time zone.
+    /// A calendar period. It starts at midnight in the limit's time zone.
     pub enum CalendarWindow {
         /// One day.
         Day = "day",
@@ -96,55 +98,57 @@ word_enum! {
     }
 }
 
-/// Difference between a time zone's clocks and UTC, from one moment to the next entry's.
+/// A time zone's offset from UTC. It applies from `from_s` until the next entry in the list begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ZoneOffset {
-    /// Seconds since 1970 from which it holds.
+    /// Time from which the offset applies, in seconds since the Unix epoch.
     pub from_s: i64,
-    /// Seconds that the clocks are ahead of UTC.
+    /// Number of seconds that local time is ahead of UTC.
     pub ahead_s: i32,
 }
 
-/// Plans with a name and a rate of requests. Enterprise customers get a limit of their own.
+/// Predefined plans and their request rate limits. Enterprise customers use a custom limit instead.
 pub const PLANS: [(&str, LimitKind); 2] = [
     ("standard", LimitKind::Rate { amount: 60, period_s: 60, burst: 20 }),
     ("premium", LimitKind::Rate { amount: 300, period_s: 60, burst: 60 }),
 ];
 
 word_enum! {
-    /// Parts of an action that form a limit's key. Each combination has its own counter.
+    /// An attribute of an action that can be part of a limit's key. Each combination of values has
+    /// its own counter.
     pub enum KeyPart {
         /// One counter for the tenant.
         Tenant = "tenant",
-        /// One for each cohort.
+        /// One counter per cohort.
         Cohort = "cohort",
-        /// One for each agent.
+        /// One counter per agent.
         Agent = "agent",
-        /// One for each session.
+        /// One counter per session.
         Session = "session",
-        /// One for each action name.
+        /// One counter per action name.
         Tool = "tool",
-        /// One for each region that clients name.
+        /// One counter per region that clients specify.
         Region = "region",
-        /// One for each person behind the agents (`context.user`). Actions without a person share
-        /// one.
+        /// One counter per end user (`context.user`). All actions without a user share one counter.
         User = "user",
     }
 }
 
 word_enum! {
-    /// Treatment of units used beyond the reservation.
+    /// How a limit handles usage that exceeds the reserved amount.
     #[derive(Default)]
     pub enum Overrun {
-        /// Charged, even beyond the cap. Later actions wait.
+        /// The excess is charged, even if that exceeds the cap. Later actions must wait until the
+        /// limit has capacity again.
         #[default]
         Debt = "debt",
-        /// Reported, but not charged.
+        /// The excess is reported but not charged.
         Cap = "cap",
     }
 }
 
-/// A limit as the administrator writes it. An empty match field matches everything.
+/// The definition of a limit. An empty filter field, such as `agent` or `tool`, matches all
+/// actions.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -152,55 +156,59 @@ pub struct LimitSpec {
     /// The limit's name, unique within the tenant.
     #[schema(value_type = schema::Name)]
     pub id: String,
-    /// The tenant that it binds.
+    /// The tenant that the limit applies to.
     #[schema(value_type = schema::Name)]
     pub tenant: String,
-    /// The unit: `requests`, which is the default, or a unit of the action's cost.
+    /// The unit to count: `requests` (the default), or any unit that actions specify in their cost.
     #[serde(default = "LimitSpec::requests")]
     pub unit: String,
     /// Algorithm of the limit.
     #[serde(flatten)]
     pub kind: LimitKind,
-    /// Parts of the key. Each combination has its own counter.
+    /// The attributes to count by. Each combination of their values has its own counter.
     pub key: Vec<KeyPart>,
-    /// `enforce` refuses. `shadow` counts what it would have admitted, and `soft` what goes ahead,
-    /// beyond the cap as well; neither refuses. Default: `enforce`.
+    /// `enforce` denies actions that exceed the limit. `shadow` and `soft` never deny an action:
+    /// `shadow` counts only the actions that it would have allowed, and `soft` counts all allowed
+    /// actions, even beyond the cap. Default: `enforce`.
     #[serde(default)]
     pub mode: LimitMode,
-    /// Units used beyond the reservation: `debt` charges them, so that later actions wait, and
-    /// `cap` only reports them. Default: `debt`.
+    /// How to handle usage that exceeds the reserved amount. `debt` charges the excess, so later
+    /// actions may have to wait. `cap` only reports it. Default: `debt`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overrun: Overrun,
-    /// Units of the cap or burst that only critical actions may take.
+    /// Number of units of the cap or burst that only critical actions may use.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reserve: u64,
-    /// Only this agent.
+    /// Applies the limit only to this agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// Only this tool, in any spelling. `*` stands for any text: `write_*`.
+    /// Applies the limit only to this tool, however its name is spelled. `*` matches any text, as
+    /// in `write_*`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tool: String,
-    /// Only these tools, like `tool`. Both together bind what either names.
+    /// Applies the limit only to these tools, matched like `tool`. If both fields are set, the
+    /// limit applies to the tools in either field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub tools: Vec<String>,
-    /// Only this cohort.
+    /// Applies the limit only to this cohort.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cohort: String,
-    /// Agents that it does not bind.
+    /// Agents that are exempt from the limit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub except: Vec<String>,
-    /// Time zone of a calendar window, by its IANA name. Empty for UTC.
+    /// IANA name of the time zone for a calendar window. If empty, UTC is used.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub timezone: String,
-    /// The clocks of that time zone, oldest first. The node that gets the limit fills them in.
+    /// UTC offsets of `timezone`, oldest first. They are filled in by the node that receives the
+    /// limit.
     #[serde(skip)]
     pub offsets: Vec<ZoneOffset>,
 }
 
 impl LimitSpec {
-    /// An enforced limit on requests, with one counter for all that it binds.
+    /// Creates an enforced limit on requests, with a single counter for all matching actions.
     pub fn new(tenant: impl Into<String>, id: impl Into<String>, kind: LimitKind) -> Self {
         let (key, mode, overrun, reserve, agent, tool, tools, cohort, except, timezone, offsets) = Default::default();
         let id = id.into();
@@ -225,12 +233,14 @@ impl LimitSpec {
         }
     }
 
-    /// The tools that it names, as the administrator wrote them. None for all tools.
+    /// Returns the tools in `tool` and `tools`, as the administrator wrote them. The iterator is
+    /// empty if the limit applies to all tools.
     pub fn tools_named(&self) -> impl Iterator<Item = &String> {
         Some(&self.tool).filter(|tool| !tool.is_empty()).into_iter().chain(&self.tools)
     }
 
-    /// Says what it allows, in people's units and without the name of the unit: `12.5 in each month`.
+    /// Formats the allowed amount for display, without the unit name, for example as
+    /// `12.5 per month`. Money is shown in whole currency units.
     pub fn amount_text(&self) -> String {
         let written = |amount: &u64| money::written(&self.unit, *amount).0;
         let length = |seconds: &u64| {
@@ -242,11 +252,11 @@ impl LimitSpec {
             LimitKind::Rate { amount, period_s, burst } => {
                 format!("{} per {}, burst {}", written(amount), length(period_s), written(burst))
             }
-            LimitKind::Budget { cap, window_s } => format!("{} in each {}", written(cap), length(window_s)),
+            LimitKind::Budget { cap, window_s } => format!("{} per {}", written(cap), length(window_s)),
             LimitKind::Rolling { cap, window_s } => format!("{} in any {}", written(cap), length(window_s)),
-            LimitKind::Lifetime { cap } => format!("{} for ever", written(cap)),
-            LimitKind::Concurrency { cap } => format!("{cap} at once"),
-            LimitKind::Calendar { cap, window } => format!("{} in each {}", written(cap), window.as_str()),
+            LimitKind::Lifetime { cap } => format!("{} in total", written(cap)),
+            LimitKind::Concurrency { cap } => format!("{cap} concurrent"),
+            LimitKind::Calendar { cap, window } => format!("{} per {}", written(cap), window.as_str()),
         }
     }
 
@@ -255,50 +265,51 @@ impl LimitSpec {
     }
 }
 
-/// A limit as partitions know it.
+/// The information that partitions store about a limit.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LimitFact {
-    /// Its number. Leaves and buckets refer to the limit by it.
+    /// Number that identifies the limit in audit leaves and counters.
     pub number: LimitNumber,
-    /// The tenant that it binds.
+    /// The tenant that the limit applies to.
     pub tenant: KeyedId,
-    /// Keyed id of the unit's name. Commands name costs by it.
+    /// Keyed id of the unit name. Commands identify the unit of a cost by this id.
     pub unit: KeyedId,
-    /// True if the unit is money.
+    /// Whether the unit is a currency.
     pub is_money: bool,
     /// Algorithm of the limit.
     pub kind: LimitKind,
-    /// Parts of the key, sorted, without duplicates.
+    /// The attributes to count by, sorted and without duplicates.
     pub key: Vec<KeyPart>,
-    /// Enforce, or only count.
+    /// Whether the limit denies actions or only counts them.
     pub mode: LimitMode,
-    /// Treatment of units used beyond the reservation.
+    /// How to handle usage that exceeds the reserved amount.
     pub overrun: Overrun,
-    /// Units of the cap or burst that only critical actions may take.
+    /// Number of units of the cap or burst that only critical actions may use.
     pub reserve: u64,
-    /// Only this agent, or [`KeyedId::NONE`].
+    /// The agent that the limit applies to, or [`KeyedId::NONE`] for all agents.
     pub agent: KeyedId,
-    /// Only these tools, sorted; empty for all.
+    /// The tools that the limit applies to, or empty for all tools.
     pub tools: ToolsFact,
-    /// Only this cohort, or none.
+    /// The cohort that the limit applies to, or [`KeyedId::NONE`] for all cohorts.
     pub cohort: KeyedId,
-    /// Agents that it does not bind, sorted.
+    /// Sorted list of the agents that are exempt from the limit.
     pub except: Vec<KeyedId>,
-    /// Clocks of the time zone of a calendar window, oldest first. Empty for UTC.
+    /// UTC offsets of the calendar window's time zone, oldest first. Empty for UTC.
     pub offsets: Vec<ZoneOffset>,
 }
 
-/// Tools that a limit or hold names.
+/// The tools that a limit or hold applies to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ToolsFact {
-    /// Keyed ids of names and of patterns, sorted.
+    /// Sorted keyed ids of the tool names and patterns.
     pub ids: Vec<KeyedId>,
-    /// True if one of them is a pattern. A command must then come from a node that knows it.
+    /// Whether `ids` includes a pattern. If so, commands that were built before this update are
+    /// stale, because they were not matched against the pattern.
     pub has_pattern: bool,
 }
 
 impl LimitFact {
-    /// An enforced limit with one counter for all actions of its tenant.
+    /// Creates an enforced limit with a single counter for all actions of the tenant.
     pub fn new(number: LimitNumber, tenant: KeyedId, unit: KeyedId, kind: LimitKind) -> Self {
         let (key, mode, overrun, reserve, agent, tools, cohort, except, offsets) = Default::default();
         let is_money = false;
@@ -320,7 +331,7 @@ impl LimitFact {
         }
     }
 
-    /// The tool that the limit binds, if it is exactly one.
+    /// Returns the tool that the limit applies to, if it applies to exactly one tool.
     pub fn only_tool(&self) -> Option<KeyedId> {
         match &*self.tools.ids {
             [only] if !self.tools.has_pattern => Some(*only),
@@ -328,8 +339,8 @@ impl LimitFact {
         }
     }
 
-    /// True if agents of several partitions share the counter. Each partition then spends a leased
-    /// share (ARCHITECTURE 7).
+    /// Returns `true` if agents in several partitions share a counter of this limit. Each partition
+    /// then spends from a lease, which is its share of the limit.
     pub fn is_leased(&self, placement: Placement) -> bool {
         placement == Placement::Spread && self.agent.is_none() && !self.key.contains(&KeyPart::Agent)
     }

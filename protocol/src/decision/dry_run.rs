@@ -1,7 +1,8 @@
-//! The answer to a question: what a decision would say now.
+//! The result of a dry run, which reports how an action would be decided now.
 //!
-//! A question writes, charges, opens and teaches nothing. Its answer is therefore never leave to
-//! act: it has no `allowed` and no record (SPEC G1).
+//! A dry run does not write a record, charge limits, create approvals or update the agent's
+//! history. Its result therefore never authorizes an action, and it has no `allowed` field. Only a
+//! recorded decision does that (guarantee G1 in ARCHITECTURE.md).
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -10,45 +11,45 @@ use utoipa::ToSchema;
 use crate::decision::{AgentSummary, Obligation, QuotaState, Reason, Revision, Risk, Verdict};
 use crate::error::Problem;
 
-/// Answer to a dry run.
+/// The result of a dry run.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct DryRunResult {
-    /// The request id of the question.
+    /// The request id of the dry run.
     pub request_id: String,
-    /// Always true. Tells a question's answer from a decision.
+    /// Always true. It distinguishes a dry run result from a decision.
     #[serde(rename = "dry_run")]
     pub is_dry_run: bool,
     /// The verdict that the action would get now.
     pub verdict: Verdict,
-    /// True if the action would be allowed now.
+    /// Whether the action would be allowed now.
     pub would_allow: bool,
-    /// True if policy blocks this tool for this agent with all arguments and at all times.
+    /// Whether policy blocks this tool for this agent regardless of the arguments and the time.
     #[serde(default)]
     pub always_blocked: bool,
-    /// Reasons of the verdict, most severe first.
+    /// Reasons for the verdict, most severe first.
     pub reasons: Vec<Reason>,
     /// Conditions that the caller would have to meet.
     pub obligations: Vec<Obligation>,
-    /// Risk of the action with the agent's history.
+    /// The risk of the action, taking the agent's history into account.
     pub risk: Risk,
-    /// The agent.
+    /// State of the agent.
     pub agent: AgentSummary,
     /// State of every limit that matches, as if the action had been charged.
     pub quota: Vec<QuotaState>,
-    /// Milliseconds after which every violated limit would pass.
+    /// Milliseconds until all exceeded limits would allow the action.
     pub retry_after_ms: Option<u64>,
-    /// Version of the rules.
+    /// The versions of the policy and control state that were used.
     pub revision: Revision,
 }
 
-/// The answer to one question, or the problem that prevented it.
+/// The response to one dry run: either its result or the error that prevented it.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DryRunAnswer {
-    /// The request id of the question.
+    /// The request id of the dry run.
     pub request_id: String,
-    /// Answer or problem.
+    /// The result or the error.
     pub result: Result<DryRunResult, Problem>,
 }
