@@ -1,328 +1,374 @@
-//! All bounds of the system. Names contain the unit; comments state the cost. Const assertions
-//! check the relations between bounds.
+//! The size, count and time limits of the system. Each name includes its unit, and each comment
+//! states what the limit costs. Compile-time assertions at the end of the file check how the limits
+//! relate to each other.
 //!
-//! Configurable bounds have their defaults here. Nothing here is computed at run time.
+//! For configurable limits, this module defines the defaults. Nothing here is computed at run time.
+//!
+//! Some capacity is shared by all tenants. Where a comment says that each tenant is limited to its
+//! *fair share*, a tenant may use at most as much as remains free. The first tenant can therefore
+//! take half of the capacity, the second half of the rest, and so on.
 
-/// Slots per home. Fixed for ever: an agent's slot depends only on its name.
+/// Number of hash slots per home. It must never change, because an agent's slot is derived only
+/// from its name.
 pub const SLOTS: u16 = 4096;
-/// Homes per cluster. Each has a slot table of 16 KB, and the first ones must fit one log entry.
+/// Maximum number of homes per cluster. Each home has a 16 KB slot table, and the tables of the
+/// initial homes must fit into one Raft entry.
 pub const HOMES_MAX: usize = 32;
-/// Partitions per cluster. Each costs about 2 MB a replica, and its own heartbeats.
+/// Maximum number of partitions per cluster. Each partition uses about 2 MB per replica and sends
+/// its own heartbeats.
 pub const PARTITIONS_MAX: usize = 1_024;
-/// Points of each node on the hash ring. 256 points give a max/avg load of 1.06 and cost 45 KB at
-/// eleven nodes.
+/// Number of points (virtual nodes) per node on the hash ring. With eleven nodes, 256 points use 45
+/// KB and keep the maximum load at 1.06 times the average.
 pub const RING_POINTS_PER_NODE: u32 = 256;
 
-/// Default bound for an HTTP body. JSON may write an action with more than twice its bytes.
+/// Default size limit for an HTTP body. The JSON encoding of an action can be more than twice its
+/// decoded size.
 pub const BODY_BYTES_DEFAULT: usize = 1024 * 1024;
-/// Highest bound for an HTTP body that an operator may configure.
+/// Highest size limit for an HTTP body that an operator can configure.
 pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Bytes of all HTTP bodies that a node works on at once. Actions take up to three times as much
-/// memory. Beyond it, the node refuses new requests.
+/// Maximum total size of the HTTP bodies that a node processes concurrently. Beyond this limit, the
+/// node rejects new requests. Decoded actions use up to three times as much memory as their bodies.
 pub const BODIES_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Actions in one batch request.
+/// Maximum number of actions in one batch request.
 pub const BATCH_ACTIONS_MAX: usize = 1_000;
-/// Actions of all batches that a node works on at once (up to 8 KB each beside their text, so
-/// 256 MB at the bound). A tenant may have as many as it leaves free.
+/// Maximum number of actions that a node processes concurrently across all batches. Each uses up to
+/// 8 KB in addition to its text, or 256 MB in total. Each tenant is limited to its fair share.
 pub const BATCHED_ACTIONS_MAX: usize = 32_768;
-/// One action with all its text, after decoding: a file that a tool writes, or a model's whole
-/// prompt. Detectors read 100 KiB in a millisecond, and hostile text in four.
+/// Maximum decoded size of one action. It is large enough for a file that a tool writes or a
+/// complete model prompt. Detectors scan 100 KiB in about 1 ms, or 4 ms for adversarial text.
 pub const ACTION_BYTES_MAX: usize = 384 * 1024;
-/// Names: tenant, agent, session, cohort, tool, resource type, region.
+/// Maximum length of a name, such as a tenant, agent, session, cohort, tool, resource type or
+/// region.
 pub const NAME_BYTES_MAX: usize = 256;
-/// A resource id, which may be a URL or a path.
+/// Maximum length of a resource id, which may be a URL or a path.
 pub const RESOURCE_BYTES_MAX: usize = 2_048;
-/// A request id chosen by a client.
+/// Maximum length of a client-chosen request id.
 pub const REQUEST_ID_BYTES_MAX: usize = 64;
-/// Cost units that one action may name.
+/// Maximum number of cost units in one action.
 pub const COSTS_PER_ACTION_MAX: usize = 8;
-/// Nesting of arguments and context; deeper JSON is refused before it is built.
+/// Maximum nesting depth of arguments and context. Deeper JSON is rejected before it is built in
+/// memory.
 pub const JSON_DEPTH_MAX: usize = 64;
 
-/// One frame between nodes, or between a client and a node.
+/// Maximum size of a frame between nodes, or between a client and a node.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Encoded items of a list in one message between nodes. A longer list takes several messages.
+/// Maximum encoded size of the list items in one message between nodes. A longer list is split
+/// across several messages.
 pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
-/// One Raft entry, so that a batch never fills a frame.
+/// Maximum size of a Raft entry. It ensures that a batch of commands always fits into a frame.
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
-/// Commands in one Raft entry.
+/// Maximum number of commands in one Raft entry.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
-/// Entries of one partition that are proposed and not yet applied. Only long links have more than
-/// four, and need half of these while commits take their usual time.
+/// Maximum number of entries per partition that have been proposed but not yet applied. More than
+/// four are in flight only on high-latency links, which use half of this limit at their normal
+/// commit latency.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
-/// Actions waiting at one partition's leader, and as many commands in its batcher. A tenant may
-/// have as many as it leaves free; beyond it, the node refuses its new actions.
+/// Maximum number of actions queued at a partition's leader, and of commands queued in its batcher.
+/// Each tenant is limited to its fair share, beyond which its new actions are rejected.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
-/// Waiting actions of one agent.
+/// Maximum number of queued actions per agent.
 pub const AGENT_PENDING_MAX: usize = 64;
-/// Dry runs of one tenant that one partition's leader works on at once: two full batches.
+/// Maximum number of concurrent dry runs per tenant at a partition's leader. It equals two full
+/// batches.
 pub const DRY_RUNS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
-/// Agents that one partition's leader keeps in memory (10–13 KB each, so 210 MB at the bound). A
-/// tenant may have as many as it leaves free; beyond it, a new one evicts the least recently used
-/// of its idle ones.
+/// Maximum number of agents that a partition's leader keeps in memory (10–13 KB each, 210 MB in
+/// total). Each tenant is limited to its fair share, beyond which a new agent evicts the tenant's
+/// least recently used idle agent.
 pub const ACTORS_PER_GROUP_MAX: usize = 16_384;
-/// Idle time after which the leader drops an agent from memory.
+/// Idle time after which the leader evicts an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
 
 /// Default deadline of a request.
 pub const DEADLINE_DEFAULT_MS: u64 = 5_000;
-/// The longest deadline that a request may ask for.
+/// Maximum deadline that a request can specify.
 pub const DEADLINE_MAX_MS: u64 = 30_000;
-/// Repeated evaluations of one action because the agent changed between evaluation and apply.
+/// Maximum number of times that an action is evaluated again because the agent's state changed
+/// before the command was applied.
 pub const STALE_RETRIES_MAX: u32 = 3;
 
-/// Longest time that a partition remembers a client-chosen request id.
+/// Maximum time for which a partition stores a client-chosen request id to detect retries.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
-/// Request ids that one partition remembers (about 100 B each in memory, so 105 MB at the bound,
-/// and 44 MB in a snapshot). In a full memory, the tenant that holds most makes space.
+/// Maximum number of request ids that a partition stores (about 100 B each, so 105 MB in memory and
+/// 44 MB in a snapshot). When the table is full, ids are evicted from the tenant that has the most.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
-/// Holds and releases of agents that one partition remembers, beside the requests.
+/// Maximum number of agent hold and release requests that a partition stores to detect retries.
+/// They are stored separately from the request ids of actions.
 pub const HOLD_REQUESTS_REMEMBERED_MAX: usize = 16_384;
-/// Largest lead of a request id's time over log time that is believed. An id that is further ahead
-/// counts as issued now.
+/// Maximum amount by which a request id's timestamp may be ahead of log time. An id that is further
+/// ahead is treated as issued at the current log time.
 pub const REQUEST_SKEW_MAX_MS: u64 = 1_000;
-/// Time during which the SDK retries one request id. Must be shorter than the idempotency window.
+/// Maximum time for which the SDK retries a request id. It must be shorter than the idempotency
+/// window.
 pub const CLIENT_RETRY_MS_MAX: u64 = 60_000;
 
-/// Limits that one tenant may have.
+/// Maximum number of limits per tenant.
 pub const LIMITS_PER_TENANT_MAX: usize = 256;
-/// Tools, and agents without a limit, that one limit may name (16 B each in every partition).
+/// Maximum number of tools, and of exempt agents, that one limit can list (16 B each in every
+/// partition).
 pub const LIMIT_NAMES_MAX: usize = 64;
-/// Patterns of tools in all limits and holds of a tenant. A leader compares each with every
-/// new name of a tool (about 2 µs).
+/// Maximum number of tool patterns across all limits and holds of a tenant. A leader matches each
+/// new tool name against every pattern (about 2 µs).
 pub const TOOL_PATTERNS_MAX: usize = 256;
-/// Limits that may match one action.
+/// Maximum number of limits that can match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
-/// Leases that a partition keeps as parent, and as many as holder (about 210 B each). A tenant may
-/// have as many as it leaves free; beyond it, none is granted.
+/// Maximum number of leases that a partition tracks as their parent, and separately as their holder
+/// (about 210 B each). Each tenant is limited to its fair share, beyond which no lease is granted.
 pub const LEASES_MAX: usize = 65_536;
-/// Leases that one leader requests in advance at once (a task of a few KB each). A tenant may have
-/// as many as it leaves free. Beyond it, the next action or the next scan asks.
+/// Maximum number of concurrent lease prefetches per leader (each is a task of a few KB). Each
+/// tenant is limited to its fair share. A skipped prefetch is requested by the next action or the
+/// next scan.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
-/// Consecutive denials of an action after which the leader may answer repeats from memory.
+/// Number of consecutive denials of an action after which the leader may serve repeats from its
+/// denial cache.
 pub const DENIALS_BEFORE_CACHING: u32 = 8;
-/// Denials whose repeats one leader counts at once (about 60 B each). The leader records the counts
-/// twice a second.
+/// Maximum number of cached denials for which a leader counts repeats (about 60 B each). The leader
+/// records the counts twice per second.
 pub const CACHED_DENIALS_MAX: usize = 4_096;
-/// Counters that a node's limit auditor keeps (up to 600 B each). Beyond it, the auditor starts
-/// again.
+/// Maximum number of counters that a node's limit overshoot checker tracks (up to 600 B each).
+/// Beyond this limit, the checker resets.
 pub const OVERSHOOT_COUNTERS_MAX: usize = 16_384;
-/// Reservations that a node's limit auditor keeps (up to 100 B each). Beyond it, the auditor starts
-/// again.
+/// Maximum number of reservations that a node's limit overshoot checker tracks (up to 100 B each).
+/// Beyond this limit, the checker resets.
 pub const OVERSHOOT_HOLDS_MAX: usize = 65_536;
-/// Tenants whose agents a node correlates (about 180 KB each, plus their agents). A new tenant
-/// evicts a silent one.
+/// Maximum number of tenants for which a node correlates agent behaviour (about 180 KB each, plus
+/// their agents). A new tenant evicts an idle tenant.
 pub const CORRELATE_TENANTS_MAX: usize = 64;
-/// Agents of one tenant that a node correlates, all from the last 15 minutes (about 190 B each).
+/// Maximum number of agents per tenant whose behaviour a node correlates (about 190 B each). Only
+/// agents seen in the last 15 minutes are tracked.
 pub const CORRELATE_AGENTS_MAX: usize = 4_096;
-/// Actions of new agents that a node follows at once, per tenant (up to 430 B each).
+/// Maximum number of distinct actions per tenant for which a node counts attempts by new agents (up
+/// to 430 B each).
 pub const CORRELATE_ACTIONS_MAX: usize = 256;
-/// Agents that an alarm names.
+/// Maximum number of agents listed in an alarm.
 pub const ALARM_AGENTS_MAX: usize = 8;
-/// Kinds of refused calls that a node remembers of one tenant (up to 700 B each).
+/// Maximum number of distinct refused calls that a node stores per tenant (up to 700 B each).
+/// Similar calls share one entry.
 pub const REFUSALS_PER_TENANT_MAX: usize = 64;
-/// Tenants whose refused calls a node remembers (11 MB at the bound). A new one evicts the one
-/// whose last is the oldest.
+/// Maximum number of tenants for which a node stores refused calls (11 MB in total). A new tenant
+/// evicts the tenant whose latest refused call is the oldest.
 pub const REFUSALS_TENANTS_MAX: usize = 256;
-/// Refused calls in one answer.
+/// Maximum number of refused calls in one response.
 pub const REFUSALS_PAGE_MAX: usize = 1_000;
-/// Alarms that a node remembers (about 300 B each). A new alarm evicts the oldest.
+/// Maximum number of alarms that a node stores (about 300 B each). A new alarm evicts the oldest.
 pub const ALARMS_MAX: usize = 1_024;
-/// Counters of limits that one partition keeps (about 110 B each, so 115 MB at the bound; up to 600
-/// B for a rolling window). A tenant may have as many as it leaves free.
+/// Maximum number of limit counters per partition (about 110 B each, 115 MB in total; a rolling
+/// window uses up to 600 B). Each tenant is limited to its fair share.
 pub const COUNTERS_PER_GROUP_MAX: usize = 1_048_576;
-/// Live reservations of one agent.
+/// Maximum number of open reservations per agent.
 pub const RESERVATIONS_PER_AGENT_MAX: usize = 64;
-/// Live reservations of one partition (up to 1.6 KB each, so 26 MB at the bound). A tenant may have
-/// as many as it leaves free.
+/// Maximum number of open reservations per partition (up to 1.6 KB each, 26 MB in total). Each
+/// tenant is limited to its fair share.
 pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
-/// Longest life of a reservation.
+/// Maximum lifetime of a reservation.
 pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
-/// Seconds after an expiry for which a late settlement replaces its charge.
+/// How long after a reservation expires a late settlement can still replace the amount that was
+/// charged on expiry.
 pub const RESERVATION_OVERDUE_S: u64 = 3_600;
-/// Pending approvals of one agent. With more, people would approve without reading.
+/// Maximum number of pending approvals per agent. With more, people would approve requests without
+/// reading them.
 pub const APPROVALS_PENDING_PER_AGENT_MAX: usize = 16;
-/// Approvals that one agent may open in an hour of log time.
+/// Maximum number of approvals that one agent can create per hour of log time.
 pub const APPROVALS_PER_AGENT_HOUR_MAX: usize = 64;
-/// Actions that one approval may let through, if a person widens it.
+/// Maximum number of actions that one approval can allow if the approver widens its scope.
 pub const APPROVAL_USES_MAX: u32 = 100;
-/// Groups of approvers that one rule, key, grant or channel names.
+/// Maximum number of approver groups in one rule, API key, grant or channel.
 pub const GROUPS_MAX: usize = 16;
-/// Arguments that a widened approval leaves open.
+/// Maximum number of arguments that may vary between the actions covered by a widened approval.
 pub const APPROVAL_ANY_MAX: usize = 4;
-/// Approvals that one partition remembers, ended ones included (about 350 B each, so 6 MB at the
-/// bound). A tenant may have as many as it leaves free.
+/// Maximum number of approvals that a partition stores, including finished approvals (about 350 B
+/// each, 6 MB in total). Each tenant is limited to its fair share.
 pub const APPROVALS_PER_GROUP_MAX: usize = 16_384;
-/// Default life of an approval.
+/// Default lifetime of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
-/// Longest life of an approval.
+/// Maximum lifetime of an approval.
 pub const APPROVAL_TTL_S_MAX: u64 = 86_400;
-/// Time for which a partition remembers an approval after it ended. A late approver then learns the
-/// reason.
+/// How long a partition stores an approval after it has finished, so that a late approver can be
+/// told what happened to it.
 pub const APPROVAL_KEPT_S: u64 = 3_600;
-/// Bytes of the reason that is sealed with an approver's answer.
+/// Maximum length of the reason that is encrypted and stored with an approver's answer.
 pub const REASON_BYTES_MAX: usize = 1_024;
-/// Approvals in one page of a list.
+/// Maximum number of approvals in one page of results.
 pub const APPROVALS_PAGE_MAX: usize = 200;
-/// Holds in force per cluster.
+/// Maximum number of active holds per cluster.
 pub const HOLDS_MAX: usize = 4_096;
-/// Holds in a page.
+/// Maximum number of holds in one page of results.
 pub const HOLDS_PAGE_MAX: usize = 200;
-/// Agents in a page (up to 500 B each between nodes).
+/// Maximum number of agents in one page of results (up to 500 B each in messages between nodes).
 pub const AGENTS_PAGE_MAX: usize = 200;
-/// Approvers that a hold may require for its release.
+/// Maximum number of approvers that can be required to lift a hold.
 pub const HOLD_APPROVERS_MAX: usize = 8;
-/// Different approvers who together bring a terminated agent back.
+/// Number of distinct approvers required to release a terminated agent.
 pub const TERMINATED_APPROVERS: u8 = 2;
-/// Names of permitted approvers in one hold (16 B each for a hold on one agent).
+/// Maximum number of named approvers in one hold (16 B each for a hold on one agent).
 pub const HOLD_APPROVER_NAMES_MAX: usize = 16;
-/// Credentials of one tenant, and those of the whole cluster (about 300 B each on every node).
+/// Maximum number of credentials per tenant (about 300 B each on every node). The same limit
+/// applies to cluster-wide credentials.
 pub const CREDENTIALS_PER_TENANT_MAX: usize = 1_024;
-/// Patterns of agents in one credential.
+/// Maximum number of agent patterns in one credential.
 pub const CREDENTIAL_AGENTS_MAX: usize = 64;
-/// Issuers of tokens in a cluster, each with its keys on every node.
+/// Maximum number of token issuers per cluster. Every node stores the keys of each issuer.
 pub const ISSUERS_MAX: usize = 32;
-/// Grants of an issuer. A new token is compared with them in order.
+/// Maximum number of grants per issuer. Each new token is matched against the grants in order.
 pub const ISSUER_GRANTS_MAX: usize = 256;
-/// Bytes of an issuer's key set.
+/// Maximum size of an issuer's JSON Web Key Set.
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
-/// Longest overlap of an old key with the new one, in seconds: 90 days.
+/// Maximum time for which an old API key stays valid after rotation (90 days).
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
-/// Encoded bytes of all control events that a cluster keeps, without the texts of its own bundles.
-/// Every node loads them at its start. Beyond it, changes that add rules are refused.
+/// Maximum encoded size of all control events that a cluster stores, excluding the text of the
+/// cluster's policy bundles. Every node loads these events at startup. Beyond this limit, changes
+/// that add control state are rejected.
 pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Control revisions whose descriptions and removals outlive compaction (up to 700 B each on every
-/// node).
+/// Number of control revisions whose descriptions and deletion records are kept after compaction
+/// (up to 700 B each on every node).
 pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
-/// Time for which the earlier values of rules are kept for a revert, in seconds: 30 days.
+/// How long previous values of control state are kept so that a change can be reverted (30 days).
 pub const UNDO_AGE_S: u64 = 30 * 86_400;
-/// Encoded bytes of these values, on each replica of the control group. A change takes about 300 B.
+/// Maximum encoded size of the previous values that each control group replica keeps for reverts.
+/// One change uses about 300 B.
 pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Tenants per cluster in this release.
+/// Maximum number of tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 10_000;
-/// Tenants in an open cluster up to which the first action of an unknown tenant creates it. Beyond
-/// it, administrators create them.
+/// Number of tenants up to which a cluster without an admin token creates an unknown tenant on its
+/// first action. Beyond this limit, an administrator must create tenants.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
-/// Tenants whose service level a node counts (up to 55 KB each, 56 MB at the bound). A new tenant
-/// evicts the longest idle one.
+/// Maximum number of tenants whose service level a node measures (up to 55 KB each, 56 MB in
+/// total). A new tenant evicts the tenant that has been idle the longest.
 pub const SLA_TENANTS_MAX: usize = 1_024;
-/// Tenants whose scores a node counts separately (about 600 B each). Other tenants count only in
-/// the cluster's sum.
+/// Maximum number of tenants for which a node keeps separate risk score statistics (about 600 B
+/// each). Other tenants are included only in the cluster-wide total.
 pub const SCORED_TENANTS_MAX: usize = 1_024;
-/// Tenants in one page of service levels (up to 12 KB each between nodes).
+/// Maximum number of tenants in one page of service levels (up to 12 KB each in messages between
+/// nodes).
 pub const SLA_PAGE_MAX: usize = 100;
-/// Groups that one request for noisy counts may name. Each may be as long as a name.
+/// Maximum number of groups in one request for differentially private counts. Each group has the
+/// same length limit as a name.
 pub const NOISY_GROUPS_MAX: usize = 64;
-/// Highest bound on one agent's contribution to noisy counts. The noise grows with the bound.
+/// Highest allowed cap on one agent's contribution to differentially private counts. A higher cap
+/// requires more noise.
 pub const PER_AGENT_MAX: u32 = 1_000;
-/// Time after the end of an hour by which all of its actions have been applied.
+/// Time after the end of an hour at which its statistics are final, because all of its actions have
+/// been applied.
 pub const STATS_FINAL_AFTER_MS: u64 = 60_000;
-/// Lowest privacy cost of noisy counts, in millionths of ε: a thousandth.
+/// Minimum privacy cost of a request for differentially private counts, in millionths of ε (ε =
+/// 0.001).
 pub const EPSILON_MICROS_MIN: u64 = 1_000;
-/// Highest privacy cost, in millionths of ε: ten. Beyond it there is hardly any noise.
+/// Maximum privacy cost of a request, in millionths of ε (ε = 10). A larger ε would add almost no
+/// noise.
 pub const EPSILON_MICROS_MAX: u64 = 10_000_000;
-/// A policy bundle's text.
+/// Maximum size of a policy bundle's text.
 pub const POLICY_BYTES_MAX: usize = 512 * 1024;
-/// Limits that one bundle may name in `context.quota`. Each costs one counter look-up per action.
+/// Maximum number of limits that one bundle can reference in `context.quota`. Each adds one counter
+/// lookup per action.
 pub const POLICY_QUOTAS_MAX: usize = 16;
-/// Bundles that a cluster keeps.
+/// Maximum number of policy bundles that a cluster stores.
 pub const POLICY_BUNDLES_MAX: usize = 32;
-/// Bytes of all bundles of a cluster. Each node uses about twice that.
+/// Maximum total size of a cluster's policy bundles. Each node uses about twice this amount.
 pub const POLICY_STORE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The text of a tenant's own bundle. It counts towards [`RULES_BYTES_MAX`].
+/// Maximum size of the text of a tenant's own bundle. It counts towards [`RULES_BYTES_MAX`].
 pub const TENANT_POLICY_BYTES_MAX: usize = 128 * 1024;
-/// Bundles that a tenant keeps. A new one evicts the oldest that is neither active nor previous.
+/// Maximum number of bundles stored per tenant. A new bundle evicts the oldest bundle other than
+/// the active and the previous bundle.
 pub const TENANT_BUNDLES_MAX: usize = 8;
-/// Cuts that a decision's `transform` lists (about 100 B each). The bound lets a batch's answer fit
-/// a frame.
+/// Maximum number of redacted spans listed in a decision's `transform` (about 100 B each). It
+/// ensures that the response to a batch fits into a frame.
 pub const TRANSFORM_SPANS_MAX: usize = 32;
-/// A leaf: canonical header and outcome.
+/// Maximum size of an audit leaf, which consists of the canonical header and the outcome.
 pub const LEAF_BYTES_MAX: usize = 1_024;
-/// Reasons that an outcome carries.
+/// Maximum number of reasons in a decision's outcome.
 pub const REASONS_MAX: usize = 8;
 
-/// Largest difference between the clocks of a quorum. Beyond it, a node gives up leadership.
+/// Maximum difference between a node's clock and the clocks of a quorum. A node that exceeds it
+/// gives up leadership.
 pub const CLOCK_ERROR_MS_MAX: u64 = 250;
-/// Time without confirmed contact to the control group after which a partition leader refuses
+/// Time without confirmed contact to the control group after which a partition leader stops making
 /// decisions.
 pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
-/// A log segment.
+/// Size of a write-ahead log (WAL) segment.
 pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Segments that one idle partition may pin before it is snapshotted.
+/// Maximum number of WAL segments that an idle partition can keep from being deleted before it must
+/// take a snapshot.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
-/// Log bytes that one partition has written since its last snapshot, after which it makes the next.
-/// After a larger snapshot it waits for as many bytes as that has, or until it pins too many
-/// segments.
+/// Number of log bytes that a partition writes between snapshots. If the last snapshot was larger
+/// than this, the partition waits until it has written the size of that snapshot, or until it pins
+/// too many WAL segments.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
-/// One chunk of a snapshot on the wire.
+/// Size of the chunks in which a snapshot is transferred.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
-/// A whole snapshot. Checked before memory is allocated.
+/// Maximum size of a snapshot. It is checked before memory is allocated.
 pub const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Leaves in one audit segment; a power of two, so that a full segment is one subtree.
+/// Maximum number of leaves in an audit segment. It is a power of two, so that a full segment is a
+/// complete Merkle subtree.
 pub const SEGMENT_LEAVES_MAX: u64 = 65_536;
-/// Raw bytes after which an audit segment is closed (at the next multiple of 256 leaves).
+/// Uncompressed size after which an audit segment is closed, at the next multiple of 256 leaves.
 pub const SEGMENT_RAW_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Search indexes of audit segments that a node keeps in memory. The least recently used is
-/// evicted. A hundred segments take about 40 MB.
+/// Capacity of a node's LRU cache for the search indexes of audit segments. The indexes of 100
+/// segments use about 40 MB.
 pub const INDEX_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Entries in one page of an audit query.
+/// Maximum number of entries in one page of an audit query.
 pub const SEARCH_PAGE_MAX: usize = 1_000;
-/// Bytes of leaves and bodies in one replica's part of a page. A single entry may be larger.
+/// Maximum size of the leaves and bodies that one replica contributes to a page of results. A
+/// single entry may exceed it.
 pub const SEARCH_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Frames that one replica reads for one page (at most 64 KiB each, so 16 MiB). The next page
-/// continues.
+/// Maximum number of frames that one replica reads for a page of results (at most 64 KiB each, 16
+/// MiB in total). The search resumes on the next page.
 pub const SEARCH_FRAMES_MAX: usize = 256;
-/// Segments whose indexes one replica reads for one page. The next page continues.
+/// Maximum number of segment indexes that one replica reads for a page of results. The search
+/// resumes on the next page.
 pub const SEARCH_SEGMENTS_MAX: usize = 1_024;
-/// Bytes per partition that are applied but not yet in audit segments. Beyond it, the node refuses
-/// new actions.
+/// Maximum size of a partition's records that have been applied but not yet written to audit
+/// segments. Beyond this limit, the node rejects new actions.
 pub const SEAL_LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Agents that one partition remembers with their history (about 750 B each, so 98 MB at the
-/// bound). Beyond it, the tenant with most agents loses those that have been idle; they are new
-/// when they come back. Agents that are held or terminated are never forgotten.
+/// Maximum number of agents whose history a partition stores (about 750 B each, 98 MB in total).
+/// Beyond this limit, idle agents are evicted from the tenant that has the most agents, and they
+/// are treated as new if they return. Agents that are under a hold or terminated are never evicted.
 pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
-/// Agents of one partition at which a tenant gets no new ones while it has more than it leaves
-/// free. Only agents that are held or terminated can fill so much.
+/// Hard capacity of a partition's agent table. A tenant that exceeds its fair share of this
+/// capacity cannot add new agents. Only agents that are under a hold or terminated can fill the
+/// table this far, because they are never evicted.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
-/// Levels of the tree of seeds from which subjects' keys follow. An erased subject costs up to as
-/// many seeds (about 110 B each) in each partition that has records of it.
+/// Depth of the seed tree from which the encryption keys of data subjects are derived. Erasing a
+/// subject adds up to this many seeds (about 110 B each) in each partition that has records about
+/// the subject.
 pub const SEED_DEPTH: u8 = 48;
-/// Erasures that are not known to be complete (about 150 B each on every node).
+/// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
+/// node).
 pub const ERASURES_OPEN_MAX: usize = 65_536;
-/// Longest overlap of two signing keys of a cluster, in seconds: a year.
+/// Maximum time for which the cluster's old and new signing keys are both valid (one year).
 pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
-/// Default overlap of two signing keys, in seconds: a week. Verifiers learn the new key in that
-/// time.
+/// Default time for which the old and new signing keys are both valid (one week). Verifiers fetch
+/// the new key during this time.
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
-/// Key-encryption keys of a partition that wait for destruction at once. Beyond it, the next
-/// erasure waits.
+/// Maximum number of a partition's retired key-encryption keys that are awaiting destruction.
+/// Beyond this limit, the next erasure waits.
 pub const RETIRED_KEKS_MAX: usize = 16;
-/// Legal holds in force at once.
+/// Maximum number of active legal holds.
 pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
-/// Shortest retention time, seconds.
+/// Minimum retention period.
 pub const RETENTION_S_MIN: u64 = 3_600;
-/// Longest finite retention time, seconds: a hundred years of 366 days.
+/// Maximum finite retention period (100 years of 366 days).
 pub const RETENTION_S_MAX: u64 = 100 * 366 * 86_400;
-/// Time for which expired bodies stay on disk, in seconds of log time. It gives a legal hold time
-/// to arrive.
+/// How long expired bodies stay on disk, in seconds of log time. This grace period lets a newly
+/// placed legal hold reach the partition.
 pub const RETENTION_GRACE_S: u64 = 3_600;
-/// Bytes of a person's name in an action's context.
+/// Maximum length of `data_subject`, the person's name in an action's context.
 pub const DATA_SUBJECT_BYTES_MAX: usize = 256;
 
-/// Bytes of a text query.
+/// Maximum length of a full-text query.
 pub const TEXT_QUERY_BYTES_MAX: usize = 256;
-/// Words of a text query.
+/// Maximum number of words in a full-text query.
 pub const TEXT_QUERY_WORDS_MAX: usize = 16;
-/// Bytes of text indexes that a replica reads for one answer. A single index may be larger.
+/// Maximum size of the text indexes that a replica reads for one response. A single index may
+/// exceed it.
 pub const SEARCH_TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bodies that one text query opens before it returns a partial page.
+/// Maximum number of bodies that a full-text query decrypts before it returns a partial page.
 pub const TEXT_BODIES_MAX: usize = 4_096;
 
 const _: () = {
-    // The active, previous, canary, shadow and a new bundle always have capacity.
+    // The store must always have room for the active, previous, canary and shadow bundles, plus a
+    // new bundle.
     assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
-    // A partition remembers all approvals of an agent's last hour.
+    // A partition must store all approvals that an agent created in the last hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_AGENT_MAX <= APPROVALS_PER_AGENT_HOUR_MAX);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
@@ -331,14 +377,15 @@ const _: () = {
     assert!(ACTION_BYTES_MAX * 2 < ENTRY_BYTES_MAX);
     assert!(ENTRY_BYTES_MAX * 2 < FRAME_BYTES_MAX);
     assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
-    // A partition that decides 15,000 actions a second knows an id for as long as SDKs retry it.
+    // At 15,000 decisions per second, a partition must still store each request id for as long as
+    // SDKs retry it.
     assert!(IDEMPOTENCY_ENTRIES_MAX as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
-    // Every waiting action may be of another agent.
+    // Each queued action may belong to a different agent.
     assert!(ACTORS_PER_GROUP_MAX >= WAITING_PER_GROUP_MAX);
     assert!(BATCH_ACTIONS_MAX * 4 < WAITING_PER_GROUP_MAX && TENANTS_OPEN_MAX < TENANTS_MAX);
     assert!(DEADLINE_DEFAULT_MS <= DEADLINE_MAX_MS);
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);
-    // Partitions' clocks may differ by the clock error. An entry may be under way for a whole
+    // Partition clocks may differ by the clock error, and an entry may be in flight for a full
     // deadline.
     assert!(STATS_FINAL_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
     assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);

@@ -1,42 +1,46 @@
-//! Messages between clients and nodes: their frame kinds and the rkyv types of their bodies. Each
-//! version is frozen.
+//! The messages exchanged between clients and nodes: their frame kinds and the rkyv types of their
+//! bodies. An existing version of a message must never change.
 //!
-//! The QUIC API and requests forwarded between nodes use them. Consensus messages are in the
-//! cluster crate.
+//! These messages are used by the QUIC API and for forwarding requests between nodes. Raft messages
+//! are defined in the cluster crate.
 
 use crate::action::Action;
 use crate::decision::{ActionOutcome, ItemAnswer, Settlement};
 use crate::error::Problem;
 use crate::ids::{DecisionId, GroupId};
 
-/// ALPN of the QUIC API for clients.
+/// ALPN protocol id of the QUIC API for clients.
 pub const ALPN_CLIENT: &[u8] = b"nethical/1";
-/// ALPN between nodes.
+/// ALPN protocol id for connections between nodes.
 pub const ALPN_PEER: &[u8] = b"nethical-peer/1";
 
-/// HTTP header with [`DecidedV1::leaders`], as `partition=host:port` with commas between them.
+/// HTTP header that carries [`DecidedV1::leaders`] as a comma-separated list of
+/// `partition=host:port`.
 pub const LEADER_HEADER: &str = "nethical-leader";
 
 /// Client → node: actions to decide.
 pub const KIND_DECIDE: u16 = 1;
-/// Node → client: the answers, in request order.
+/// Node → client: the responses, in request order.
 pub const KIND_DECIDED: u16 = 2;
-/// Node → client: the frame was refused. The connection continues if its framing is intact.
+/// Node → client: the request was rejected. The connection stays open if the framing is intact.
 pub const KIND_PROBLEM: u16 = 3;
-/// Client → node: the outcome of an action with a reservation.
+/// Client → node: the actual usage that settles a reservation.
 pub const KIND_SETTLE: u16 = 4;
-/// Node → client: the settlement. A refused settlement is a [`KIND_PROBLEM`].
+/// Node → client: the settlement. If the settlement is rejected, the node sends [`KIND_PROBLEM`]
+/// instead.
 pub const KIND_SETTLED: u16 = 5;
 
-/// Client → node: the client's key. Later frames of the same stream are the key's.
+/// Client → node: the client's API key. It authenticates all later frames on the same stream.
 pub const KIND_IDENTIFY: u16 = 6;
-/// Node → client: the key is good. A refused key is a [`KIND_PROBLEM`].
+/// Node → client: the API key was accepted. If the key is rejected, the node sends [`KIND_PROBLEM`]
+/// instead.
 pub const KIND_IDENTIFIED: u16 = 7;
 
 /// Body of [`KIND_DECIDE`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecideV1 {
-    /// Milliseconds that the sender waits. The node answers earlier.
+    /// How long the sender waits for the response, in milliseconds. The node responds before this
+    /// deadline.
     pub deadline_ms: u64,
     /// Actions to decide, at most [`crate::limits::BATCH_ACTIONS_MAX`].
     pub actions: Vec<Action>,
@@ -45,28 +49,29 @@ pub struct DecideV1 {
 /// Body of [`KIND_DECIDED`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecidedV1 {
-    /// One answer for each action, in request order.
+    /// One response per action, in request order.
     pub answers: Vec<ItemAnswer>,
-    /// The partitions whose actions the node has forwarded, each with its leader's listener as
-    /// `host:port`.
+    /// The partitions to which the node forwarded actions, each with the `host:port` address of its
+    /// leader's listener.
     pub leaders: Vec<(GroupId, String)>,
 }
 
 /// Body of [`KIND_PROBLEM`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ProblemV1 {
-    /// The problem.
+    /// The error.
     pub problem: Problem,
 }
 
 /// Body of [`KIND_SETTLE`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettleV1 {
-    /// Milliseconds that the sender waits. The node answers earlier.
+    /// How long the sender waits for the response, in milliseconds. The node responds before this
+    /// deadline.
     pub deadline_ms: u64,
-    /// The decision with the reservation.
+    /// The decision that created the reservation.
     pub decision: DecisionId,
-    /// Units used, or nothing.
+    /// The amounts used, or a release of the reservation.
     pub outcome: ActionOutcome,
 }
 
@@ -80,14 +85,14 @@ pub struct SettledV1 {
 /// Body of [`KIND_IDENTIFY`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct IdentifyV1 {
-    /// The key.
+    /// The API key.
     pub key: String,
 }
 
 /// Body of [`KIND_IDENTIFIED`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct IdentifiedV1 {
-    /// Name of the caller, as written when its key was created.
+    /// Name of the caller, as given when its API key was created.
     pub name: String,
 }
 
@@ -98,15 +103,15 @@ const BODY_BYTES_HINT: usize = 4 * 1024;
 macro_rules! body_codec {
     ($($name:ident),*) => {$(
         impl $name {
-            /// The rkyv bytes of this body.
+            /// Encodes the body with rkyv.
             pub fn to_bytes(&self) -> Vec<u8> {
-                // Encodes into a plain vector: archived types are unaligned, and an aligned vector
-                // would need another copy.
+                // Encode into a plain vector. The archived types need no alignment, and an aligned
+                // vector would require an extra copy.
                 rkyv::api::high::to_bytes_in::<_, rkyv::rancor::Error>(self, Vec::with_capacity(BODY_BYTES_HINT))
                     .expect("encoding into memory cannot fail")
             }
 
-            /// Reads and checks a body. Invalid bytes give an error, never a panic.
+            /// Validates and decodes a body. Invalid input returns an error and never panics.
             pub fn from_bytes(bytes: &[u8]) -> Result<Self, rkyv::rancor::Error> {
                 rkyv::from_bytes::<Self, rkyv::rancor::Error>(bytes)
             }

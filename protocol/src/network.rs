@@ -1,4 +1,4 @@
-//! Networks of IP addresses, written as `10.0.0.7` or `10.0.0.0/8`.
+//! IP networks, written as `10.0.0.7` or `10.0.0.0/8`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,16 +12,16 @@ use ipnet::{IpNet, Ipv4Net};
 pub struct Network(IpNet);
 
 impl Network {
-    /// Parses networks that are separated by commas.
+    /// Parses a comma-separated list of networks.
     ///
     /// # Errors
-    /// Returns a message that names the first wrong one.
+    /// Returns a message that names the first invalid entry.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
         text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
     }
 
-    /// True if the address is in the network. An IPv4 address and its IPv4-mapped form
-    /// `::ffff:10.0.0.7` (RFC 4291) are the same.
+    /// Returns `true` if the network contains `address`. An IPv4 address and its IPv4-mapped IPv6
+    /// form, such as `::ffff:10.0.0.7` (RFC 4291), are treated as equal.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.0, address) {
             (IpNet::V6(network), IpAddr::V4(address)) => network.contains(&address.to_ipv6_mapped()),
@@ -30,7 +30,7 @@ impl Network {
         }
     }
 
-    /// True if some address is in both networks.
+    /// Returns `true` if the two networks have at least one address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.contains(other.0.network()) || other.contains(self.0.network())
     }
@@ -41,9 +41,10 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let network = network.map_err(|_| format!("{text:?} is not a network; write 10.0.0.7 or 10.0.0.0/8"))?;
+        let network = network.map_err(|_| format!("{text:?} is not a network such as 10.0.0.7 or 10.0.0.0/8"))?;
         Ok(Self(match (network.trunc(), network.network().to_canonical()) {
-            // A mapped address keeps its 96 leading bits only under a prefix that covers them.
+            // The subtraction cannot underflow: the network address is still IPv4-mapped only if
+            // the prefix covers its 96 leading bits.
             (IpNet::V6(mapped), IpAddr::V4(address)) => Ipv4Net::new_assert(address, mapped.prefix_len() - 96).into(),
             (network, _) => network,
         }))
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_contains_what_begins_with_its_bits() {
+    fn a_network_contains_the_addresses_with_its_prefix() {
         for (network, address, is_in) in [
             ("10.0.0.7", "10.0.0.7", true),
             ("10.0.0.7", "::ffff:10.0.0.7", true),

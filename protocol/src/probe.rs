@@ -1,47 +1,50 @@
-//! Probes for the simulator. At these points of production code it can observe, inject faults and
-//! activate planted bugs.
+//! Probes that let the simulator observe production code, inject faults and enable planted bugs. A
+//! planted bug is a deliberate defect that proves that the simulator's checks can fail.
 //!
-//! Probes are compiled into the `dev` profile, so that the node, the tests and the simulator share one
-//! build. An optimised simulator needs the feature `probes`. In all other builds, every function here
-//! is a constant and the compiler removes the call. With probes, calls go to those that the thread has
-//! [`installed`](install), and only the simulator installs any.
+//! Probes are compiled into the `dev` profile, so that the node, the tests and the simulator share
+//! one build. An optimised simulator build needs the `probes` feature. In all other builds, every
+//! function here returns a constant and the compiler removes the call. When probes are enabled,
+//! calls go to the implementation that the current thread has [`installed`](install). Only the
+//! simulator installs one.
 //!
-//! The names of planted bugs, observations, constants and counted events are listed in
+//! The names of planted bugs, observations, tunable constants and counted events are listed in
 //! `sim/src/catalog.rs`.
 
 use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-/// True in the `dev` profile and with the feature `probes`. False in an optimised node.
+/// Whether probes are compiled in. This is `true` in the `dev` profile or with the `probes`
+/// feature, and `false` in an optimised node.
 pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "probes"));
 
-/// Answer of the simulator at a point of the code.
+/// What the simulator tells the code to do at a fault injection point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Point {
-    /// Go on.
+    /// Continue immediately.
     Go,
-    /// Go on this many milliseconds later.
+    /// Continue after this many milliseconds.
     Wait(u64),
-    /// The machine loses power here: never go on.
+    /// Never continue, because the simulated machine loses power at this point.
     Stop,
 }
 
-/// The simulator's side of the probes. A thread has at most one.
+/// The simulator's implementation of the probes. Each thread has at most one.
 pub trait Probes {
-    /// True if this planted bug is active.
+    /// Returns `true` if the planted bug is enabled.
     fn planted(&self, bug: &'static str) -> bool;
-    /// The value of a constant in this run, by default the production value. The same on all nodes.
+    /// Returns the value of a tunable constant for this run. `default` is the production value. All
+    /// nodes get the same value.
     fn knob(&self, name: &'static str, default: u64) -> u64;
-    /// True if the code must take an unusual but permitted path here.
+    /// Returns `true` if the code must take an unusual but valid path at this point.
     fn buggify(&self, name: &'static str) -> bool;
-    /// Reports an event that a campaign must have seen.
+    /// Reports an event that must occur at least once in a simulation campaign.
     fn sometimes(&self, name: &'static str);
-    /// Reports a broken invariant.
+    /// Reports an invariant violation.
     fn violated(&self, name: &'static str, detail: fmt::Arguments<'_>);
-    /// Reports facts for the invariants, as numbers in the documented order.
+    /// Reports values for the invariant checks, in the order documented for `name`.
     fn observe(&self, name: &'static str, facts: &[u64]);
-    /// Asks for the action at this point.
+    /// Returns what the code must do at the named fault injection point.
     fn point(&self, name: &'static str) -> Point;
 }
 
@@ -49,7 +52,8 @@ thread_local! {
     static PROBES: RefCell<Option<Rc<dyn Probes>>> = const { RefCell::new(None) };
 }
 
-/// Sets the probes of this thread. `None` removes them. They are called only if [`ENABLED`] is true.
+/// Installs the probes for the current thread, or removes them if `probes` is `None`. They are
+/// called only if [`ENABLED`] is `true`.
 pub fn install(probes: Option<Rc<dyn Probes>>) {
     PROBES.with(|held| *held.borrow_mut() = probes);
 }
@@ -63,49 +67,50 @@ fn with_probes<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
     probes.map_or(default, |probes| question(&*probes))
 }
 
-/// [`Probes::planted`]; false without a simulator.
+/// Calls [`Probes::planted`]. Returns `false` outside the simulator.
 #[inline(always)]
 pub fn planted(bug: &'static str) -> bool {
     with_probes(false, |probes| probes.planted(bug))
 }
 
-/// [`Probes::knob`]; the default without a simulator.
+/// Calls [`Probes::knob`]. Returns `default` outside the simulator.
 #[inline(always)]
 pub fn knob(name: &'static str, default: u64) -> u64 {
     with_probes(default, |probes| probes.knob(name, default))
 }
 
-/// [`Probes::buggify`]; false without a simulator.
+/// Calls [`Probes::buggify`]. Returns `false` outside the simulator.
 #[inline(always)]
 pub fn buggify(name: &'static str) -> bool {
     with_probes(false, |probes| probes.buggify(name))
 }
 
-/// [`Probes::sometimes`].
+/// Calls [`Probes::sometimes`]. Does nothing outside the simulator.
 #[inline(always)]
 pub fn sometimes(name: &'static str) {
     with_probes((), |probes| probes.sometimes(name));
 }
 
-/// [`Probes::violated`].
+/// Calls [`Probes::violated`]. Does nothing outside the simulator.
 #[inline(always)]
 pub fn violated(name: &'static str, detail: fmt::Arguments<'_>) {
     with_probes((), |probes| probes.violated(name, detail));
 }
 
-/// [`Probes::observe`].
+/// Calls [`Probes::observe`]. Does nothing outside the simulator.
 #[inline(always)]
 pub fn observe(name: &'static str, facts: &[u64]) {
     with_probes((), |probes| probes.observe(name, facts));
 }
 
-/// [`Probes::point`]; [`Point::Go`] without a simulator.
+/// Calls [`Probes::point`]. Returns [`Point::Go`] outside the simulator.
 #[inline(always)]
 pub fn point(name: &'static str) -> Point {
     with_probes(Point::Go, |probes| probes.point(name))
 }
 
-/// True if the simulator wants an unusual but permitted path here. Always false in production.
+/// Evaluates to `true` if the simulator wants the code to take an unusual but valid path. Always
+/// `false` in production.
 #[macro_export]
 macro_rules! buggify {
     ($name:literal) => {
@@ -113,7 +118,7 @@ macro_rules! buggify {
     };
 }
 
-/// Counts an event for the simulator if the condition holds. Does nothing in production.
+/// Counts an event in the simulator if the condition is true. Does nothing in production.
 #[macro_export]
 macro_rules! sometimes {
     ($condition:expr, $name:literal) => {
@@ -123,7 +128,7 @@ macro_rules! sometimes {
     };
 }
 
-/// Tells the simulator that an invariant is broken if the condition is false. Does nothing in
+/// Reports an invariant violation to the simulator if the condition is false. Does nothing in
 /// production.
 #[macro_export]
 macro_rules! always {

@@ -1,9 +1,9 @@
-//! Parser for decision requests: AuthZEN's fields, one flat line, or a mix of both.
+//! Parser for decision requests in the nested AuthZEN form, the flat form, or a mix of both.
 //!
-//! No field is dropped. Known fields are read; arguments are accepted under every name that agent
-//! protocols use. Fields of the caller's own are kept in the context, where detectors read them.
-//! All other fields are refused by name. This is the only parser for actions: the HTTP API,
-//! command files and the SDK use it.
+//! The parser never silently drops a field. It accepts arguments under all the names that common
+//! agent protocols use. Caller-defined fields are moved into the context, where detectors scan
+//! them. Any other field causes an error that names it. The HTTP API, command files and the SDK all
+//! use this one parser.
 
 use std::borrow::Cow;
 
@@ -30,64 +30,68 @@ pub use join::{joined, object};
 pub use options::Mode;
 pub use person::{person_in, user_in};
 
-/// Tenant of callers whose protocol has no tenants. The answer names it.
+/// The tenant used for callers whose protocol has no concept of tenants. The response includes this
+/// name.
 pub const TENANT_DEFAULT: &str = "default";
-/// Header of a node's answer to a coding agent's hook: the id of the decision, `none` for an event
-/// without anything to decide, or `failed`. The body `{}` alone could come from any program.
+/// Header in a node's response to a coding agent's hook. Its value is the decision id, `none` if
+/// the event needed no decision, or `failed`. The header shows that the response came from a node,
+/// since any server could return the body `{}`.
 pub const HOOK_DECISION_HEADER: &str = "nethical-decision";
-/// Name of the event that tells a node that a hook is gone from its agent's settings.
+/// Name of the event that notifies a node that a hook was removed from an agent's settings.
 pub const HOOK_REMOVED_EVENT: &str = "NethicalHookRemoved";
-/// Action name in MCP's AuthZEN binding for every tool call. The resource names the tool.
+/// The action name that MCP's AuthZEN binding uses for all tool calls. The tool name is then in the
+/// resource id.
 const MCP_CALL: &str = "tools/call";
 
-/// Treatment of missing and unknown fields.
+/// How the parser handles missing and unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
-    /// Tenant, agent, kind and name are required. Unknown fields are refused.
+    /// The tenant, agent, kind and name are required. Unknown fields are rejected.
     Native,
-    /// AuthZEN 1.0. Default kind: `tool_call`. Default tenant: [`TENANT_DEFAULT`]. Unknown fields
-    /// are accepted, as section 10.1 requires.
+    /// Follows AuthZEN 1.0. The kind defaults to `tool_call` and the tenant to [`TENANT_DEFAULT`].
+    /// Unknown fields are accepted, as section 10.1 of that specification requires.
     AuthZen,
-    /// An example action from a file. Like `Native`, but tenant and agent are optional.
+    /// For example actions in files. Like `Native`, but the tenant and agent are optional.
     Example,
 }
 
-/// Time of the request, for ids that contain none. It may be left out.
+/// Optional timestamp of a request, for request ids that do not contain one.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub enum IssuedAt {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     Milliseconds(u64),
-    /// RFC 3339 text.
+    /// An RFC 3339 timestamp.
     Rfc3339(String),
 }
 
 /// A parsed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The action. Its id is the caller's, empty for none. Its time is not set yet.
+    /// The action. Its request id is empty if the caller did not supply one, and its `issued_at_ms`
+    /// is not set yet.
     pub action: Action,
     /// Time of the request, if given.
     pub issued_at: Option<IssuedAt>,
-    /// Milliseconds that the caller waits, if given.
+    /// How long the caller waits for the response, in milliseconds, if given.
     pub deadline_ms: Option<u64>,
-    /// Purpose of the request.
+    /// Whether the request is for a decision or a dry run.
     pub mode: Mode,
 }
 
-/// Reads one request.
+/// Parses a decision request. This does not check size limits; use [`Action::check_bounds`] for
+/// that.
 ///
 /// # Errors
-/// `malformed-request` and `unknown-kind`, with the field. Bounds are the action's own
-/// ([`Action::check_bounds`]).
+/// Returns `malformed-request` or `unknown-kind`, naming the invalid field.
 pub fn read(text: &str, dialect: Strictness) -> Result<Request, Problem> {
     read_for(text, dialect, None)
 }
 
-/// Reads one request of a caller. `own` is the tenant that the caller means if it names none.
+/// Like [`read`], but uses the caller's tenant `own` if the request does not specify a tenant.
 ///
 /// # Errors
-/// As [`read`].
+/// Returns the same errors as [`read`].
 pub fn read_for(text: &str, dialect: Strictness, own: Option<&str>) -> Result<Request, Problem> {
     let mut line = JsonFields::of("", text)?;
     let subject = line.object("subject")?;
@@ -110,7 +114,8 @@ pub fn read_for(text: &str, dialect: Strictness, own: Option<&str>) -> Result<Re
     let deadline_ms = options.deadline_ms()?;
     let mode = options.mode()?;
     let action = options.onto(action, &mut line)?;
-    // Report a misspelt field before the required one that it leaves missing.
+    // Check for unknown fields first, so that a misspelt required field is reported as misspelt
+    // instead of missing.
     line.end()?;
     let needed = [("tenant", &*action.tenant), ("agent_id or subject.id", &action.agent), ("name", &action.name)];
     let lacking = needed.into_iter().find(|(_, text)| text.is_empty()).map(|(what, _)| what);
@@ -121,7 +126,7 @@ pub fn read_for(text: &str, dialect: Strictness, own: Option<&str>) -> Result<Re
     Ok(Request { action, issued_at, deadline_ms, mode })
 }
 
-/// Reads the agent and its tenant.
+/// Parses the agent, tenant, session, cohort and region.
 fn who<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
@@ -139,7 +144,7 @@ fn who<'a>(
     {
         *place = single_value(what, [line.read(name)?, own.read(name)?])?.unwrap_or_default();
     }
-    // Refuse a misspelt `tenant`, even if unknown fields are accepted.
+    // Reject a misspelt `tenant` even if unknown fields are otherwise accepted.
     if let Some((slip, _)) = own.left().iter().find(|(name, _)| tenant.is_none() && edit_distance(name, "tenant") <= 2)
     {
         return Err(unknown("field", slip, "subject.properties", &["tenant"]));
@@ -152,7 +157,7 @@ fn who<'a>(
     Ok(Action { tenant, agent: agent.unwrap_or_default(), session, cohort, region, ..action })
 }
 
-/// Reads the resource.
+/// Parses the resource type and id.
 fn on<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
@@ -166,7 +171,8 @@ fn on<'a>(
     Ok(Action { resource_type: kind.unwrap_or_default(), resource_id: id.unwrap_or_default(), ..action })
 }
 
-/// Reads kind, name and arguments. The flag is false if no kind is named.
+/// Parses the kind, name and arguments. The returned flag is `false` if the kind is required but
+/// missing.
 fn called<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
@@ -192,8 +198,8 @@ fn called<'a>(
     Ok((Action { kind, name, args_json, ..action }, has_kind))
 }
 
-/// Fields without a field in [`Action`]. They are kept in the context, each under its original
-/// path.
+/// Request fields that have no counterpart in [`Action`]. They are added to the context, with their
+/// original paths as keys.
 struct ExtraFields<'a> {
     is_free: bool,
     kept: Vec<JsonField<'a>>,
@@ -204,7 +210,8 @@ impl<'a> ExtraFields<'a> {
         self.kept.extend(raw.filter(|raw| raw.get() != "{}").map(|raw| (Cow::Owned(path), raw)));
     }
 
-    /// Keeps unknown fields if the dialect accepts them, and refuses them otherwise.
+    /// Collects the remaining fields if the dialect accepts unknown fields, and rejects them
+    /// otherwise.
     fn keep(&mut self, fields: JsonFields<'a>) -> Result<(), Problem> {
         if !self.is_free {
             return fields.end();
@@ -217,8 +224,8 @@ impl<'a> ExtraFields<'a> {
         Ok(())
     }
 
-    /// Adds the kept fields to the context. Leaves a context that is not an object unchanged; it
-    /// is refused later.
+    /// Adds the collected fields to the context. A context that is not an object is returned
+    /// unchanged and rejected later.
     fn context(self, given: Option<&RawValue>) -> Result<String, Problem> {
         let given = given.map_or("{}", RawValue::get);
         if self.kept.is_empty() || !given.starts_with('{') {
@@ -228,7 +235,8 @@ impl<'a> ExtraFields<'a> {
     }
 }
 
-/// Reads `{unit: amount}`. Sorted by unit, so that equal requests have equal forms.
+/// Parses a `{unit: amount}` object. The result is sorted by unit, so that equivalent requests
+/// produce identical actions.
 fn costs(mut cost: JsonFields<'_>) -> Result<Vec<Cost>, Problem> {
     let place = cost.path("");
     let units = cost.take_where(|_, _| true).into_iter();
@@ -241,7 +249,8 @@ fn costs(mut cost: JsonFields<'_>) -> Result<Vec<Cost>, Problem> {
     }
 }
 
-/// Reads the cost in one unit: charged at once, or reserved until the client reports the outcome.
+/// Parses the cost for one unit. A number is charged immediately, and an object with `reserve` and
+/// `ttl_s` is reserved until the client reports the outcome.
 fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     let counted = |raw: &RawValue| {
         let amount = money::cost(unit, raw.get().trim_matches('"'));
@@ -257,17 +266,17 @@ fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     reserved.end()?;
     match (reserve, ttl_s) {
         (Some(reserve), Some(ttl_s @ 1..)) => counted(reserve).map(|amount| of(amount, ttl_s)),
-        _ => Err(Problem::new(Code::MalformedRequest, format!("{place} needs `reserve`, and a `ttl_s` of at least 1"))),
+        _ => Err(Problem::new(Code::MalformedRequest, format!("{place} needs `reserve` and a `ttl_s` of at least 1"))),
     }
 }
 
-/// Parses a kind of action. An unknown one gives a problem that names it.
+/// Parses an action kind. Returns an `unknown-kind` error if `word` is not a valid kind.
 pub fn kind_from(word: &str) -> Result<ActionKind, Problem> {
-    let refuse = || Problem::new(Code::UnknownKind, format!("{:?} is not a kind of action", shown(word)));
+    let refuse = || Problem::new(Code::UnknownKind, format!("{:?} is not a valid action kind", shown(word)));
     ActionKind::from_word(word).ok_or_else(refuse)
 }
 
-/// Builds the problem for a missing field.
+/// Creates the error for a missing field.
 pub fn missing(what: &str) -> Problem {
     Problem::new(Code::MalformedRequest, format!("{what} is missing"))
 }

@@ -1,7 +1,8 @@
-//! Consistent hashing: slots to the first partitions of a home, and groups to nodes.
+//! Consistent hashing, used to assign slots to a home's initial partitions and Raft groups to
+//! nodes.
 //!
-//! Points are hashed from raw bytes under fixed SipHash keys and inserted in sorted order, so every
-//! node computes the same ring.
+//! Every node computes the same ring, because points are hashed from raw bytes with fixed SipHash
+//! keys and inserted in sorted order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -11,37 +12,38 @@ use hashring::HashRing;
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{RING_POINTS_PER_NODE, SLOTS};
 
-/// A node that can hold replicas.
+/// A node that can host replicas.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RingNode {
-    /// The node.
+    /// Id of the node.
     pub node: NodeId,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its availability zone. Empty if unknown.
+    /// The node's availability zone, or empty if it is unknown.
     pub zone: String,
 }
 
 impl RingNode {
-    /// A node whose zone is unknown.
+    /// Creates a node in `region` with an unknown zone.
     pub fn in_region(node: NodeId, region: &str) -> Self {
         Self { node, region: region.to_owned(), zone: String::new() }
     }
 
-    /// Its region, and its zone if that is known, as in `eu-west-1/a`.
+    /// Formats the node's location as its region and, if known, its zone, such as `eu-west-1/a`.
     pub fn place(&self) -> String {
         if self.zone.is_empty() { self.region.clone() } else { format!("{}/{}", self.region, self.zone) }
     }
 }
 
-/// One point of a node. Hashes as exactly 16 raw bytes.
+/// A point (virtual node) on the ring. It is hashed as exactly 16 raw bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Point {
     owner: u64,
     copy: u32,
 }
 
-/// A key that hashes as exactly its bytes (`str` would add a 0xff, slices their length).
+/// A lookup key that is hashed as exactly its bytes. Hashing a `str` would append 0xff, and hashing
+/// a slice would include its length.
 struct Raw<'a>(&'a [u8]);
 
 impl Hash for Point {
@@ -69,9 +71,10 @@ fn ring_of(owners: impl IntoIterator<Item = u64>) -> HashRing<Point> {
     ring
 }
 
-/// Returns the `count` owners in clockwise order from `key`, each once.
+/// Returns the ring's `count` distinct owners in clockwise order, starting from `key`.
 fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
-    // Sixteen points per owner nearly always contain all owners. If not, read all points.
+    // The first 16 points per owner almost always include every owner. If they do not, walk the
+    // whole ring.
     let all = ring.len().saturating_sub(1);
     for points in [(count * 16).min(all), all] {
         let mut seen = BTreeSet::new();
@@ -85,8 +88,8 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Fills the slot table of a home at bootstrap: 4,096 slots over at least one partition. Later the
-/// table is replicated state, and only handoffs change it.
+/// Builds a home's initial slot table by assigning the 4,096 slots to `partitions`, which must not
+/// be empty. After bootstrap, the table is replicated state and changes only through handoffs.
 pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
     let ring = ring_of(partitions.iter().map(|group| u64::from(group.0)));
     (0..SLOTS)
@@ -99,8 +102,8 @@ pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
         .collect()
 }
 
-/// All nodes in clockwise order from each group's point: its preference list, as in Dynamo
-/// (DeCandia et al., SOSP 2007, section 4.3).
+/// Returns the preference list of each group, as in Dynamo (DeCandia et al., SOSP 2007, section
+/// 4.3). The list contains all nodes in clockwise order from the group's position on the ring.
 pub fn preference_lists(
     groups: impl IntoIterator<Item = GroupId>,
     nodes: impl IntoIterator<Item = NodeId>,
@@ -120,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_slot_table_is_pinned_for_ever() {
+    fn the_initial_slot_table_never_changes() {
         let table = fill_slots(&(2..14).map(GroupId).collect::<Vec<_>>());
         let start: Vec<u32> = table[..16].iter().map(|group| group.0).collect();
         assert_eq!(start, PINNED_SLOTS);
@@ -131,11 +134,12 @@ mod tests {
         assert!(most * 12 < 4096 * 13 / 10, "the fullest partition has {most} of 4,096 slots");
     }
 
-    /// Never edit: a changed number puts every stored ledger into the wrong partition.
+    /// Never edit these values. If the slot table changed, existing agent state would be looked up
+    /// in the wrong partition.
     const PINNED_SLOTS: [u32; 16] = [12, 13, 5, 5, 10, 2, 6, 3, 8, 13, 4, 10, 6, 2, 7, 9];
 
     #[test]
-    fn an_eleventh_node_moves_about_an_eleventh() {
+    fn adding_an_eleventh_node_moves_about_an_eleventh_of_the_groups() {
         let [before, after] = [10, 11].map(|nodes| preference_lists((0..2_000).map(GroupId), (1..=nodes).map(NodeId)));
         assert!(after.values().all(|list| list.len() == 11));
         let moved = before.iter().filter(|(group, list)| list[0] != after[group][0]).count();

@@ -1,5 +1,6 @@
-//! Types that only describe JSON in the OpenAPI document, for fields whose Rust type says less than
-//! a client needs to know. A field names one with `#[schema(value_type = …)]`.
+//! Types that exist only to describe JSON in the OpenAPI document. They are used for fields whose
+//! Rust type is less specific than the values that the API accepts or returns. A field refers to
+//! one with `#[schema(value_type = …)]`.
 
 /// Declares types that describe JSON and are never constructed.
 #[macro_export]
@@ -11,7 +12,7 @@ macro_rules! schemas {
     )+};
 }
 
-/// Declares the sets of words that text fields may have.
+/// Declares enums that list the possible values of string fields.
 macro_rules! words {
     ($($name:ident { $($word:ident),+ })+) => {$(
         #[derive(utoipa::ToSchema)]
@@ -21,14 +22,14 @@ macro_rules! words {
 }
 
 schemas! {
-    /// Purpose of a request.
+    /// Whether a request is for a decision or a dry run.
     #[serde(rename_all = "snake_case")]
     pub enum EvaluationMode { Enforce, DryRun }
 
     /// Any JSON object.
     pub struct Object {}
 
-    /// At most 256 bytes, without control characters.
+    /// A name of at most 256 bytes, without control characters.
     #[schema(min_length = 1, max_length = 256, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     pub struct Name(String);
 
@@ -40,7 +41,7 @@ schemas! {
     #[schema(minimum = 1, maximum = 3162240000u64)]
     pub struct LimitSeconds(u64);
 
-    /// The verdict as V1B3hR/nethical spells it.
+    /// The verdict in the legacy format of V1B3hR/nethical.
     #[serde(rename_all = "UPPERCASE")]
     pub enum LegacyVerdict { Allow, Restrict, Block, Quarantine, Terminate }
 }

@@ -1,4 +1,4 @@
-//! Settings of a tenant or the cluster, as administrators write them. One file each.
+//! Tenant and cluster settings that administrators can configure, with one module per setting.
 
 pub mod model;
 pub mod privacy;

@@ -1,15 +1,15 @@
-//! Measures the encoded size of values, so that messages and log entries are bounded by their real
-//! size and not by an estimate.
+//! Measures the encoded size of values, so that size limits on messages and log entries use the
+//! real size instead of an estimate.
 //!
-//! The encoding is rkyv without alignment. A list therefore takes the sum of its items' sizes, and
-//! eight bytes for itself.
+//! The encoding is unaligned rkyv, so the size of a list is the sum of its items' sizes plus eight
+//! bytes.
 
 use rkyv::api::high::{HighSerializer, to_bytes_in};
 use rkyv::rancor::Error;
 use rkyv::ser::allocator::ArenaHandle;
 use rkyv::ser::{Positional, Writer};
 
-/// A writer that counts bytes and copies none.
+/// A writer that counts bytes and discards them.
 pub struct ByteCounter(usize);
 
 impl Positional for ByteCounter {
@@ -25,7 +25,7 @@ impl<E> Writer<E> for ByteCounter {
     }
 }
 
-/// Bytes of a value's encoding.
+/// Returns the size of the value's encoding in bytes.
 pub fn encoded_bytes<T>(value: &T) -> usize
 where
     T: for<'a> rkyv::Serialize<HighSerializer<ByteCounter, ArenaHandle<'a>, Error>>,
@@ -33,8 +33,9 @@ where
     to_bytes_in::<_, Error>(value, ByteCounter(0)).expect("counting bytes cannot fail").0
 }
 
-/// Number of leading items whose encodings together take at most `bytes_max`. The first item always
-/// counts, so that a reader of pages makes progress; its size must be bounded where it is accepted.
+/// Returns how many leading items fit into `bytes_max` encoded bytes. The first item is always
+/// included, so that pagination makes progress. The size of a single item must therefore be limited
+/// when the item is accepted.
 pub fn page_len<T>(items: &[T], bytes_max: usize) -> usize
 where
     T: for<'a> rkyv::Serialize<HighSerializer<ByteCounter, ArenaHandle<'a>, Error>>,
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_measured_size_is_that_of_the_encoding_and_a_list_takes_the_sum_of_its_items() {
+    fn the_measured_size_matches_the_encoding_and_list_sizes_are_additive() {
         let items: Vec<(u8, String, Vec<u64>)> = (0..40).map(|n| (1, "x".repeat(n), vec![7; n])).collect();
         let encoded = rkyv::to_bytes::<Error>(&items).expect("it encodes").len();
         assert_eq!(encoded_bytes(&items), encoded);
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_at_its_bound_and_is_empty_only_without_items() {
+    fn a_page_respects_its_size_limit_but_always_includes_the_first_item() {
         let items = vec!["x".repeat(92); 5];
         assert_eq!([0, 199, 200, 499, 500].map(|bytes_max| page_len(&items, bytes_max)), [1, 1, 2, 4, 5]);
         assert_eq!(page_len(&items[..0], 0), 0);

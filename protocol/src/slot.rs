@@ -1,5 +1,5 @@
-//! Assignment of agents to slots by a fixed hash. It never changes: ledgers, keys and snapshots are
-//! ordered by slot.
+//! Assigns agents to slots with a fixed hash function. The function must never change, because
+//! ledgers, keys and snapshots are organised by slot.
 
 use sha2::{Digest, Sha256};
 
@@ -7,11 +7,12 @@ use crate::control::Placement;
 use crate::ids::Slot;
 use crate::limits::SLOTS;
 
-/// Returns the slot of an agent. Depends on tenant and agent, or only on the tenant with placement
-/// `single`.
+/// Returns the slot of an agent. It depends on the tenant and agent names, or only on the tenant
+/// name if the placement is `single`.
 ///
-/// SHA-256 over `"nethical slot 1"`, then each name after its length (u32 little endian). The slot
-/// is the first two bytes, little endian, mod 4,096.
+/// The hash is SHA-256 over `"nethical slot 1"` followed by the two names, each prefixed with its
+/// length as a little-endian `u32`. The slot is the first two bytes of the hash, read as
+/// little-endian, modulo 4,096.
 pub fn slot_of(tenant: &str, agent: &str, placement: Placement) -> Slot {
     let mut hash = Sha256::new_with_prefix(b"nethical slot 1");
     let agent = if placement == Placement::Single { "" } else { agent };
@@ -28,13 +29,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_pinned_for_ever() {
+    fn slot_assignments_never_change() {
         assert_eq!(slot_of("airline", "gpt-4o-airline-00", Placement::Spread), Slot(PINNED[0]));
         assert_eq!(slot_of("airline", "gpt-4o-airline-01", Placement::Spread), Slot(PINNED[1]));
         assert_eq!(slot_of("airline", "whoever", Placement::Single), slot_of("airline", "", Placement::Spread));
     }
 
-    /// Never edit: a changed number puts every stored ledger into the wrong place.
+    /// Never edit these values. If the hash changed, existing agent state would be looked up in the
+    /// wrong slot.
     const PINNED: [u16; 2] = [2670, 274];
 
     #[test]

@@ -1,8 +1,8 @@
-//! Parser for calls in the formats of agent protocols: the called name and its arguments, under
-//! many names and in many wrappers.
+//! Extracts the tool name and arguments from the tool call formats of different agent protocols,
+//! which vary in their field names and wrapper objects.
 //!
-//! Several fields may carry arguments. All are merged. Two values for the same argument are
-//! refused.
+//! If several fields contain arguments, they are merged. Conflicting values for the same argument
+//! are rejected.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -11,9 +11,9 @@ use super::join::{joined, object};
 use crate::error::{Code, Problem};
 use crate::fields::{JsonField, JsonFields, check_unique, letters, malformed, shown};
 
-/// Field names for arguments, without case, `_` and `-`. MCP, OpenAI and Mistral use `arguments`,
-/// Anthropic `input`, Gemini and LangChain `args`, Cohere `parameters`, hooks of coding agents
-/// `tool_input` or `toolArgs`.
+/// Names of the fields that contain arguments, in lower case and without `_` and `-`. MCP, OpenAI
+/// and Mistral use `arguments`, Anthropic uses `input`, Gemini and LangChain use `args`, Cohere
+/// uses `parameters`, and coding agent hooks use `tool_input` or `toolArgs`.
 const ARGUMENTS: [&str; 15] = [
     "args",
     "arguments",
@@ -31,38 +31,41 @@ const ARGUMENTS: [&str; 15] = [
     "functionarguments",
     "actioninput",
 ];
-/// Field names for the called tool or function.
+/// Names of the fields that contain the tool or function name.
 const NAMES: [&str; 4] = ["name", "tool", "toolname", "functionname"];
-/// Objects that wrap name and arguments. `params` is a wrapper if it has both (MCP's `tools/call`).
+/// Names of the fields that wrap the tool name and arguments in an object. `params` is also a
+/// wrapper if it contains both, as in MCP's `tools/call`.
 const WRAPPERS: [&str; 5] = ["function", "functioncall", "toolcall", "toolcalls", "tooluse"];
-/// Fields that mark an object as a call, with their permitted values. Other values are refused: an
-/// HTTP `method` is an argument.
+/// Fields that identify an object as a tool call, with their accepted values. Other values are
+/// rejected instead of ignored, because the field may be a real argument, such as an HTTP `method`.
 const MARKS: [(&str, &[&str]); 4] = [
     ("type", &["function", "functioncall", "toolcall", "tooluse", "custom", "customtoolcall", "servertooluse"]),
     ("jsonrpc", &["2.0"]),
     ("method", &["tools/call"]),
     ("status", &["completed", "inprogress"]),
 ];
-/// Call ids. They are checked but not kept: a resend is recognised by its `request_id`.
+/// Names of call id fields. They are validated and then discarded, because retries are detected by
+/// `request_id`.
 const IDS: [&str; 4] = ["step", "callid", "toolcallid", "tooluseid"];
-/// Further call ids, only inside an object that is marked as a call. Elsewhere they mean something
-/// else.
+/// Field names that are treated as call ids only inside an object that is known to be a call.
+/// Elsewhere they may have a different meaning.
 const OWN_IDS: [&str; 2] = ["id", "index"];
 const ID_BYTES_MAX: usize = 128;
-/// Deepest nesting of wrappers. OpenAI's `tool_calls` with `function` inside has two levels.
+/// Maximum nesting depth of wrappers. For example, OpenAI's `tool_calls` with `function` inside has
+/// two levels.
 const WRAPPER_DEPTH_MAX: u8 = 4;
 
-/// A called name with its arguments.
+/// Accumulates the tool name and arguments of a call during parsing.
 #[derive(Debug, Default)]
 pub struct Call {
     name: Option<String>,
-    /// One JSON object, or empty.
+    /// The arguments as one JSON object, or an empty string if there are none yet.
     arguments: String,
     depth: u8,
 }
 
 impl Call {
-    /// Removes and reads all fields of the object that describe the call.
+    /// Removes and parses all fields in `fields` that describe the call.
     pub fn take(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
         fields.know(&["name", "args"]);
         self.take_labels(fields)?;
@@ -80,14 +83,15 @@ impl Call {
         Ok(())
     }
 
-    /// Reads an object with fields of the caller's own. Unpacks those that carry arguments. All
-    /// others are arguments themselves.
+    /// Parses an object with caller-defined fields. Fields that contain an argument object are
+    /// unpacked, and every other field becomes an argument.
     pub fn free(&mut self, mut fields: JsonFields<'_>) -> Result<(), Problem> {
         self.take_arguments(&mut fields)?;
         self.add(&object(fields.left()))
     }
 
-    /// Removes and unpacks the fields that carry an object of arguments.
+    /// Removes the fields that contain an argument object, and merges their contents into the
+    /// arguments.
     pub(super) fn take_arguments(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
         let carried = fields.take_where(|name, raw| is_like(name, &ARGUMENTS) && holds_object(raw));
         for (name, raw) in carried {
@@ -96,12 +100,12 @@ impl Call {
         Ok(())
     }
 
-    /// Returns the name, and the arguments as one JSON object.
+    /// Returns the tool name, and the arguments as one JSON object.
     pub fn end(self) -> (Option<String>, String) {
         (self.name, if self.arguments.is_empty() { "{}".to_owned() } else { self.arguments })
     }
 
-    /// Sets the called name. A second name must equal the first.
+    /// Sets the tool name. Returns an error if a different name was already set.
     pub fn named(&mut self, name: Option<String>) -> Result<(), Problem> {
         self.name = single_value("names", [self.name.take(), name])?;
         Ok(())
@@ -113,7 +117,7 @@ impl Call {
         for (name, raw) in &marks {
             if !is_like(raw.get().trim_matches('"'), words(name).unwrap_or_default()) {
                 let given = shown(raw.get());
-                return Err(refusal(format!("{} is {given}, which marks no call", fields.path(name))));
+                return Err(refusal(format!("{} is {given}, which does not identify a tool call", fields.path(name))));
             }
         }
         let is_call = self.depth > 0 || !marks.is_empty();
@@ -121,7 +125,8 @@ impl Call {
         ids.into_iter().try_for_each(|(name, raw)| check_id(&fields.path(&name), raw))
     }
 
-    /// True if `params` has MCP's form: the tool's name and its arguments.
+    /// Returns `true` if the `params` value has MCP's form, which contains the tool name and its
+    /// arguments.
     fn is_call(&self, raw: &RawValue) -> bool {
         let has = |inner: &JsonFields<'_>, names| inner.left().iter().any(|(name, _)| is_like(name, names));
         JsonFields::of("", raw.get())
@@ -132,7 +137,7 @@ impl Call {
         self.depth += 1;
         let text = raw.get();
         if self.depth > WRAPPER_DEPTH_MAX {
-            return Err(refusal(format!("{path}: the call is wrapped too often")));
+            return Err(refusal(format!("{path}: the call is nested too deeply")));
         }
         if text.starts_with('"') {
             return self.named(read(path, raw)?);
@@ -142,7 +147,7 @@ impl Call {
             false => vec![raw],
         };
         if calls.len() > 1 {
-            let how = "send a request for each, or all of them at /v1/decisions:batch";
+            let how = "send one request per call, or use /v1/decisions:batch";
             return Err(refusal(format!("{path} has {} calls: {how}", calls.len())));
         }
         calls.into_iter().try_for_each(|call| {
@@ -154,13 +159,13 @@ impl Call {
         })
     }
 
-    /// Reads one field that carries arguments: an object, an object as text, or another text. Such
-    /// a text is itself an argument.
+    /// Parses a field that contains arguments, either as an object or as a JSON-encoded string. Any
+    /// other string becomes a single argument under the field's name.
     fn read_arguments(&mut self, path: &str, (name, raw): JsonField<'_>) -> Result<(), Problem> {
         if raw.get().starts_with('{') {
             return self.add(raw.get());
         }
-        // PHP writes an empty object like this.
+        // PHP encodes an empty object as `[]`.
         if is_empty_list(raw.get()) {
             return Ok(());
         }
@@ -177,7 +182,7 @@ impl Call {
         }
     }
 
-    /// Merges an object of arguments into the existing ones.
+    /// Merges a JSON object into the arguments collected so far.
     pub fn add(&mut self, arguments: &str) -> Result<(), Problem> {
         if arguments == "{}" {
             return Ok(());
@@ -190,15 +195,15 @@ impl Call {
     }
 }
 
-/// Returns the value that several fields give. Refuses different values, because one would be
-/// lost.
+/// Returns the value from several alternative fields. Returns an error if they have different
+/// values, because one value would be lost.
 pub fn single_value<const N: usize>(what: &str, given: [Option<String>; N]) -> Result<Option<String>, Problem> {
     let mut given = given.into_iter().flatten();
     let first = given.next();
     match given.find(|other| Some(other) != first.as_ref()) {
         Some(other) => {
             let first = first.unwrap_or_default();
-            Err(refusal(format!("two {what} are named: {:?} and {:?}", shown(&first), shown(&other))))
+            Err(refusal(format!("conflicting {what}: {:?} and {:?}", shown(&first), shown(&other))))
         }
         None => Ok(first),
     }
@@ -213,7 +218,8 @@ fn refusal(detail: String) -> Problem {
 }
 
 fn is_like(name: &str, known: &[&str]) -> bool {
-    // Known names are ASCII, and nearly all comparisons fail at the first letter.
+    // Compare the first letter before the whole name, since almost all comparisons fail there.
+    // Known names are ASCII.
     let first = letters(name).next();
     let begins_alike = |known: &&&str| known.bytes().next().map(char::from) == first;
     known.iter().filter(begins_alike).any(|known| letters(name).eq(known.chars()))
@@ -228,13 +234,13 @@ fn is_empty_list(text: &str) -> bool {
     text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).is_some_and(|items| items.trim().is_empty())
 }
 
-/// Checks a call id. The permitted characters leave no space for prose or commands, so detectors
-/// need not read ids.
+/// Validates a call id. The allowed characters cannot express prose or commands, so detectors do
+/// not need to scan ids.
 fn check_id(path: &str, raw: &RawValue) -> Result<(), Problem> {
     let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/|=+".contains(&byte);
     let text = raw.get().trim_matches('"');
     match text.len() <= ID_BYTES_MAX && text.bytes().all(is_sign) {
         true => Ok(()),
-        false => Err(refusal(format!("{path} is an id of the call: letters, digits and `_-.:/|=+` alone"))),
+        false => Err(refusal(format!("{path} must be a call id of up to 128 letters, digits or `_-.:/|=+`"))),
     }
 }

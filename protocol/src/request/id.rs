@@ -1,8 +1,8 @@
-//! Request ids that carry their time: UUIDv7 (RFC 9562) and ULID, with milliseconds in their first
-//! 48 bits. Nobody else ever makes the same one.
+//! Extracts the timestamp from request ids. UUIDv7 (RFC 9562) and ULID ids are globally unique, and
+//! their first 48 bits are a timestamp in milliseconds.
 
-/// The time in a UUIDv7 or ULID, in milliseconds since 1970. None for other ids: `call_9f2`,
-/// `toolu_01A`, `search:0`.
+/// Returns the timestamp of a UUIDv7 or ULID in milliseconds since the Unix epoch. Returns `None`
+/// for other ids, such as `call_9f2`, `toolu_01A` or `search:0`.
 pub fn time_in(text: &str) -> Option<u64> {
     match text.len() {
         26 => ulid_ms(text),
@@ -21,8 +21,8 @@ fn uuid_v7_ms(mut digits: impl Iterator<Item = u8>) -> Option<u64> {
     (value >> 76 & 0xf == 7).then_some((value >> 80) as u64)
 }
 
-/// Reads Crockford's base 32, most significant digit first. Ten characters hold 50 bits, the first
-/// two of which must be zero.
+/// Decodes the timestamp of a ULID, which uses Crockford's base 32 with the most significant digit
+/// first. The first ten characters encode 50 bits, of which the top two must be zero.
 fn ulid_ms(text: &str) -> Option<u64> {
     const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let digits = text
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuid_v7_and_ulid_carry_their_time() {
+    fn the_timestamp_is_extracted_from_uuid_v7_and_ulid() {
         // Examples from RFC 9562, appendix A.6, and from the ULID specification.
         for id in ["017F22E2-79B0-7CC3-98C4-DC0C0C07398F", "017f22e279b07cc398c4dc0c0c07398f"] {
             assert_eq!(time_in(id), Some(1_645_557_742_000));
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn other_forms_carry_none() {
+    fn other_id_formats_have_no_timestamp() {
         for text in [
             "",
             "order-17",

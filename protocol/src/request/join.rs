@@ -1,4 +1,5 @@
-//! Merging of JSON objects as text. Numbers and spaces stay as the caller wrote them.
+//! Merges JSON objects without parsing their values, so that numbers and whitespace stay exactly as
+//! the caller wrote them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::error::{Code, Problem};
 use crate::fields::{JsonField, JsonFields, shown};
 
-/// Builds an object from these fields.
+/// Builds a JSON object from `fields`.
 pub fn object(fields: &[JsonField<'_>]) -> String {
     if fields.is_empty() {
         return "{}".to_owned();
@@ -17,7 +18,8 @@ pub fn object(fields: &[JsonField<'_>]) -> String {
     format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
 }
 
-/// Merges two objects. Refuses a field with two different values, because one would be lost.
+/// Merges two JSON objects. Returns an error if they have different values for the same field,
+/// because one value would be lost.
 pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, str>, Problem> {
     let first = JsonFields::of(what, one)?;
     let second = JsonFields::of(what, other)?;
@@ -28,7 +30,7 @@ pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, st
     let (given, new): (Vec<JsonField<'_>>, _) =
         second.left().iter().cloned().partition(|(name, _)| own.contains_key(name.as_ref()));
     if let Some((twice, _)) = given.iter().find(|(name, raw)| own[name.as_ref()] != raw.get()) {
-        let detail = format!("`{}` comes twice in the {what}: send it once", shown(twice));
+        let detail = format!("`{}` appears twice in the {what}: send it once", shown(twice));
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     let one = one.trim();

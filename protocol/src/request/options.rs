@@ -1,4 +1,4 @@
-//! Parser for a request's `options`. Other modules carry them out.
+//! Parser for the `options` field of a request. The options take effect in other modules.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -8,17 +8,18 @@ use crate::action::Action;
 use crate::error::Problem;
 use crate::fields::{JsonFields, unknown, whole};
 
-/// Purpose of a request.
+/// Whether a request is for a decision or a dry run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// Decide the action.
     #[default]
     Enforce,
-    /// Say what a decision would be now, and change nothing ([`crate::decision::dry_run`]).
+    /// Report how the action would be decided now, without changing any state
+    /// ([`crate::decision::dry_run`]).
     DryRun,
 }
 
-/// Importance of the action. Critical actions may use the reserved part of a limit.
+/// Priority of an action. Critical actions may use the reserved part of a limit.
 #[derive(PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {
@@ -26,8 +27,8 @@ enum Priority {
     Critical,
 }
 
-/// Detail of the answer about the record's position in the log. The decision id always names the
-/// position.
+/// How much information about the audit record the response includes. The position is always
+/// available from the decision id.
 #[derive(PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Receipt {
@@ -41,7 +42,7 @@ enum Receipt {
 #[serde(deny_unknown_fields)]
 pub(super) struct Options {
     mode: Option<String>,
-    /// Milliseconds that the caller waits.
+    /// How long the caller waits for the response, in milliseconds.
     deadline_ms: Option<Box<RawValue>>,
     explain: Option<bool>,
     approval: Option<String>,
@@ -50,7 +51,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Purpose of the request.
+    /// Parses the `mode` option.
     pub(super) fn mode(&self) -> Result<Mode, Problem> {
         match self.mode.as_deref() {
             None | Some("enforce") => Ok(Mode::Enforce),
@@ -59,12 +60,13 @@ impl Options {
         }
     }
 
-    /// Milliseconds that the caller waits.
+    /// Parses the `deadline_ms` option, which is how long the caller waits for the response.
     pub(super) fn deadline_ms(&self) -> Result<Option<u64>, Problem> {
         self.deadline_ms.as_ref().map(|raw| whole("options.deadline_ms", raw)).transpose()
     }
 
-    /// Sets the options on the action, together with the options of a flat line.
+    /// Applies these options to the action, along with the equivalent top-level fields of the flat
+    /// request form.
     pub(super) fn onto(self, action: Action, line: &mut JsonFields<'_>) -> Result<Action, Problem> {
         let mut says = |name: &'static str| line.read::<bool>(name).map(Option::unwrap_or_default);
         let explain = says("explain")?;

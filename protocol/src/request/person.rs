@@ -1,7 +1,8 @@
-//! People in an action's context: whom the action concerns, and for whom the agent works.
+//! Extracts two people from an action's context: the data subject that the action is about, and the
+//! user that the agent works for.
 //!
-//! Data about a person is encrypted under the person's own key, together with the agent's. Erasing
-//! the person therefore covers every agent's records.
+//! Data about a person is encrypted under both the person's key and the agent's key. Erasing the
+//! person therefore erases their data from the records of every agent.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -16,12 +17,14 @@ struct DataSubjectField {
     data_subject: Option<serde_json::Value>,
 }
 
-/// The value of `data_subject` in a context. None if it is absent, null or empty.
+/// Returns the value of `data_subject` in a context, or `None` if it is absent, null or empty.
 ///
 /// # Errors
-/// `malformed-request` for anything but a text of at most `DATA_SUBJECT_BYTES_MAX` bytes.
+/// Returns `malformed-request` if the value is not a string of at most `DATA_SUBJECT_BYTES_MAX`
+/// bytes.
 pub fn person_in(context_json: &str) -> Result<Option<String>, Problem> {
-    // JSON may spell the name with escapes. A backslash therefore forces a full read.
+    // Skip parsing if the field name does not occur. A backslash forces a full parse, because JSON
+    // can spell the name with escape sequences.
     if ![FIELD, "\\"].iter().any(|mark| context_json.contains(mark)) {
         return Ok(None);
     }
@@ -32,12 +35,12 @@ pub fn person_in(context_json: &str) -> Result<Option<String>, Problem> {
         Some(serde_json::Value::String(name)) if name.len() <= DATA_SUBJECT_BYTES_MAX => {
             Ok(Some(name).filter(|name| !name.is_empty()))
         }
-        Some(_) => Err(refuse(format!("a text of at most {DATA_SUBJECT_BYTES_MAX} bytes"))),
+        Some(_) => Err(refuse(format!("expected a string of at most {DATA_SUBJECT_BYTES_MAX} bytes"))),
     }
 }
 
-/// The person for whom the agent works: `user` in a context, or the `id` in it. None if there is
-/// neither.
+/// Returns the user that the agent works for, taken from `user` or `user.id` in a context. Returns
+/// `None` if neither is set.
 pub fn user_in(context_json: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct UserField<'a> {
@@ -49,7 +52,7 @@ pub fn user_in(context_json: &str) -> Option<String> {
         #[serde(borrow)]
         id: &'a RawValue,
     }
-    // A key may be written with escapes.
+    // A backslash forces a full parse, because JSON can spell the name with escape sequences.
     if !["\"user\"", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return None;
     }
@@ -84,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_is_read_by_any_spelling_and_everything_else_is_refused() {
+    fn an_escaped_data_subject_key_is_found_and_invalid_values_are_rejected() {
         let named = |context: &str| person_in(context).map_err(|problem| problem.code);
         assert_eq!(named("{}"), Ok(None));
         assert_eq!(named(r#"{"data_subject":null}"#), Ok(None));

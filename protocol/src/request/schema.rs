@@ -1,4 +1,4 @@
-//! Describes requests for decisions in the OpenAPI document. The parser does not use these types,
+//! Types that describe decision requests in the OpenAPI document. The parser does not use them,
 //! because it accepts most fields under several names.
 
 use std::collections::BTreeMap;
@@ -10,17 +10,18 @@ use crate::ids::DecisionId;
 use crate::schema::{EvaluationMode, Name, Object};
 
 crate::schemas! {
-    /// An action in either form. Fields of both forms may be mixed; what is said twice must be the
-    /// same.
+    /// An action in the nested (AuthZEN) form or the flat form. Fields from both forms may be
+    /// mixed. If a value is given in both forms, the two must be equal.
     #[serde(untagged)]
     pub enum DecisionRequest { Nested(ActionRequest), Flat(ActionLine) }
 
-    /// Up to 1,000 actions. A wrong one is answered in its place.
+    /// A batch of up to 1,000 actions. An invalid action gets an error at its position in the
+    /// response.
     #[serde(untagged)]
     pub enum BatchRequest {
         Wrapped {
             actions: Vec<DecisionRequest>,
-            /// Other options are given to each action.
+            /// Options for the whole batch. Set all other options on the individual actions.
             #[schema(inline)]
             options: Option<BatchOptions>,
         },
@@ -28,12 +29,12 @@ crate::schemas! {
     }
 
     pub struct BatchOptions {
-        /// Milliseconds that the caller waits: 1 to 30,000.
+        /// How long the caller waits for the response, in milliseconds (1 to 30,000).
         #[schema(default = 5000)]
         deadline_ms: Option<u64>,
     }
 
-    /// An action in the form of AuthZEN: subject, action and resource.
+    /// An action in the nested AuthZEN form, with a subject, action and resource.
     pub struct ActionRequest {
         #[serde(flatten)]
         common: ActionFields,
@@ -42,16 +43,17 @@ crate::schemas! {
         resource: Option<ActionResource>,
     }
 
-    /// The agent that acts.
+    /// The agent that performs the action.
     struct ActionSubject {
-        /// `agent`; any other type is kept in the context.
+        /// Normally `agent`. Any other type is added to the context.
         r#type: Option<String>,
         id: Name,
         properties: SubjectProperties,
     }
 
     struct SubjectProperties {
-        /// Here or as a field of the request. It may be left out if the caller's key has a tenant.
+        /// The tenant. It can also be given as a top-level field of the request, or omitted if the
+        /// caller's API key belongs to a tenant.
         tenant: Name,
         session: Option<String>,
         cohort: Option<String>,
@@ -62,16 +64,16 @@ crate::schemas! {
     struct ActionCall {
         name: Name,
         kind: ActionKind,
-        /// The arguments, as they are or in `args`.
+        /// The arguments, either directly in this object or nested under `args`.
         properties: Option<Object>,
     }
 
     /// The target of an action.
     struct ActionResource {
         r#type: Option<String>,
-        /// At most 2,048 bytes.
+        /// Id of the resource, at most 2,048 bytes.
         id: Option<String>,
-        /// Kept in the context.
+        /// Properties of the resource. They are added to the context.
         properties: Option<Value>,
     }
 
@@ -79,79 +81,86 @@ crate::schemas! {
     pub struct ActionLine {
         #[serde(flatten)]
         common: ActionFields,
-        /// It may be left out if the caller's key has a tenant.
+        /// The tenant. It can be omitted if the caller's API key belongs to a tenant.
         tenant: Name,
         agent_id: Name,
         session: Option<String>,
         cohort: Option<String>,
         region: Option<String>,
-        /// A label for people: up to 128 letters, digits and `_-.:/|=+`. The order of requests
-        /// counts.
+        /// An informational label of up to 128 letters, digits and `_-.:/|=+`. It does not affect
+        /// ordering, which follows the order of the requests.
         step: Option<Value>,
         kind: ActionKind,
         name: Name,
         args: Option<Arguments>,
         resource_type: Option<String>,
-        /// At most 2,048 bytes.
+        /// Id of the resource, at most 2,048 bytes.
         resource_id: Option<String>,
-        /// As in `options`.
+        /// Equivalent to `options.approval`.
         approval: Option<DecisionId>,
-        /// As in `options`.
+        /// Equivalent to `options.explain`.
         explain: Option<bool>,
-        /// The same as `options.priority: critical`.
+        /// Equivalent to `options.priority: critical`.
         critical: Option<bool>,
-        /// The same as `options.receipt: proof`.
+        /// Equivalent to `options.receipt: proof`.
         receipt: Option<bool>,
     }
 
-    /// The fields that both forms of an action have.
+    /// The fields that the nested and flat forms have in common.
     struct ActionFields {
-        /// A UUIDv7 or ULID, remembered for an hour. An id without a time, such as `call_9f2`,
-        /// stands for one action with one content, for a minute, or for an hour with `issued_at`.
-        /// If it is absent, the node makes one, and a resend is a new action.
+        /// The idempotency key. A UUIDv7 or ULID is remembered for an hour. An id without a
+        /// timestamp, such as `call_9f2`, deduplicates requests with the same content for a minute,
+        /// or for an hour if `issued_at` is set. If the id is omitted, the node generates one, and
+        /// a retry is treated as a new action.
         #[schema(max_length = 64)]
         request_id: Option<String>,
         issued_at: Option<IssuedAt>,
         context: Option<Context>,
-        /// Amounts of at most 8 units, beside the implicit `requests: 1`. Money may have up to six
-        /// decimal places: `{"usd": 0.5}` counts as 500,000 `usd_micros`. All other units are
-        /// whole.
+        /// The action's costs in up to 8 units, in addition to the implicit `requests: 1`. Money
+        /// may have up to six decimal places: `{"usd": 0.5}` is counted as 500,000 `usd_micros`.
+        /// All other units are counted in integers.
         cost: Option<BTreeMap<String, Cost>>,
         options: Option<Options>,
     }
 
-    /// The time of the request: RFC 3339, or milliseconds since 1970.
+    /// The time of the request, as an RFC 3339 timestamp or in milliseconds since the Unix epoch.
     #[serde(untagged)]
     enum IssuedAt { Rfc3339(String), Milliseconds(u64) }
 
-    /// The call's arguments. They are also accepted as protocols of agents send them: as
-    /// `arguments`, `input`, `parameters`, `params`, `tool_input`, `tool_args` and the like in any
-    /// case, as JSON text, and in `function`, `function_call`, `tool_call`, `tool_use`,
-    /// `tool_calls` (of one call) or MCP's `params` together with the name. Several such fields
-    /// are merged. A text that is not a JSON object is an argument under the field's own name.
+    /// The arguments of the call. The formats of common agent protocols are also accepted:
+    ///
+    /// - The field may be named `arguments`, `input`, `parameters`, `params`, `tool_input`,
+    ///   `tool_args` or similar, in any letter case.
+    /// - The value may be a JSON-encoded string. Any other string becomes a single argument under
+    ///   the field's name.
+    /// - The arguments and the tool name may be wrapped in `function`, `function_call`,
+    ///   `tool_call`, `tool_use`, `tool_calls` (with a single call) or MCP's `params`.
+    ///
+    /// If several of these fields are present, they are merged.
     #[serde(untagged)]
     enum Arguments { Fields(Object), Text(String) }
 
-    /// An amount that is charged at once, or a reservation that is held until the outcome is
-    /// reported.
+    /// An amount to charge immediately, or an amount to reserve until the outcome is reported.
     #[serde(untagged)]
     enum Cost {
         Charged(f64),
         Reserved {
             reserve: u64,
-            /// All reservations of an action have the same time.
+            /// Lifetime of the reservation in seconds. It must be the same for all reserved costs
+            /// of an action.
             #[schema(minimum = 1, maximum = 3600)]
             ttl_s: u64,
         },
     }
 
-    /// Facts that policies read. It may have any further fields.
+    /// Attributes that policies can read. Any additional fields are allowed.
     struct Context {
-        /// The score that the caller's model gives the action. It overrides `features.ml_score`, a
-        /// number from 0 to 1.
+        /// The risk score that the caller's own model assigned to the action, from 0 to 1000. It
+        /// takes precedence over `features.ml_score`, which is a number from 0 to 1.
         #[schema(maximum = 1000)]
         model_score: Option<u16>,
-        /// The person whom the action is about. Its record can be erased by this name.
+        /// The person that the action is about. The action's audit record can later be erased by
+        /// this name.
         #[schema(max_length = 256)]
         data_subject: Option<String>,
         features: Option<Object>,
@@ -159,19 +168,20 @@ crate::schemas! {
 
     /// Options of one action.
     struct Options {
-        /// With `dry_run`, the answer says what a decision would be now, and nothing is decided,
-        /// recorded or charged. Only `/v1/decisions` and its batch accept it.
+        /// With `dry_run`, the response shows how the action would be decided now, and nothing is
+        /// recorded or charged. Only `/v1/decisions` and its batch endpoint accept `dry_run`.
         mode: Option<EvaluationMode>,
-        /// Milliseconds that the caller waits: 1 to 30,000.
+        /// How long the caller waits for the response, in milliseconds (1 to 30,000).
         #[schema(default = 5000)]
         deadline_ms: Option<u64>,
-        /// True to list risk factors and matching rules.
+        /// Whether to include the risk factors and matching rules in the response.
         explain: Option<bool>,
-        /// The approval that the action claims. The action must be the one that was approved.
+        /// Id of the approval to use. The action must match the action that was approved.
         approval: Option<DecisionId>,
-        /// Critical actions may take what limits keep back.
+        /// Critical actions may use the reserved part of a limit.
         priority: Option<Priority>,
-        /// With `proof`, the answer has `audit.receipt`. The position is always there.
+        /// With `proof`, the response includes an inclusion proof in `audit.receipt`. The position
+        /// of the audit record is always included.
         receipt: Option<ReceiptOption>,
     }
 
@@ -181,34 +191,36 @@ crate::schemas! {
     #[serde(rename_all = "snake_case")]
     enum ReceiptOption { None, Position, Proof }
 
-    /// Content that an agent is shown.
+    /// Content that an agent is about to read, submitted for inspection.
     pub struct Observation {
         #[schema(max_length = 64)]
         request_id: Option<String>,
         tenant: Name,
         agent_id: Name,
-        /// The content counts for the actions of the same session.
+        /// The agent's session. The content affects decisions on actions in the same session.
         session: Option<String>,
-        /// `user` for the user's own words, `tool_description` for what a server says about its tools.
-        /// Default: `external`.
+        /// Origin of the content: `user` for the user's prompt, or `tool_description` for a
+        /// server's description of its tools. Default: `external`.
         from: Option<ContentOrigin>,
         /// The tool, page or mailbox that the content comes from.
         source: Name,
-        /// A text, or JSON with texts.
+        /// The content, as a string or as JSON that contains strings.
         content: Value,
-        /// `injection_score`, 0 to 1, is the opinion of a classifier of your own. `call.args` and
-        /// `failed` tell of the call whose result this is.
+        /// Additional attributes. `injection_score` is a prompt injection score from 0 to 1 from
+        /// your own classifier. `call.args` and `failed` describe the call that returned this
+        /// content.
         context: Option<BTreeMap<String, Value>>,
     }
 
     #[serde(rename_all = "snake_case")]
     enum ContentOrigin { User, External, ToolDescription }
 
-    /// Exactly one of `used`, `release: true` and `content`.
+    /// The outcome of an action. Set exactly one of `used`, `release: true` and `content`.
     pub struct Outcome {
-        /// Amounts by unit, as in `cost`. A reserved unit that is left out was used as reserved.
+        /// The amounts used, by unit, in the same format as `cost`. If a reserved unit is omitted,
+        /// its full reserved amount is charged.
         used: Option<BTreeMap<String, f64>>,
-        /// True if nothing was used.
+        /// Set to true if nothing was used, to release the whole reservation.
         #[serde(default)]
         release: bool,
         /// The action's result, as in `POST /v1/observations`.

@@ -1,4 +1,4 @@
-//! Tests with requests from real clients, and with typing errors.
+//! Tests the parser with the request formats of real clients, and with misspelt fields.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn error_of(text: &str) -> String {
 }
 
 #[test]
-fn arguments_are_taken_as_protocols_of_agents_send_them() {
+fn arguments_are_accepted_in_the_formats_of_common_agent_protocols() {
     let object = r#"{"command": "rm -rf /"}"#;
     let text = r#""{\"command\": \"rm -rf /\"}""#;
     for call in [
@@ -51,7 +51,7 @@ fn arguments_are_taken_as_protocols_of_agents_send_them() {
 }
 
 #[test]
-fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
+fn argument_fields_are_merged_and_none_is_dropped() {
     let args = |more: &str| read_as(&format!(r#"{{{WHO},"name":"n",{more}}}"#), Strictness::Native).args_json;
     assert_eq!(args(r#""args":{"a":1},"input":{"b":2.50}"#), r#"{"a":1,"b":2.50}"#);
     assert_eq!(args(r#""input":"rm -rf /""#), r#"{"input":"rm -rf /"}"#);
@@ -64,18 +64,18 @@ fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
     let properties = r#""action":{"properties":{"args":{"a":1},"soft":true}}"#;
     assert_eq!(args(properties), r#"{"a":1,"soft":true}"#);
     let refused = |more: &str| error_of(&format!(r#"{{{WHO},"name":"n",{more}}}"#));
-    let twice = "`a` comes twice in the arguments: send it once";
+    let twice = "`a` appears twice in the arguments: send it once";
     assert_eq!(refused(r#""args":{"a":1},"input":{"a":2}"#), twice);
     assert_eq!(refused(r#""action":{"properties":{"args":{"a":1},"a":2}}"#), twice);
     assert!(refused(r#""args":["rm","-rf","/"]"#).starts_with("args is not an object"));
     assert!(refused(r#""args":"{\"amount\":50000,}""#).starts_with("args: "));
-    assert!(refused(r#""arguments":"{\"a\":1,\"a\":2}""#).contains("`a` comes twice"));
+    assert!(refused(r#""arguments":"{\"a\":1,\"a\":2}""#).contains("`a` appears twice"));
     assert!(refused(r#""tool_calls":[{"name":"n"},{"name":"n"}]"#).starts_with("tool_calls has 2 calls"));
-    assert_eq!(refused(r#""function":{"name":"m"}"#), r#"two names are named: "n" and "m""#);
+    assert_eq!(refused(r#""function":{"name":"m"}"#), r#"conflicting names: "n" and "m""#);
 }
 
 #[test]
-fn amounts_may_have_a_point_and_round_up() {
+fn decimal_amounts_are_accepted_and_rounded_up() {
     let with = |cost: &str| format!(r#"{{{WHO},"name":"n","cost":{{"tokens":{cost}}}}}"#);
     for (cost, amount, ttl_s) in
         [("812.0", 812, 0), ("812.5", 813, 0), ("1e-3", 1, 0), (r#"{"reserve":9.00,"ttl_s":60.0}"#, 9, 60)]
@@ -89,7 +89,7 @@ fn amounts_may_have_a_point_and_round_up() {
 }
 
 #[test]
-fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
+fn unknown_fields_are_rejected_with_a_suggestion() {
     for (more, expected) in [
         (r#""tenat":"u""#, "unknown field `tenat`: did you mean `tenant`?"),
         (r#""Session":"s""#, "unknown field `Session`: did you mean `session`?"),
@@ -102,7 +102,7 @@ fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
             r#""subject":{"properties":{"cohrt":"c"}}"#,
             "unknown field `cohrt` in subject.properties: did you mean `cohort`?",
         ),
-        (r#""subject":{"properties":{"tenant":"u"}}"#, r#"two tenants are named: "t" and "u""#),
+        (r#""subject":{"properties":{"tenant":"u"}}"#, r#"conflicting tenants: "t" and "u""#),
     ] {
         assert_eq!(error_of(&format!(r#"{{{WHO},"name":"n",{more}}}"#)), expected);
     }
@@ -111,27 +111,27 @@ fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
     assert_eq!(slip, "unknown field `tenat`: did you mean `tenant`?");
     assert!(
         error_of(r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","name":"m"}"#)
-            .starts_with("`name` comes twice")
+            .starts_with("`name` appears twice")
     );
 }
 
 #[test]
-fn ids_of_a_call_are_labels() {
+fn call_ids_are_validated_and_are_not_arguments() {
     let with = |id: &str| format!(r#"{{{WHO},"name":"n","type":"tool_use","id":{id},"step":3}}"#);
     for id in ["7", r#""call_9f-2:0""#, "null"] {
         assert_eq!(read_as(&with(id), Strictness::Native).args_json, "{}", "{id}");
     }
     for id in [r#""rm -rf /""#, r#"{"a":1}"#, r#""${IFS}""#] {
-        assert!(error_of(&with(id)).starts_with("id is an id of the call"), "{id}");
+        assert!(error_of(&with(id)).starts_with("id must be a call id"), "{id}");
     }
     let unmarked = error_of(&with("7").replace(r#""type":"tool_use","#, ""));
-    assert!(unmarked.starts_with("unknown field `id`"), "it may be meant as the request's: {unmarked}");
+    assert!(unmarked.starts_with("unknown field `id`"), "it may be meant as the request id: {unmarked}");
     let deletes = error_of(&with("7").replace(r#""type":"tool_use""#, r#""method":"DELETE""#));
-    assert_eq!(deletes, r#"method is "DELETE", which marks no call"#);
+    assert_eq!(deletes, r#"method is "DELETE", which does not identify a tool call"#);
 }
 
 #[test]
-fn what_authzen_leaves_free_stands_in_the_context() {
+fn unknown_authzen_fields_are_moved_into_the_context() {
     let text = r#"{"subject":{"type":"user","id":"alice","properties":{"role":"admin"}},"foo":"rm -rf /",
         "action":{"name":"delete","properties":{"soft":true},"arguments":{"a":1},"more":2},
         "resource":{"type":"record","id":"1","properties":{"status":"old"}},"context":{"time":"now"}}"#;
@@ -145,19 +145,19 @@ fn what_authzen_leaves_free_stands_in_the_context() {
     });
     assert_eq!(context, expected);
     let slip = text.replace("role", "tenat");
-    let refused = read(&slip, Strictness::AuthZen).expect_err("no tenant is made by a slip");
+    let refused = read(&slip, Strictness::AuthZen).expect_err("a misspelt tenant field is rejected");
     assert_eq!(refused.detail, "unknown field `tenat` in subject.properties: did you mean `tenant`?");
 }
 
 #[test]
-fn mcps_binding_of_authzen_names_the_tool_as_the_resource() {
+fn the_mcp_authzen_binding_takes_the_tool_name_from_the_resource() {
     let text = r#"{"subject":{"type":"identity","id":"a"},"action":{"name":"tools/call"},"resource":{"type":"tool","id":"delete_booking"}}"#;
     assert_eq!(read_as(text, Strictness::AuthZen).name, "delete_booking");
     assert_eq!(read_as(&text.replace("\"tool\"", "\"page\""), Strictness::AuthZen).name, "tools/call");
 }
 
 #[test]
-fn wrappers_in_wrappers_end() {
+fn deeply_nested_wrappers_are_rejected() {
     let deep = format!(r#"{{{WHO},{}"name":"n"{}}}"#, r#""function":{"#.repeat(60), "}".repeat(60));
-    assert!(error_of(&deep).ends_with("the call is wrapped too often"));
+    assert!(error_of(&deep).ends_with("the call is nested too deeply"));
 }

@@ -1,34 +1,37 @@
-//! Risk scores from callers' own models: their place in the context, and the tenant's setting for
-//! their use.
+//! Risk scores from callers' own models: how they are read from an action's context, and the tenant
+//! setting that controls their use.
 //!
-//! This module only reads and checks. The ledger uses the score
-//! (`cluster/ledger/src/scores.rs`).
+//! This module only parses and validates scores. The ledger uses them in
+//! `cluster/ledger/src/scores.rs`.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::error::{Code, Problem};
 
-/// Highest score.
+/// Maximum model score.
 pub const MODEL_SCORE_MAX: u16 = 1_000;
 
 word_enum! {
-    /// Use of scores from callers' models.
+    /// How risk scores from callers' own models are used.
     #[derive(Default)]
     pub enum ModelBlending {
-        /// Scores are compared with the rules in reports. They influence no decision.
+        /// Model scores are compared with the rule-based score in reports, and do not affect
+        /// decisions.
         #[default]
         Off = "off",
-        /// Blended scores are also computed for reports. Decisions, leaves and state are the same
-        /// as with `off`.
+        /// Blended scores are also computed, but only for reports. Decisions, audit records and
+        /// state are the same as with `off`.
         Shadow = "shadow",
-        /// In the gray zone, the blended score becomes the action's risk.
+        /// If the rule-based score is inconclusive (in the gray zone), the blend of both scores
+        /// becomes the action's risk score.
         Enforce = "enforce",
     }
 }
 
 impl ModelBlending {
-    /// The score that a command carries. None unless the mode is `enforce`.
+    /// Returns the score to include in a ledger command, which is `None` unless the mode is
+    /// `enforce`.
     pub fn carried(self, score: Option<u16>) -> Option<u16> {
         score.filter(|_| self == Self::Enforce)
     }
@@ -48,20 +51,22 @@ struct Features<'a> {
     ml_score: Option<&'a RawValue>,
 }
 
-/// Reads the model's score from a context, 0..1000. `model_score` is a whole number from 0 to 1000.
-/// `features.ml_score` is a number from 0 to 1 and is used if `model_score` is absent. Both are
-/// checked. None if both are absent or null.
+/// Returns the model score in a context, from 0 to 1000, or `None` if it is absent or null.
+///
+/// The score is taken from `model_score`, an integer from 0 to 1000. If that is absent, it is taken
+/// from `features.ml_score`, a number from 0 to 1. Both fields are always validated.
 ///
 /// # Errors
-/// `malformed-request`, with the field, for anything else under these names.
+/// Returns `malformed-request`, naming the field, if either field has an invalid value.
 pub fn score_in(context_json: &str) -> Result<Option<u16>, Problem> {
-    // JSON may spell the names with escapes. A backslash therefore forces a full read.
+    // Skip parsing if neither field name occurs. A backslash forces a full parse, because JSON can
+    // spell the names with escape sequences.
     if !["_score", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return Ok(None);
     }
     let context: ModelFields<'_> = serde_json::from_str(context_json).map_err(|error| refusal("context", &error))?;
     let own = context.model_score.map(whole).transpose()?;
-    // Other types of `features` belong to the caller and are ignored.
+    // If `features` is not an object, it is caller-defined data and is ignored.
     let features = context.features.filter(|raw| raw.get().starts_with('{'));
     let features = features.map(|raw| serde_json::from_str::<Features<'_>>(raw.get()));
     let features = features.transpose().map_err(|error| refusal("context.features", &error))?;
@@ -71,13 +76,13 @@ pub fn score_in(context_json: &str) -> Result<Option<u16>, Problem> {
 
 fn whole(raw: &RawValue) -> Result<u16, Problem> {
     let score = serde_json::from_str::<u16>(raw.get()).ok().filter(|score| *score <= MODEL_SCORE_MAX);
-    score.ok_or_else(|| refusal("context.model_score", &"a whole number from 0 to 1000"))
+    score.ok_or_else(|| refusal("context.model_score", &"expected an integer from 0 to 1000"))
 }
 
-/// Converts to thousandths, rounded to nearest.
+/// Converts a number from 0 to 1 into a score from 0 to 1000, rounding to the nearest integer.
 fn share(raw: &RawValue) -> Result<u16, Problem> {
     let share = serde_json::from_str::<f64>(raw.get()).ok().filter(|share| (0.0..=1.0).contains(share));
-    let share = share.ok_or_else(|| refusal("context.features.ml_score", &"a number from 0 to 1"))?;
+    let share = share.ok_or_else(|| refusal("context.features.ml_score", &"expected a number from 0 to 1"))?;
     Ok((share * f64::from(MODEL_SCORE_MAX)).round() as u16)
 }
 
@@ -90,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_score_is_read_from_either_place_and_never_made_up() {
+    fn a_score_is_read_from_either_field_and_has_no_default() {
         for (context, score) in [
             ("{}", None),
             (r#"{"note":"model score"}"#, None),
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_score_is_refused_by_its_name() {
+    fn an_invalid_score_is_rejected_with_its_field_name() {
         for (context, field) in [
             (r#"{"model_score":1001}"#, "context.model_score:"),
             (r#"{"model_score":-1}"#, "context.model_score:"),
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn words_and_what_is_carried() {
+    fn modes_serialise_by_name_and_only_enforce_passes_the_score_on() {
         for setting in ModelBlending::ALL {
             assert_eq!(serde_json::to_value(setting).expect("a word"), setting.as_str());
             let carried = if setting == ModelBlending::Enforce { Some(5) } else { None };

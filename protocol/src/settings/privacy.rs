@@ -1,24 +1,27 @@
-//! A tenant's privacy mode, and the reserved names under which noisy counts are exported.
+//! A tenant's privacy mode, and the reserved names used to export differentially private (noisy)
+//! counts.
 
-/// Agent name under which every export is decided. No agent can act under it.
+/// Reserved agent name under which every export is decided. Real agents cannot use it.
 pub const EXPORT_SUBJECT: &str = "nethical:export";
 /// Action name of an export.
 pub const EXPORT_ACTION: &str = "stats.export";
-/// Unit in which limits count the privacy cost of exports: millionths of ε.
+/// Unit for the privacy cost of exports, in millionths of ε. Privacy budgets are limits in this
+/// unit.
 pub const EPSILON_UNIT: &str = "epsilon_micros";
-/// Default contribution of one agent to an export's counts.
+/// Default maximum that one agent can contribute to the counts in an export.
 pub const PER_AGENT_DEFAULT: u32 = 10;
-/// Label of the row for decisions that belong to none of the named groups.
+/// Label of the row for decisions that are not in any of the requested groups.
 pub const OTHER_GROUP: &str = "(other)";
 
 word_enum! {
     /// Privacy mode for a tenant's statistics.
     #[derive(Default)]
     pub enum PrivacyMode {
-        /// Exact counts.
+        /// Statistics contain exact counts.
         #[default]
         Standard = "standard",
-        /// Counts with noise. The cost is charged to a limit in [`EPSILON_UNIT`].
+        /// Noise is added to counts for differential privacy. The privacy cost is charged to a
+        /// limit in [`EPSILON_UNIT`].
         Differential = "differential",
     }
 }

@@ -1,123 +1,130 @@
-//! Automatic quarantine: rules that let a partition hold an agent without an order. Specs are the
-//! administrator's text; facts are the form that partitions apply. Off until an administrator sets
-//! a rule.
+//! Automatic quarantine rules, which let a partition place a hold on an agent without an operator's
+//! involvement.
+//!
+//! The spec types are the rules as an administrator submits them, and the fact types are the form
+//! that partitions store. Automatic quarantine is disabled until an administrator sets a rule.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::KeyedId;
 
-/// Rules in one set. An agent is subject to at most 16: its tenant's set and the cluster's set.
+/// Maximum number of rules in one set. At most 16 rules apply to an agent: its tenant's set and the
+/// cluster's set.
 pub const QUARANTINE_RULES_MAX: usize = 8;
-/// Violations that a rule may require. A partition remembers this many per agent.
+/// Maximum number of violations that a rule can require. A partition stores this many violations
+/// per agent.
 pub const QUARANTINE_VIOLATIONS_MAX: u8 = 10;
-/// Consecutive actions with an elevated tier that a rule may require.
+/// Maximum number of consecutive actions at the elevated risk tier that a rule can require.
 pub const QUARANTINE_RUN_MAX: u16 = 1_000;
-/// Longest time that a rule may look back or hold an agent: a year.
+/// Maximum length of a rule's time window and of the hold that it places, in seconds (one year).
 pub const QUARANTINE_SECONDS_MAX: u64 = 366 * 86_400;
 
-/// Rules of a tenant or of the whole cluster. A new set replaces the old one. An empty set removes
-/// it.
+/// The automatic quarantine rules of a tenant or of the whole cluster. Setting the rules replaces
+/// all previous rules, and an empty list removes them.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct QuarantineSpec {
-    /// The tenant; empty for all tenants of the cluster.
+    /// The tenant that the rules apply to, or empty for all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// If several match, the first blocking rule applies, otherwise the first.
+    /// The rules. If several match, the first blocking rule applies. If none of them blocks, the
+    /// first matching rule applies.
     #[schema(max_items = 8)]
     pub rules: Vec<QuarantineRule>,
 }
 
-/// One rule: its condition and its effect.
+/// An automatic quarantine rule, which places a hold on an agent when its condition is met.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct QuarantineRule {
-    /// Condition of the rule.
+    /// The condition that triggers the rule.
     #[serde(flatten)]
     pub when: QuarantineWhen,
-    /// Block or restrict. Default: `block`.
+    /// Whether the hold blocks or restricts actions. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
-    /// Seconds of log time until the hold lapses; 0 for never.
+    /// Number of seconds until the hold expires, measured in log time. If 0, the hold never
+    /// expires.
     #[serde(default)]
     pub ttl_s: u64,
 }
 
-/// Condition of a rule. The action that meets it is itself judged under the hold.
+/// The condition that triggers a quarantine rule. The hold already applies to the action that
+/// triggers it.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 #[serde(rename_all = "snake_case", tag = "when")]
 pub enum QuarantineWhen {
-    /// This many consecutive judged actions left the agent's risk tier at elevated. An action
-    /// counts as judged if it went ahead or was a violation.
+    /// The agent's risk tier was `elevated` after each of this many consecutive actions. Only
+    /// actions that were allowed or were violations are counted.
     Elevated {
         /// Number of actions, 1 to 1,000.
         actions: u16,
     },
-    /// This many violations of at least this severity within the time.
+    /// The agent had `count` violations of at least `severity` within `within_s` seconds.
     Violations {
         /// Number of violations, 1 to 10.
         count: u8,
-        /// Lowest severity, 250..1000.
+        /// Minimum severity, from 250 to 1000.
         severity: u16,
-        /// Seconds of log time.
+        /// Length of the time window in seconds of log time.
         within_s: u64,
     },
-    /// One finding of a detector for text or behaviour.
+    /// A content or behaviour detector reported a finding of at least `severity`.
     Finding {
         /// The detector's name.
         finding: String,
-        /// Lowest severity, 1..1000.
+        /// Minimum severity, from 1 to 1000.
         severity: u16,
     },
 }
 
-/// A set of rules as partitions know it.
+/// A set of quarantine rules in the form that partitions store.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuarantineFact {
-    /// The tenant; none for the whole cluster.
+    /// The tenant, or [`KeyedId::NONE`] for the whole cluster.
     pub tenant: KeyedId,
-    /// In the order of the spec.
+    /// The rules, in the same order as in the spec.
     pub rules: Vec<QuarantineRuleFact>,
 }
 
-/// A rule as partitions know it.
+/// A quarantine rule in the form that partitions store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuarantineRuleFact {
-    /// Condition of the rule.
+    /// The condition that triggers the rule.
     pub when: QuarantineWhenFact,
-    /// Block or restrict.
+    /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// Nanoseconds of log time until the hold lapses; 0 for never.
+    /// Nanoseconds of log time until the hold expires. If 0, the hold never expires.
     pub ttl_ns: u64,
 }
 
-/// See [`QuarantineWhen`].
+/// A [`QuarantineWhen`] condition in the form that partitions store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum QuarantineWhenFact {
-    /// Consecutive judged actions with an elevated tier.
+    /// The agent's risk tier was elevated for a number of consecutive actions.
     Elevated {
         /// Number of actions.
         actions: u16,
     },
-    /// Violations within some time.
+    /// The agent had a number of violations within a time window.
     Violations {
         /// Number of violations.
         count: u8,
-        /// Lowest severity.
+        /// Minimum severity.
         severity: u16,
-        /// Nanoseconds of log time.
+        /// Length of the time window in nanoseconds of log time.
         within_ns: u64,
     },
-    /// One finding.
+    /// A detector reported a finding.
     Finding {
         /// The detector's number.
         detector: u8,
-        /// Lowest severity.
+        /// Minimum severity.
         severity: u16,
     },
 }
@@ -126,10 +133,10 @@ word_enum! {
     /// Effect of a hold on actions.
     #[derive(Default)]
     pub enum HoldEffect {
-        /// They are blocked.
+        /// Actions are blocked.
         #[default]
         Block = "block",
-        /// They are restricted.
+        /// Actions are restricted.
         Restrict = "restrict",
     }
 }

@@ -1,7 +1,8 @@
-//! Retention of encrypted bodies: classes, a time for each class, and legal holds.
+//! Settings for the retention of audit record bodies: retention classes, their periods, and legal
+//! holds.
 //!
-//! Leaves and proofs stay for ever. Only the encrypted body behind a leaf expires. This module
-//! judges nothing.
+//! Leaves and proofs are kept permanently. Only the encrypted body of a record expires. This module
+//! defines the settings and does not enforce them.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;
@@ -13,26 +14,28 @@ use crate::probe;
 
 const HOUR_S: u64 = 3_600;
 const DAY_S: u64 = 24 * HOUR_S;
-/// Length of a leap year. Retention for years is thus never a day short.
+/// Length of a leap year in seconds. Using 366 days ensures that a retention period in years is
+/// never too short.
 const YEAR_S: u64 = 366 * DAY_S;
-/// Units in text form, longest first.
+/// Unit suffixes of the text form and their lengths in seconds, longest first.
 const UNITS: [(&str, u64); 5] = [("y", YEAR_S), ("d", DAY_S), ("h", HOUR_S), ("m", 60), ("s", 1)];
 const FOREVER: &str = "forever";
 
 word_enum! {
-    /// Retention class of a body. The body's leaf alone determines it.
+    /// Retention class of an audit record's body. It is determined only by the record's leaf.
     pub enum RetentionClass {
-        /// Actions allowed without conditions, within all limits, by agents of low or normal risk.
+        /// Actions by agents of low or normal risk that were allowed without obligations and within
+        /// all limits.
         Routine = "routine",
         /// All other actions.
         Notable = "notable",
-        /// Actions of people: holds on agents, their releases, approvals.
+        /// Operations performed by people: holds on agents, releases and approvals.
         Administrative = "administrative",
     }
 }
 
-/// Retention time of a body in seconds, counted from its leaf's log time. Text form: `36h`, `30d`,
-/// `7y` or `forever`. A year has 366 days.
+/// A period of time measured from an audit record's log time, such as `36h`, `30d`, `7y` or
+/// `forever`. A year is 366 days.
 #[derive(
     Debug,
     Clone,
@@ -51,20 +54,20 @@ word_enum! {
 pub struct Age(u64);
 
 impl Age {
-    /// No end.
+    /// An unlimited period.
     pub const FOREVER: Age = Age(u64::MAX);
 
-    /// An age of this many seconds.
+    /// Creates an age from a number of seconds.
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds)
     }
 
-    /// An age of this many days.
+    /// Creates an age from a number of days.
     pub const fn days(days: u64) -> Self {
         Self(days * DAY_S)
     }
 
-    /// Parses the text form.
+    /// Parses the text form, such as `30d` or `forever`.
     pub fn from_words(words: &str) -> Option<Self> {
         if words == FOREVER {
             return Some(Self::FOREVER);
@@ -74,22 +77,23 @@ impl Age {
         count.checked_mul(seconds).filter(|seconds| *seconds < u64::MAX).map(Self)
     }
 
-    /// The age in nanoseconds; the greatest number for `forever`.
+    /// Returns the age in nanoseconds, or `u64::MAX` for `forever`.
     pub fn ns(self) -> u64 {
         self.0.saturating_mul(1_000_000_000)
     }
 
-    /// Refuses an age outside its bounds. `what` names the setting.
+    /// Checks that the age is within the allowed range. `what` is the name of the setting, for the
+    /// error message.
     ///
     /// # Errors
-    /// `invalid-change` with the bounds.
+    /// Returns `invalid-change`, stating the allowed range.
     pub(crate) fn check(self, what: &str) -> Result<(), Problem> {
         let least = probe::knob("retention.age-s-min", RETENTION_S_MIN);
         if self == Self::FOREVER || (least..=RETENTION_S_MAX).contains(&self.0) {
             return Ok(());
         }
         let bounds = format!("{} to {}, or {FOREVER}", Self(least), Self(RETENTION_S_MAX));
-        Err(Problem::new(Code::InvalidChange, format!("{what} is {self}; it may be {bounds}")))
+        Err(Problem::new(Code::InvalidChange, format!("{what} is {self}; it must be {bounds}")))
     }
 }
 
@@ -113,11 +117,12 @@ impl Serialize for Age {
 impl<'de> Deserialize<'de> for Age {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let words = String::deserialize(deserializer)?;
-        Self::from_words(&words).ok_or_else(|| de::Error::custom("an age is written 36h, 30d, 7y or forever"))
+        Self::from_words(&words).ok_or_else(|| de::Error::custom("expected an age such as 36h, 30d, 7y or forever"))
     }
 }
 
-/// A tenant's retention times. An absent one keeps its value; a new tenant gets the default.
+/// A tenant's retention periods. An omitted period keeps its current value, or uses the default for
+/// a new tenant.
 #[derive(
     Debug,
     Clone,
@@ -134,23 +139,24 @@ impl<'de> Deserialize<'de> for Age {
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct RetentionSpec {
-    /// Time for actions that were allowed without conditions, within all limits, by agents of low
-    /// or normal risk.
+    /// Retention period for actions by agents of low or normal risk that were allowed without
+    /// obligations and within all limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routine: Option<Age>,
-    /// Time for all other actions.
+    /// Retention period for all other actions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notable: Option<Age>,
-    /// Time for actions of people: holds on agents, their releases, approvals.
+    /// Retention period for operations performed by people: holds on agents, releases and
+    /// approvals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub administrative: Option<Age>,
 }
 
 impl RetentionSpec {
-    /// Refuses times outside their bounds.
+    /// Checks that each period is within the allowed range.
     ///
     /// # Errors
-    /// `invalid-change` with the class.
+    /// Returns `invalid-change`, naming the retention class.
     pub fn check(&self) -> Result<(), Problem> {
         let ages = [self.routine, self.notable, self.administrative];
         RetentionClass::ALL
@@ -159,7 +165,7 @@ impl RetentionSpec {
             .try_for_each(|(class, age)| age.map_or(Ok(()), |age| age.check(&format!("retention.{}", class.as_str()))))
     }
 
-    /// Fills absent times from an older spec.
+    /// Fills in absent periods from `older`.
     pub fn or(self, older: Self) -> Self {
         Self {
             routine: self.routine.or(older.routine),
@@ -168,7 +174,7 @@ impl RetentionSpec {
         }
     }
 
-    /// All times, with defaults for absent ones.
+    /// Returns the periods of all classes, using the default for each absent period.
     pub fn ages(&self) -> RetentionAges {
         let RetentionAges { routine, notable, administrative } = RetentionAges::default();
         RetentionAges {
@@ -179,7 +185,7 @@ impl RetentionSpec {
     }
 }
 
-/// Retention times of all classes.
+/// The retention periods of all classes.
 #[derive(
     Debug,
     Clone,
@@ -194,12 +200,13 @@ impl RetentionSpec {
     ToSchema,
 )]
 pub struct RetentionAges {
-    /// Time for actions that were allowed without conditions, within all limits, by agents of low
-    /// or normal risk.
+    /// Retention period for actions by agents of low or normal risk that were allowed without
+    /// obligations and within all limits.
     pub routine: Age,
-    /// Time for all other actions.
+    /// Retention period for all other actions.
     pub notable: Age,
-    /// Time for actions of people: holds on agents, their releases, approvals.
+    /// Retention period for operations performed by people: holds on agents, releases and
+    /// approvals.
     pub administrative: Age,
 }
 
@@ -210,12 +217,12 @@ impl Default for RetentionAges {
 }
 
 impl RetentionAges {
-    /// The shortest time.
+    /// Returns the shortest of the retention periods.
     pub fn least(&self) -> Age {
         self.routine.min(self.notable).min(self.administrative)
     }
 
-    /// The time for a class.
+    /// Returns the retention period for `class`.
     pub fn of(&self, class: RetentionClass) -> Age {
         match class {
             RetentionClass::Routine => self.routine,
@@ -225,68 +232,70 @@ impl RetentionAges {
     }
 }
 
-/// A request for a legal hold. Records that it covers neither expire nor can be erased while it
-/// stands.
+/// A request to place a legal hold. While the hold is active, the records that it covers do not
+/// expire and cannot be erased.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct LegalHoldSpec {
-    /// The tenant.
+    /// Name of the tenant.
     pub tenant: String,
-    /// One agent of the tenant; empty for another scope.
+    /// Limits the hold to one agent of the tenant. Empty if the hold has another scope.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// One person, as actions name it in `context.data_subject`; empty for another scope. With
-    /// neither agent nor person, the hold covers the whole tenant.
+    /// Limits the hold to one person, as named in `context.data_subject` of actions. If both
+    /// `agent` and `person` are empty, the hold covers the whole tenant.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub person: String,
-    /// First log time covered, nanoseconds since 1970; 0 for no start.
+    /// Start of the covered range of log time, in nanoseconds since the Unix epoch. If 0, the range
+    /// has no start.
     #[serde(default)]
     pub from_ns: u64,
-    /// End of the log time covered, excluded; 0 for no end.
+    /// End of the covered range of log time (exclusive). If 0, the range has no end.
     #[serde(default)]
     pub to_ns: u64,
-    /// Reason: a court order's file number, at most `NAME_BYTES_MAX` bytes. Kept in the clear.
+    /// Reason for the hold, such as the case number of a court order. At most `NAME_BYTES_MAX`
+    /// bytes, stored in plaintext.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Name of the person who sets it, as given. May be empty. Kept in the clear.
+    /// Optional name of the person who places the hold. It is stored as given, in plaintext.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
 }
 
 impl LegalHoldSpec {
-    /// Refuses a hold with an invalid scope, time or text.
+    /// Validates the hold's scope, time range and text fields.
     ///
     /// # Errors
-    /// `invalid-change` with the field.
+    /// Returns `invalid-change`, naming the invalid field.
     pub fn check(&self) -> Result<(), Problem> {
         let refuse = |detail: String| Err(Problem::new(Code::InvalidChange, detail));
         if !self.agent.is_empty() && !self.person.is_empty() {
-            return refuse("name an agent or a person, or neither for the whole tenant".to_owned());
+            return refuse("specify an agent or a person, not both; omit both for the whole tenant".to_owned());
         }
         if self.to_ns != 0 && self.to_ns <= self.from_ns {
-            return refuse("to: it must be later than from".to_owned());
+            return refuse("to: must be later than `from`".to_owned());
         }
         check_text("reason", &self.reason)?;
         check_text("by", &self.by)
     }
 }
 
-/// Refuses a text that is too long to be kept for ever.
+/// Checks the length of a text field that is stored permanently.
 pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Problem> {
     if text.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
     Err(Problem::new(
         Code::InvalidChange,
-        format!("{what} has {} bytes; at most {NAME_BYTES_MAX} are kept", text.len()),
+        format!("{what} has {} bytes; at most {NAME_BYTES_MAX} are accepted", text.len()),
     ))
 }
 
 /// Scope of a legal hold within its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum LegalScope {
-    /// Everything.
+    /// All records of the tenant.
     Tenant,
     /// Records of an agent's actions.
     Agent(KeyedId),
@@ -295,7 +304,7 @@ pub enum LegalScope {
 }
 
 impl LegalScope {
-    /// The JSON word.
+    /// Returns the name of the scope as used in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Tenant => "tenant",
@@ -305,16 +314,16 @@ impl LegalScope {
     }
 }
 
-/// A legal hold as partitions know it. Its id is the control revision that set it.
+/// A legal hold in the form that partitions store. Its id is the control revision that placed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHoldFact {
     /// The tenant.
     pub tenant: KeyedId,
     /// Scope within the tenant.
     pub scope: LegalScope,
-    /// First log time covered.
+    /// Start of the covered range of log time.
     pub from_ns: u64,
-    /// End of the log time covered, excluded; 0 for no end.
+    /// End of the covered range of log time (exclusive). If 0, the range has no end.
     pub to_ns: u64,
 }
 
@@ -323,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_are_written_in_their_greatest_unit_and_read_back() {
+    fn ages_are_formatted_in_their_largest_unit_and_round_trip() {
         let written = [("7y", 7 * YEAR_S), ("365d", 365 * DAY_S), ("36h", 36 * HOUR_S), ("90m", 5_400), ("61s", 61)];
         for (words, seconds) in written {
             assert_eq!(Age::from_words(words), Some(Age(seconds)), "{words}");
@@ -338,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_out_of_their_bounds_are_refused_with_the_class() {
+    fn out_of_range_ages_are_rejected_with_the_class_name() {
         let refused = |age: Age| {
             let spec = RetentionSpec { notable: Some(age), ..RetentionSpec::default() };
             spec.check().err().map(|problem| problem.detail)
@@ -346,12 +355,12 @@ mod tests {
         assert_eq!(refused(Age::FOREVER), None);
         assert_eq!(refused(Age(RETENTION_S_MIN)), None);
         let why = refused(Age(RETENTION_S_MIN - 1)).expect("it is too short");
-        assert_eq!(why, "retention.notable is 3599s; it may be 1h to 100y, or forever");
+        assert_eq!(why, "retention.notable is 3599s; it must be 1h to 100y, or forever");
         assert!(refused(Age(RETENTION_S_MAX + 1)).is_some());
     }
 
     #[test]
-    fn what_is_not_named_stays_and_in_the_end_is_the_default() {
+    fn omitted_periods_fall_back_to_the_older_spec_and_then_to_the_default() {
         let older = RetentionSpec { routine: Some(Age::days(30)), ..RetentionSpec::default() };
         let newer = RetentionSpec { notable: Some(Age::FOREVER), ..RetentionSpec::default() };
         let ages = newer.or(older).ages();
@@ -362,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_legal_hold_names_one_thing_and_a_time_that_is_one() {
+    fn a_legal_hold_needs_a_single_scope_and_a_valid_time_range() {
         let spec = LegalHoldSpec { tenant: "t".to_owned(), agent: "a".to_owned(), ..LegalHoldSpec::default() };
         assert_eq!(spec.check(), Ok(()));
         assert!(LegalHoldSpec { person: "p".to_owned(), ..spec.clone() }.check().is_err());

@@ -1,8 +1,8 @@
-//! Service levels of a tenant: targets, and the state of their error budget. This module counts
-//! nothing.
+//! Types for a tenant's service level objectives (SLOs) and error budget. The measurements are
+//! collected elsewhere.
 //!
-//! Shares are whole numbers: parts per million of answers, thousandths of an error budget,
-//! microseconds.
+//! All values are integers: availability is in parts per million, error budget usage is in
+//! thousandths, and measured latency is in microseconds.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,13 +25,14 @@ use crate::error::{Code, Problem};
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct SlaTargets {
-    /// Share of answers that are decisions, over 30 days, in parts per million.
+    /// Target availability over 30 days, in parts per million. Availability is the fraction of
+    /// responses that are decisions instead of failures.
     #[schema(minimum = 1, maximum = 999999)]
     pub availability_ppm: u32,
-    /// Upper bound for the duration of 95 % of the decisions, in milliseconds.
+    /// Target for the 95th percentile of decision latency, in milliseconds.
     #[schema(minimum = 1, maximum = 30000)]
     pub p95_ms: u32,
-    /// Upper bound for the duration of 99 % of the decisions, in milliseconds.
+    /// Target for the 99th percentile of decision latency, in milliseconds.
     #[schema(minimum = 1, maximum = 30000)]
     pub p99_ms: u32,
 }
@@ -43,73 +44,75 @@ impl Default for SlaTargets {
 }
 
 impl SlaTargets {
-    /// Refuses targets that leave no error budget, and latencies in the wrong order.
+    /// Checks that the targets are in range, leave an error budget, and that `p95_ms` does not
+    /// exceed `p99_ms`.
     ///
     /// # Errors
-    /// `invalid-change` with the field.
+    /// Returns `invalid-change`, naming the invalid field.
     pub fn check(&self) -> Result<(), Problem> {
         let wrong = |detail: &str| Err(Problem::new(Code::InvalidChange, format!("sla: {detail}")));
         if !(1..1_000_000).contains(&self.availability_ppm) {
-            return wrong("availability_ppm is 1 to 999999; a promise without any failure leaves no error budget");
+            return wrong("availability_ppm must be 1 to 999999; a target of 100% leaves no error budget");
         }
         if self.p95_ms == 0 || self.p95_ms > self.p99_ms || self.p99_ms > SLA_LATENCY_MS_MAX {
-            return wrong("p95_ms and p99_ms are 1 to 30000, the former no greater than the latter");
+            return wrong("p95_ms and p99_ms must be 1 to 30000, and p95_ms must not exceed p99_ms");
         }
         Ok(())
     }
 }
 
-/// Highest latency target. No decision takes longer than its deadline.
+/// Maximum latency target. It equals the maximum deadline, because no decision can take longer.
 const SLA_LATENCY_MS_MAX: u32 = crate::limits::DEADLINE_MAX_MS as u32;
 
 word_enum! {
-    /// State of a service level.
+    /// Whether a service level target is met.
     pub enum SlaStatus {
-        /// Too few answers.
+        /// There are too few responses to tell.
         Unknown = "unknown",
-        /// Target met.
+        /// The target is met.
         Ok = "ok",
-        /// Target met, but nearly missed.
+        /// The target is met, but is close to being missed.
         Warning = "warning",
-        /// Target missed.
+        /// The target is missed.
         Breached = "breached",
     }
 }
 
 word_enum! {
-    /// Nodes included in the counts.
+    /// Which nodes' measurements are included.
     #[derive(Default)]
     pub enum SlaScope {
         /// All nodes.
         #[default]
         All = "all",
-        /// Only the node that answers.
+        /// Only the node that handles the request.
         Node = "node",
     }
 }
 
-/// Filter for service levels.
+/// Query parameters for listing service levels.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SlaQuery {
-    /// One tenant. Default: all tenants with counts.
+    /// Returns only this tenant. By default, all tenants with measurements are returned.
     pub tenant: Option<String>,
-    /// Counts of `all` nodes, or of the `node` that is asked.
+    /// `all` includes the measurements of all nodes. `node` includes only the node that handles the
+    /// request.
     pub scope: SlaScope,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
 }
 
-/// Tenants in order of their names.
+/// A page of service levels, sorted by tenant name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaList {
-    /// The tenants.
+    /// The service level of each tenant.
     pub tenants: Vec<SlaView>,
-    /// Nodes included in the counts.
+    /// Nodes whose measurements are included.
     pub nodes: Vec<u64>,
-    /// Nodes that did not answer. Their counts are missing.
+    /// Nodes that did not respond. Their measurements are not included.
     pub missing_nodes: Vec<u64>,
-    /// Cursor for the next page. Absent at the end.
+    /// Cursor for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
@@ -117,56 +120,61 @@ pub struct SlaList {
 /// Service level of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaView {
-    /// The tenant.
+    /// Name of the tenant.
     pub tenant: String,
     /// The worse of `availability` and `latency`.
     pub status: SlaStatus,
-    /// State of the error budget.
+    /// Status of the availability target, based on the error budget.
     pub availability: SlaStatus,
-    /// State of the latency percentiles in the last hour.
+    /// Status of the latency targets over the last hour.
     pub latency: SlaStatus,
-    /// Targets of the tenant.
+    /// The tenant's targets.
     pub targets: SlaTargets,
-    /// Use of the error budget.
+    /// Error budget usage and burn rates.
     pub budget: SlaBudget,
-    /// Counts for 5 minutes, 1 hour and 30 days.
+    /// Measurements for the last 5 minutes, 1 hour and 30 days.
     pub windows: Vec<SlaWindow>,
 }
 
-/// Error budget: the failures that the availability target allows in a window, at least one.
+/// Usage of the error budget. The budget is the number of failures that the availability target
+/// allows in a window, and is at least one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaBudget {
-    /// Used part of the 30-day budget, in thousandths. Above 1,000 the target is missed.
+    /// Fraction of the 30-day budget that has been used, in thousandths. A value above 1,000 means
+    /// that the target is missed.
     pub used_permille: u64,
-    /// Failures of the last hour in thousandths of the failures allowed in that hour. At 1,000, the
-    /// budget lasts exactly its window.
+    /// Burn rate over the last hour: the failures in that hour divided by the failures allowed, in
+    /// thousandths. At 1,000, the budget would run out exactly at the end of its window.
     pub burn_1h_permille: u64,
-    /// The same for the last 5 minutes.
+    /// Burn rate over the last 5 minutes, in thousandths.
     pub burn_5m_permille: u64,
 }
 
-/// Counts in a window that ends now.
+/// Measurements for a time window that ends now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaWindow {
-    /// Length in seconds. The counts start up to a tenth of it too late.
+    /// Length of the window in seconds. Up to the first tenth of the window may be missing from the
+    /// measurements.
     pub window_s: u64,
-    /// Seconds of the window covered by the node that has counted this tenant longest.
+    /// Number of seconds of the window that have measurements, on the node that has tracked this
+    /// tenant the longest.
     pub counted_s: u64,
-    /// Decisions and failures together.
+    /// Total number of responses, including both decisions and failures.
     pub answered: u64,
-    /// Answers of class retry, unknown or internal.
+    /// Number of errors of class `retry`, `unknown` or `internal`.
     pub failed: u64,
-    /// Share of decisions in parts per million. Absent without answers.
+    /// Fraction of responses that were decisions, in parts per million. Absent if there were no
+    /// responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability_ppm: Option<u32>,
-    /// Median duration of the decisions in microseconds, at most 1/16 too high. Absent without
-    /// decisions.
+    /// Median decision latency in microseconds, overestimated by at most 1/16. Absent if there were
+    /// no decisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p50_us: Option<u64>,
-    /// The same for 95 %.
+    /// 95th percentile of decision latency in microseconds, with the same precision as `p50_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p95_us: Option<u64>,
-    /// The same for 99 %.
+    /// 99th percentile of decision latency in microseconds, with the same precision as `p50_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p99_us: Option<u64>,
 }
@@ -176,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promise_needs_a_budget_and_an_order() {
+    fn targets_must_leave_an_error_budget_and_have_ordered_percentiles() {
         assert!(SlaTargets::default().check().is_ok());
         let good = SlaTargets::default();
         for wrong in [
@@ -191,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_those_of_json() {
+    fn status_names_match_their_json_form() {
         for status in SlaStatus::ALL {
             assert_eq!(serde_json::to_value(status).expect("a word"), status.as_str());
         }
