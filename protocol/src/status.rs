@@ -16,61 +16,66 @@ use crate::topology::{MemberState, Topology};
 pub struct NodeStatus {
     /// The node's id.
     pub id: u64,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its availability zone. Empty if unknown.
+    /// The node's availability zone, or empty if it is unknown.
     pub zone: String,
-    /// True if it has not answered for so long that other nodes take its replicas.
+    /// Whether the node has been unreachable for so long that its replicas are moved to other
+    /// nodes.
     pub presumed_dead: bool,
-    /// Its state as a member. All of them take part: none is invited, lost or left.
+    /// The node's membership state. Only participating members are listed, so it is never
+    /// `invited`, `lost` or `left`.
     pub state: MemberState,
-    /// Address of its HTTP API.
+    /// Address of the node's HTTP API.
     pub http: String,
-    /// Address of its QUIC API.
+    /// Address of the node's QUIC API.
     pub quic: String,
-    /// Its process id, if it answered.
+    /// The node's process id. Absent if the node did not respond.
     pub pid: Option<u32>,
-    /// Start of its process in milliseconds since 1970, by its own clock, if it answered.
+    /// Start time of the node's process by its own clock, in milliseconds since the Unix epoch.
+    /// Absent if the node did not respond.
     pub started_ms: Option<u64>,
-    /// Time in milliseconds since 1970 since when no other node has heard from it, if it did not
-    /// answer. Nobody knows more than since its own start.
+    /// For a node that did not respond, the last time that any other node had contact with it, in
+    /// milliseconds since the Unix epoch. The other nodes only track contact since their own start,
+    /// so the outage may have begun earlier.
     pub unreachable_since_ms: Option<u64>,
-    /// True if it can take a decision now.
+    /// Whether the node is ready to serve decisions.
     pub ready: bool,
-    /// The partitions that it leads, as a quorum of each has confirmed.
+    /// The partitions that the node leads. Each leadership has been confirmed by a quorum.
     pub leader_of: Vec<u32>,
 }
 
 impl NodeStatus {
-    /// True if the node answered.
+    /// Returns `true` if the node responded to the status request.
     pub fn answers(&self) -> bool {
         self.pid.is_some()
     }
 }
 
-/// A home with its partitions.
+/// Status of a home, which is a named set of partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HomeStatus {
-    /// Its name.
+    /// Name of the home.
     pub name: String,
-    /// Region of its leaders.
+    /// The region in which the home's partition leaders run.
     pub region: String,
-    /// The failure that it must survive. Null for a region, or the best that its nodes can give.
+    /// The kind of failure that the home must survive. Null means a region failure, or the best
+    /// that the available nodes allow.
     pub survive: Option<SurvivalGoal>,
-    /// Regions that its records never leave. Empty for any.
+    /// The regions that the home's records must stay in. If empty, any region is allowed.
     pub residency: Vec<String>,
-    /// Least redaction of the actions that are stored here.
+    /// Minimum redaction level for actions that are stored in this home.
     pub storage_redaction: Redaction,
-    /// Privacy mode of the tenants that are created here without one.
+    /// Default privacy mode for tenants that are created in this home.
     pub privacy_mode: PrivacyMode,
-    /// Its open partitions. Empty while it is being set up.
+    /// The home's serving partitions. Empty while the home is being set up.
     pub partitions: Vec<GroupId>,
-    /// The failures that its agents survive now, in words.
+    /// Human-readable description of the failures that the home can currently survive.
     pub survival: String,
 }
 
 impl HomeStatus {
-    /// Status of one of a topology's homes.
+    /// Returns the status of one home in `topology`.
     pub fn of(topology: &Topology, home: &Home) -> Self {
         let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode } = home.spec.clone();
         let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
@@ -81,7 +86,7 @@ impl HomeStatus {
         Self { name, region, survive, residency, storage_redaction, privacy_mode, partitions, survival }
     }
 
-    /// Status of all homes of a topology, in the order of their creation.
+    /// Returns the status of all homes in `topology`, in creation order.
     pub fn all(topology: &Topology) -> Vec<Self> {
         topology.homes.iter().map(|home| Self::of(topology, home)).collect()
     }
@@ -92,105 +97,111 @@ impl HomeStatus {
 pub struct PartitionStatus {
     /// The partition's number.
     pub id: u32,
-    /// Name of its home. Empty for the meta and control groups.
+    /// Name of the partition's home. Empty for the meta and control groups.
     pub home: String,
-    /// Number of replicas that it should have.
+    /// Desired number of replicas.
     pub replication_factor: u32,
-    /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
+    /// Id of the leader's node. Set only if the leader responded and a quorum has just confirmed
+    /// its leadership.
     pub leader: Option<u64>,
-    /// Reason why the leader decides nothing now. Absent if it decides, and without a leader.
+    /// Why the leader cannot make decisions at the moment. Absent if it can, or if there is no
+    /// leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unavailable_reason: Option<String>,
-    /// Raft's term.
+    /// The current Raft term.
     pub term: u64,
-    /// Last Raft index applied by the replica that reports.
+    /// Last Raft index applied by the reporting replica.
     pub applied: u64,
-    /// Leaves in that replica's audit log.
+    /// Number of records in the reporting replica's audit log.
     pub leaves: u64,
-    /// Nodes of the partition's voters.
+    /// Ids of the nodes that host the partition's voters.
     pub replicas: Vec<u64>,
-    /// Those of them whose replica answered.
+    /// Ids of the nodes in `replicas` whose replica responded.
     pub reachable_replicas: Vec<u64>,
 }
 
 impl PartitionStatus {
-    /// True if the partition has a leader that decides now.
+    /// Returns `true` if the partition has a leader that can make decisions.
     pub fn decides(&self) -> bool {
         self.leader.is_some() && self.unavailable_reason.is_none()
     }
 }
 
 word_enum! {
-    /// How well a cluster works.
+    /// Overall health of a cluster.
     #[derive(Default)]
     pub enum Condition {
-        /// All nodes are ready, and all partitions decide.
+        /// All nodes are ready, and all partitions can make decisions.
         Healthy = "healthy",
-        /// All partitions decide, but a node is missing or not ready.
+        /// All partitions can make decisions, but a node is unreachable or not ready.
         Degraded = "degraded",
-        /// Some partitions decide nothing, and their agents wait.
+        /// Some partitions cannot make decisions, so their agents must wait.
         PartlyUnavailable = "partly_unavailable",
-        /// Nothing is decided, or will be within ten seconds.
+        /// The cluster cannot make decisions, or will stop making them within ten seconds.
         #[default]
         Unavailable = "unavailable",
     }
 }
 
 word_enum! {
-    /// Degradation level. It describes what callers get, and no level allows more than L0 would.
+    /// Degradation level, which describes the service that callers get. A degraded cluster never
+    /// allows an action that it would deny at L0.
     #[derive(Default)]
     pub enum Level {
-        /// All is well.
+        /// The cluster is fully operational.
         L0 = "L0",
-        /// A backup's store, a witness or an issuer fails. All agents get verdicts.
+        /// A backup store, witness or token issuer is failing. All agents still get verdicts.
         L1 = "L1",
-        /// A node is missing or not ready, or some partitions decide nothing.
+        /// A node is unreachable or not ready, or some partitions cannot make decisions.
         L2 = "L2",
-        /// Nothing is decided. Records and proofs that the node has can be read.
+        /// The cluster cannot make decisions. The records and proofs stored on the node can still
+        /// be read.
         L3 = "L3",
-        /// The node that was asked has no data to serve.
+        /// The queried node has no data to serve.
         #[default]
         L4 = "L4",
     }
 }
 
-/// What a cluster's state means for people.
+/// A human-readable assessment of the cluster's health.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Diagnosis {
-    /// The state in one word.
+    /// Overall health of the cluster.
     pub condition: Condition,
     /// The degradation level.
     pub level: Level,
-    /// Says if agents are being governed.
+    /// A summary that states whether agents' actions are being decided.
     pub summary: String,
-    /// Everything that is not as it should be, the most urgent first.
+    /// All current problems, most urgent first.
     pub details: Vec<String>,
-    /// The next command, after the name of the machine if it matters. Null if all is well.
+    /// The recommended command to run next, prefixed with the host to run it on if that matters.
+    /// Null if the cluster is healthy.
     pub next_command: Option<String>,
 }
 
 /// Status of the cluster, as printed by `nethical status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
-    /// What all of it means.
+    /// Assessment of the cluster's health.
     #[serde(flatten)]
     pub diagnosis: Diagnosis,
-    /// The node that asked the others. What it cannot reach is missing here.
+    /// The node that collected this status. The report has no data from nodes that it cannot reach.
     pub reported_by: u64,
-    /// Number of replicas that a partition should have, if its residency allows enough nodes.
+    /// Desired number of replicas per partition, if the partition's residency allows enough nodes.
     pub replication_factor: u32,
-    /// Number of partitions that are on their way to other nodes.
+    /// Number of partitions that are being moved to other nodes.
     pub moves: u32,
-    /// The failures that all agents survive now, in words. Empty before the bootstrap.
+    /// Human-readable description of the failures that all homes can currently survive. Empty
+    /// before bootstrap.
     pub survival: String,
-    /// What needs attention, in words: a bootstrap or a replica that waits, survival goals that are not
-    /// met, nodes whose settings differ from those of their home, and regions without a home.
+    /// Human-readable warnings. They report a pending bootstrap or waiting replica, unmet survival
+    /// goals, nodes whose settings differ from their home's settings, and regions without a home.
     pub warnings: Vec<String>,
-    /// The services outside the cluster that fail, in words.
+    /// Human-readable descriptions of the external services that are failing.
     pub outages: Vec<String>,
     /// Status of every home.
     pub homes: Vec<HomeStatus>,
-    /// Status of every member, asked now.
+    /// Status of every member, collected for this request.
     pub nodes: Vec<NodeStatus>,
     /// Status of every partition, from its leader if it has one.
     #[serde(rename = "partitions")]
@@ -202,8 +213,8 @@ pub struct ClusterStatus {
 pub struct ReadyCheck {
     /// The check's name.
     pub name: String,
-    /// True if the check passes.
+    /// Whether the check passed.
     pub ok: bool,
-    /// Explanation for a person.
+    /// Human-readable explanation.
     pub detail: String,
 }

@@ -1,5 +1,5 @@
-//! The vocabulary of the taxonomy: ethical categories, and ids from the OWASP Top 10 for LLM
-//! Applications (2025). `nethical_analysis::detect::taxonomy` assigns them to findings.
+//! The taxonomy of findings: ethical categories, and ids from the OWASP Top 10 for LLM Applications
+//! (2025). `nethical_analysis::detect::taxonomy` assigns them to findings.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -24,8 +24,8 @@ word_enum! {
 }
 
 word_enum! {
-    /// A risk from the OWASP Top 10 for LLM Applications (2025). Only risks that have findings are
-    /// listed.
+    /// A risk from the OWASP Top 10 for LLM Applications (2025). Only the risks that Nethical can
+    /// detect are listed.
     pub enum OwaspId {
         /// Prompt Injection.
         PromptInjection = "LLM01",
@@ -50,7 +50,7 @@ impl OwaspId {
     }
 }
 
-/// The place of a finding in the taxonomy.
+/// The classification of a finding in the taxonomy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Classification {
     /// The ethical category.
@@ -59,7 +59,7 @@ pub struct Classification {
     pub owasp: Option<OwaspId>,
 }
 
-/// A finding of a decision, with its place in the taxonomy.
+/// A finding in a decision, with its classification.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,

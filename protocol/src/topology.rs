@@ -1,17 +1,20 @@
-//! Topology of a cluster: its members, its [`home`]s, and the nodes that hold the replicas of each
-//! partition.
+//! The cluster topology: its members, its [`home`]s, and the nodes that host each partition's
+//! replicas.
 //!
-//! The control group replicates [`Change`]s, and every node folds them into the same topology. It
-//! says which nodes are *wanted* for a partition, and which may still hold its data. The
-//! partition's own Raft membership says who votes. [`plan`] chooses the next change.
+//! The control group replicates a log of [`Change`]s. Every node applies them in order and arrives
+//! at the same topology. For each partition, the topology lists the desired nodes (`wanted`) and
+//! the nodes that may still store its data. The current voters are determined by the partition's
+//! own Raft membership. [`plan`] chooses the next change.
+//!
+//! Moving a partition takes three kinds of change:
 //!
 //! ```text
-//! Placed:  the partition is wanted on other nodes; new ones fetch its log, audit trail and keys
-//! Settled: a quorum of exactly the wanted nodes has confirmed that only they are members
+//! Placed:  the desired nodes change; new nodes copy the partition's Raft log, audit log and keys
+//! Settled: a quorum of the desired nodes has confirmed that they are the only Raft members
 //! Wiped:   a former node has deleted its log, segments and keys
 //! ```
 //!
-//! Administrators order changes too. [`orders`] says why some of them are refused.
+//! Administrators can also request changes. [`orders`] validates these requests.
 
 use std::collections::BTreeMap;
 
@@ -32,39 +35,42 @@ pub mod presets;
 pub mod restore;
 pub mod survival;
 
-/// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A
-/// node that returns to a partition continues above all numbers that it used there before.
+/// Number of replica incarnation numbers that one placement of a partition may use on a node. Each
+/// lost disk consumes one number. A node that rejoins a partition starts above all the numbers that
+/// it used for that partition before.
 pub const INCARNATIONS_PER_PLACEMENT: u16 = 16;
-/// Maximum number of times that a partition moves: then its replica numbers are used up.
+/// Maximum number of times that a partition can move before its incarnation numbers are exhausted.
 pub const MOVES_MAX: u16 = u16::MAX / INCARNATIONS_PER_PLACEMENT - 1;
 
 word_enum! {
-    /// State of a member.
+    /// The lifecycle state of a cluster member.
     pub enum MemberState {
-        /// It may join, but has not reported yet.
+        /// The node is allowed to join, but has not announced itself yet.
         Invited = "invited",
-        /// It takes part.
+        /// The node is in normal service.
         Up = "up",
-        /// It keeps its data, but leads no partition: it is about to be restarted.
+        /// The node keeps its data but leads no partitions, in preparation for a restart.
         Draining = "draining",
-        /// Its replicas move to other nodes.
+        /// The node's replicas are moving to other nodes.
         Leaving = "leaving",
-        /// Like [`MemberState::Leaving`], but an operator has confirmed that its disk is destroyed.
-        /// Nobody waits for it or listens to it.
+        /// Like [`MemberState::Leaving`], but an operator has confirmed that the node's disk is
+        /// destroyed. The cluster does not wait for the node and does not accept messages from it.
         Lost = "lost",
-        /// It holds nothing any more. Its id is never used again.
+        /// The node has left the cluster and no longer stores any data. Its id is never reused.
         Left = "left",
     }
 }
 
 impl MemberState {
-    /// True while the member's replicas move to other nodes for good.
+    /// Returns `true` if the member is leaving permanently and its replicas are moving to other
+    /// nodes.
     fn is_departing(self) -> bool {
         matches!(self, Self::Leaving | Self::Lost)
     }
 }
 
-/// Addresses of a member as others reach it, each as `host:port`. Empty if unknown.
+/// The addresses at which a member can be reached, each as `host:port`. An unknown address is
+/// empty.
 #[derive(
     Debug,
     Clone,
@@ -79,93 +85,98 @@ impl MemberState {
     ToSchema,
 )]
 pub struct Addresses {
-    /// Endpoint for other nodes.
+    /// The address for connections from other nodes.
     pub peer: String,
-    /// HTTP listener.
+    /// The address of the HTTP listener.
     pub http: String,
-    /// QUIC listener.
+    /// The address of the QUIC listener.
     pub quic: String,
 }
 
-/// A node of the cluster.
+/// A node that belongs to the cluster.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Member {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its availability zone. Empty if unknown.
+    /// The node's availability zone. Empty if unknown.
     pub zone: String,
-    /// Its state: `draining` leads no partition, `leaving` hands its replicas over.
+    /// The node's state. A `draining` node leads no partitions, and a `leaving` node is
+    /// transferring its replicas to other nodes.
     pub state: MemberState,
-    /// True if it has not answered for so long that other nodes take its replicas.
+    /// True if the node has been unreachable for so long that its replicas are reassigned to other
+    /// nodes.
     pub presumed_dead: bool,
-    /// Its addresses.
+    /// The node's network addresses.
     pub addresses: Addresses,
 }
 
 impl Member {
-    /// A member whose addresses are not known yet.
+    /// Creates a member whose addresses are not known yet.
     pub fn new(node: &RingNode, state: MemberState) -> Self {
         let RingNode { node, region, zone } = node.clone();
         Self { node, region, zone, state, presumed_dead: false, addresses: Addresses::default() }
     }
 }
 
-/// Round trips in milliseconds from each region to the others, as its own nodes have measured them.
+/// Round-trip times in milliseconds between regions, keyed by source and then by destination. Each
+/// time is measured by nodes in the source region.
 pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 
-/// Nodes of one partition.
+/// The assignment of one partition's replicas to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Placement {
-    /// The partition.
+    /// The partition's id.
     pub group: GroupId,
-    /// Name of its home. Empty for the meta and control groups.
+    /// The name of the partition's home. Empty for the meta and control groups.
     pub home: String,
-    /// False while a partition that was added to a running cluster is being set up. It has no
-    /// agents then, and does not move.
+    /// False while a partition that was added to a running cluster is still being set up. Until the
+    /// partition is open, it has no agents and cannot move.
     pub is_open: bool,
-    /// Nodes that should hold a replica, the preferred leader first.
+    /// The desired nodes, which should each host a replica. The preferred leader comes first.
     pub wanted: Vec<NodeId>,
-    /// True after a quorum has confirmed that exactly the wanted nodes are members.
+    /// True once a quorum has confirmed that the Raft membership consists of exactly the desired
+    /// nodes.
     pub is_settled: bool,
-    /// Nodes that are not wanted any more, but may still hold data or keys.
+    /// Nodes that are no longer desired, but may still store the partition's data or keys.
     pub former: Vec<NodeId>,
-    /// Number of changes that brought new nodes. See [`INCARNATIONS_PER_PLACEMENT`].
+    /// Number of placement changes that added new nodes. See [`INCARNATIONS_PER_PLACEMENT`].
     pub moves: u16,
-    /// True if an administrator has chosen these nodes. Balancing then moves no replica of the
-    /// partition.
+    /// True if an administrator chose these nodes. Automatic balancing does not move the replicas
+    /// of a pinned partition.
     pub is_pinned: bool,
 }
 
 impl Placement {
-    /// Placement of a group that its nodes have yet to bootstrap.
+    /// Creates the placement of a Raft group that has not been bootstrapped yet.
     pub fn new(group: GroupId, home: &str, wanted: Vec<NodeId>) -> Self {
         let home = home.to_owned();
         let former = Vec::new();
         Self { group, home, is_open: false, wanted, is_settled: false, former, moves: 0, is_pinned: false }
     }
 
-    /// All nodes that may hold data or keys of the partition, the wanted ones first.
+    /// Returns all nodes that may store the partition's data or keys, starting with the desired
+    /// nodes.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.wanted.iter().chain(&self.former).copied()
     }
 
-    /// True if the partition's replica on this node takes part. A former node may still have a vote
-    /// until the partition has settled.
+    /// Returns `true` if `node` should be running a replica of the partition. This includes former
+    /// nodes until the placement has settled, because they may still be voters.
     pub fn runs_on(&self, node: NodeId) -> bool {
         self.wanted.contains(&node) || (self.former.contains(&node) && !self.is_settled)
     }
 
-    /// True until the partition is on exactly the wanted nodes, and all others have deleted its
-    /// data.
+    /// Returns `true` until the partition is open on exactly the desired nodes and all former nodes
+    /// have deleted its data.
     pub fn is_moving(&self) -> bool {
         !self.is_open || !self.is_settled || !self.former.is_empty()
     }
 
-    /// Highest replica number that a node may have used before this placement.
+    /// Returns the highest incarnation number that a node may have used before this placement.
     pub fn incarnations_before(&self) -> u16 {
         self.moves.min(MOVES_MAX) * INCARNATIONS_PER_PLACEMENT
     }
@@ -175,146 +186,151 @@ impl Placement {
     }
 }
 
-/// Members and placements of a cluster after a number of changes.
+/// The members, homes and replica placements of a cluster, as of one epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Topology {
-    /// Number of changes since bootstrap.
+    /// Number of changes applied since bootstrap.
     pub epoch: u64,
     /// Number of voters that each partition should have.
     pub replicas: u32,
-    /// All members that the cluster ever had, ordered by id.
+    /// All current and former members, ordered by id.
     pub members: Vec<Member>,
-    /// Placements of all partitions, ordered by partition.
+    /// The placements of all partitions, ordered by partition id.
     pub groups: Vec<Placement>,
-    /// Nodes that are being replaced, each with the one that gets its replicas.
+    /// Node replacements, each as a pair of the departing node and the node that takes over its
+    /// replicas.
     pub heirs: Vec<(NodeId, NodeId)>,
-    /// Homes in the order of their creation. None is ever removed.
+    /// The homes, in order of creation. Homes are never removed.
     pub homes: Vec<Home>,
-    /// Id for the next new partition. Ids are never used twice.
+    /// The id for the next new partition. Ids are never reused.
     pub next_group: GroupId,
-    /// Distances between regions.
+    /// The measured round-trip times between regions.
     pub round_trips: RoundTrips,
-    /// The restores that the cluster comes from, oldest first. Each began a new era.
+    /// The cluster's history of restores from backup, oldest first. Each restore started a new era.
     pub restores: Vec<Restore>,
 }
 
-/// A change of the topology.
+/// A change to the topology.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Change {
-    /// A new node may join. Its id must be [`Topology::next_node`].
+    /// Allows a new node to join. The node's id must be [`Topology::next_node`].
     Invited(Member),
-    /// A node reports where it can be reached. An invited one has joined with this.
+    /// Records a node's addresses. For an invited node, this completes the join.
     Announced {
-        /// The node.
+        /// The node's id.
         node: NodeId,
-        /// Its addresses.
+        /// The node's addresses.
         addresses: Addresses,
     },
-    /// A member has another state.
+    /// Changes the state of a member.
     Became {
-        /// The node.
+        /// The member's id.
         node: NodeId,
         /// The new state.
         state: MemberState,
     },
-    /// A partition is wanted on these nodes.
+    /// Sets the desired nodes of a partition.
     Placed {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
-        /// The nodes, with the preferred leader first.
+        /// The desired nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// A quorum has confirmed that exactly these nodes are members of the partition.
+    /// Records that a quorum has confirmed that the partition's Raft membership consists of exactly
+    /// these nodes.
     Settled {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
-        /// The nodes.
+        /// The confirmed Raft members.
         nodes: Vec<NodeId>,
     },
-    /// A former node of a partition has deleted everything that it had of it.
+    /// Records that a former node has deleted all of its data for a partition.
     Wiped {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
-        /// The node.
+        /// The node that deleted the data.
         node: NodeId,
     },
-    /// An administrator wants a partition on these nodes. It stays there until one of them leaves.
+    /// Pins a partition to nodes chosen by an administrator. The partition stays on these nodes
+    /// until one of them leaves the cluster.
     Pinned {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
-        /// The nodes, with the preferred leader first.
+        /// The desired nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// Balancing may move a partition again.
+    /// Unpins a partition, so that balancing can move it again.
     Unpinned {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
     },
-    /// A member leaves, and another one gets its replicas.
+    /// Starts removing a member, and designates another member to take over its replicas.
     Replaced {
-        /// The member that leaves.
+        /// The departing member.
         node: NodeId,
-        /// The one that replaces it.
+        /// The member that takes over the replicas.
         with: NodeId,
     },
-    /// A member has not answered for long, or answers again.
+    /// Records that a member has been unreachable for a long time, or that it is reachable again.
     PresumedDead {
-        /// The node.
+        /// The member's id.
         node: NodeId,
-        /// False if it answers again.
+        /// False if the member is reachable again.
         presumed_dead: bool,
     },
-    /// A node has measured the round trips from its region to others.
+    /// Records the round-trip times that a node measured from its own region to other regions.
     Measured {
-        /// The node.
+        /// The node that made the measurements.
         node: NodeId,
-        /// Milliseconds by region.
+        /// Round-trip times in milliseconds, keyed by destination region.
         round_trips_ms: BTreeMap<String, u32>,
     },
-    /// There is a new home, which has no partition yet.
+    /// Creates a home, initially without partitions.
     HomeCreated(HomeSpec),
-    /// A home has other settings. This is the only way to widen a residency.
+    /// Changes the settings of a home. This is the only way to widen a residency.
     HomeChanged {
-        /// The settings from which the new ones were derived. Refused if they are not in force.
+        /// The settings that the change is based on. As in a compare-and-swap, the change is
+        /// refused if these are no longer the current settings.
         before: Box<HomeSpec>,
         /// The new settings.
         spec: HomeSpec,
     },
-    /// A home gets a partition. Its id must be [`Topology::next_group`].
+    /// Adds a partition to a home. The partition's id must be [`Topology::next_group`].
     PartitionAdded {
-        /// The partition.
+        /// The new partition's id.
         group: GroupId,
         /// Name of the home.
         home: String,
-        /// The nodes that bootstrap it, with the preferred leader first.
+        /// The nodes that bootstrap the partition, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// A new partition is settled and has loaded the cluster's rules.
+    /// Opens a new partition for use, once it has settled and loaded the control state.
     PartitionOpened {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
     },
-    /// A new partition is given up before it opens, because one of its nodes is gone.
+    /// Abandons a new partition before it opens, because one of its nodes is unavailable.
     PartitionDropped {
-        /// The partition.
+        /// The partition's id.
         group: GroupId,
     },
-    /// A partition should hand slots to another one.
+    /// Starts a handoff of slots from one partition to another.
     HandoffBegun(Handoff),
-    /// The receiver of a handoff has the state of these slots, and owns them from now on.
+    /// Completes a handoff. The receiving partition has copied the state of the moved slots, and
+    /// owns them from now on.
     HandoffEnded {
         /// Id of the handoff.
         id: u64,
-        /// The offered slots that have moved.
+        /// The offered slots that were actually moved.
         moved: Vec<Slot>,
     },
-    /// The cluster was restored onto other nodes. Only a restore writes this change, while no node
-    /// runs.
+    /// Records that the cluster was restored from backup onto other nodes. Only the restore
+    /// procedure writes this change, while no node is running.
     Restored(Box<Topology>),
 }
 
 impl Topology {
-    /// A member by id.
+    /// Returns the member with the given id.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let at = self.members.binary_search_by_key(&node, |member| member.node);
         at.ok().map(|at| &self.members[at])
@@ -324,79 +340,85 @@ impl Topology {
         self.member(node).is_some_and(|member| member.presumed_dead)
     }
 
-    /// Members that take part and are not leaving.
+    /// Returns the active members that are not leaving the cluster.
     fn staying(&self) -> impl Iterator<Item = &Member> {
         self.active().filter(|member| !member.state.is_departing())
     }
 
-    /// Round trip in milliseconds as measured from one region to another.
+    /// Returns the measured round-trip time from one region to another, in milliseconds.
     pub fn round_trip_ms(&self, from: &str, to: &str) -> Option<u32> {
         self.round_trips.get(from)?.get(to).copied()
     }
 
-    /// State of a member. `None` if the node is unknown.
+    /// Returns the state of a member, or `None` if the node is unknown.
     fn state(&self, node: NodeId) -> Option<MemberState> {
         self.member(node).map(|member| member.state)
     }
 
-    /// True if a partition has data or keys on this node.
+    /// Returns `true` if the node may store data or keys of any partition.
     fn holds_data(&self, node: NodeId) -> bool {
         self.groups.iter().flat_map(Placement::holders).any(|holder| holder == node)
     }
 
-    /// Number of partitions whose new voters are not confirmed yet. One that may have lost its
-    /// quorum does not count: it copies nothing, and would keep all others from being repaired.
+    /// Returns the number of partitions whose new voters have not been confirmed yet.
+    ///
+    /// Partitions that may have lost their quorum are excluded. They are not copying any data, and
+    /// counting them towards the limit on concurrent moves would block the repair of all other
+    /// partitions.
     fn moving_count(&self) -> usize {
         let is_dead = |node: &NodeId| self.is_presumed_dead(*node) || self.state(*node) == Some(MemberState::Lost);
         let has_quorum = |one: &&Placement| one.holders().filter(is_dead).count() * 2 < one.wanted.len();
         self.groups.iter().filter(|placement| !placement.is_settled).filter(has_quorum).count()
     }
 
-    /// True if a node was a member and is none any more.
+    /// Returns `true` if the node is a former member, that is, in the state `Lost` or `Left`.
     pub fn has_left(&self, node: NodeId) -> bool {
         matches!(self.state(node), Some(MemberState::Lost | MemberState::Left))
     }
 
-    /// Members that may talk to others, which all are that have neither left nor are lost.
+    /// Returns the members that may communicate with the cluster, which excludes those in the state
+    /// `Lost` or `Left`.
     pub fn present(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !self.has_left(member.node))
     }
 
-    /// Members that take part: they have joined and have not left.
+    /// Returns the members that have joined the cluster and have not left it.
     pub fn active(&self) -> impl Iterator<Item = &Member> {
         self.present().filter(|member| member.state != MemberState::Invited)
     }
 
-    /// Placement of a partition.
+    /// Returns the placement of a partition.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         let at = self.groups.binary_search_by_key(&group, |placement| placement.group);
         at.ok().map(|at| &self.groups[at])
     }
 
-    /// Region of a member. Empty if the node is unknown.
+    /// Returns the region of a member, or an empty string if the node is unknown.
     pub fn region(&self, node: NodeId) -> &str {
         self.member(node).map_or("", |member| member.region.as_str())
     }
 
-    /// Id for the next new member.
+    /// Returns the id for the next new member.
     pub fn next_node(&self) -> NodeId {
         NodeId(self.members.iter().map(|member| member.node.0).max().unwrap_or(0) + 1)
     }
 
-    /// Nodes and regions of the active members.
+    /// Returns the id, region and zone of each active member.
     pub fn ring(&self) -> Vec<RingNode> {
         let node = |one: &Member| RingNode { node: one.node, region: one.region.clone(), zone: one.zone.clone() };
         self.active().map(node).collect()
     }
 
-    /// Checks a change against this topology. Returns false if it would change nothing.
+    /// Validates a change against this topology. Returns `Ok(false)` if the change would have no
+    /// effect.
     ///
     /// # Errors
-    /// Says why the change contradicts the topology, for example because another one was first.
+    /// Returns a message that explains why the change conflicts with the topology, for example
+    /// because a concurrent change was applied first.
     pub fn check(&self, change: &Change) -> Result<bool, String> {
         match change {
             Change::Invited(member) if member.node != self.next_node() || member.state != MemberState::Invited => {
-                Err(format!("the next new member is node {}, not node {}", self.next_node(), member.node))
+                Err(format!("the id of the next new member must be {}, not {}", self.next_node(), member.node))
             }
             Change::Invited(Member { region, zone, .. }) => {
                 check_place_name("region", region)?;
@@ -410,7 +432,7 @@ impl Topology {
             Change::Placed { group, wanted } => self.check_placed(self.expect_placement(*group)?, wanted),
             Change::Settled { group, nodes } => match self.expect_placement(*group)? {
                 placement if placement.has_exactly(nodes) => Ok(!placement.is_settled),
-                placement => Err(format!("partition {group} is wanted on nodes {:?} by now", placement.wanted)),
+                placement => Err(format!("partition {group} is now assigned to nodes {:?}", placement.wanted)),
             },
             Change::Wiped { group, node } => Ok(self.expect_placement(*group)?.former.contains(node)),
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
@@ -426,7 +448,7 @@ impl Topology {
             Change::HomeCreated(spec) => self.check_home_created(spec),
             Change::HomeChanged { before, spec } => self.check_home_changed(before, spec),
             Change::PartitionAdded { group, .. } if *group != self.next_group => {
-                Err(format!("the next new partition is {}, not {group}", self.next_group))
+                Err(format!("the id of the next new partition must be {}, not {group}", self.next_group))
             }
             Change::PartitionAdded { group, home, wanted } => {
                 self.expect_home(home)?;
@@ -449,16 +471,16 @@ impl Topology {
     fn check_placed(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         let twice = (1..wanted.len()).any(|at| wanted[..at].contains(&wanted[at]));
-        // A leader may have planned before it heard that a node leaves.
+        // The leader may have planned this change before it learned that a node is leaving.
         let may_hold = |node: &NodeId| placement.wanted.contains(node) || self.state(*node) == Some(MemberState::Up);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
-            return Err(format!("partition {group} cannot be on nodes {wanted:?}"));
+            return Err(format!("partition {group} cannot be placed on nodes {wanted:?}"));
         }
         if let Some(node) = wanted.iter().find(|node| !self.may_hold(&placement.home, **node)) {
             let home = &placement.home;
             let region = self.region(*node);
             return Err(format!(
-                "node {node} is in {region}, outside the residency of home {home} with partition {group}"
+                "node {node} is in {region}, outside the residency of home {home}, which contains partition {group}"
             ));
         }
         if !placement.is_open {
@@ -480,9 +502,11 @@ impl Topology {
                 self.check_drain(node, &present).map(|()| true)
             }
             (Up | Draining, Leaving | Lost) => self.check_leave(node).map(|()| true),
-            // It hands its partitions over already, and a drain would end its leave.
+            // A leaving node is already transferring its partitions, and draining it would cancel
+            // its removal.
             (Leaving, Draining) => Ok(false),
-            // The removal is past this state. The order may be a retry after a lost answer.
+            // The removal has already progressed past this state. The request may be a retry after
+            // a lost response.
             (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
             (Leaving | Lost, Left) if self.holds_data(node) => Err(format!("node {node} still holds data")),
             (Leaving, Lost) | (Draining | Leaving, Up) | (Invited | Leaving | Lost, Left) => Ok(true),
@@ -498,7 +522,7 @@ impl Topology {
         self.placement(group).ok_or_else(|| format!("there is no partition {group}"))
     }
 
-    /// Applies a change that [`Topology::check`] accepts.
+    /// Applies a change. The change must have been accepted by [`Topology::check`].
     pub fn fold(&mut self, change: &Change) {
         self.epoch += 1;
         match change {
@@ -566,7 +590,8 @@ impl Topology {
         }
     }
 
-    /// Notes a member's addresses. An invited node joins with this, and the homes may then grow.
+    /// Records a member's addresses. If the node was invited, this completes its join and allows
+    /// all homes to grow.
     fn announce(&mut self, node: NodeId, addresses: &Addresses) {
         self.with_member(node, |member| member.addresses = addresses.clone());
         if self.state(node) == Some(MemberState::Invited) {
@@ -575,7 +600,7 @@ impl Topology {
         }
     }
 
-    /// Drops nodes whose disks are destroyed from the former nodes of all partitions.
+    /// Removes nodes whose disks are destroyed from every partition's list of former nodes.
     fn prune_lost(&mut self) {
         let is_lost = |member: &&Member| {
             member.state == MemberState::Lost || (member.presumed_dead && probe::planted("silent-node-forgotten"))

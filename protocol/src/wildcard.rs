@@ -1,6 +1,6 @@
-//! Matches wildcard patterns, in which `*` stands for any text and every other character is literal.
+//! Wildcard patterns, in which `*` matches any text and every other character is literal.
 //!
-//! API keys, token issuers, home rules and knowledge files all use this syntax.
+//! API keys, token issuers, home assignment rules and knowledge files all use this syntax.
 
 /// Returns true if `pattern` matches the whole of `text`. Takes linear time and does not allocate.
 #[inline]
@@ -22,7 +22,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Matches by backtracking, in exponential time.
+    /// Reference implementation that backtracks and takes exponential time.
     fn model(pattern: &[u8], text: &[u8]) -> bool {
         match pattern.split_first() {
             None => text.is_empty(),

@@ -1,6 +1,8 @@
-//! Macro for enums whose variants have a word in JSON and a number in leaves and on the wire.
+//! Macro for enums that are encoded as a string in JSON, and as a number in audit leaves and on the
+//! wire.
 
-// A word is matched as `tt`, because utoipa ignores a `rename` whose value is a `literal` fragment.
+// `$word` is matched as `tt`, because utoipa ignores a `rename` whose value is a `literal`
+// fragment.
 macro_rules! word_enum {
     (
         $(#[$about:meta])*
@@ -15,15 +17,15 @@ macro_rules! word_enum {
         pub enum $name { $($(#[$of])* #[serde(rename = $word)] $variant,)* }
 
         impl $name {
-            /// All variants. The position is the number in leaves and on the wire.
+            /// All variants. A variant's index is its encoding in audit leaves and on the wire.
             pub const ALL: [Self; [$($word),*].len()] = [$(Self::$variant),*];
 
-            /// The JSON word.
+            /// Returns the name of the variant as used in JSON.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
 
-            /// Parses the JSON word.
+            /// Parses the name of a variant as used in JSON.
             pub fn from_word(word: &str) -> Option<Self> {
                 Self::ALL.into_iter().find(|one| one.as_str() == word)
             }

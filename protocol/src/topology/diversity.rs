@@ -1,53 +1,60 @@
-//! Rates a set of nodes as the voters of a group, and says how many voters the group should have.
+//! Scores candidate sets of voters by failure-domain diversity and latency, and determines how many
+//! voters a Raft group should have.
 //!
-//! Residency is a constraint. Everything else is a preference, in the order of [`PlacementPenalty`].
+//! Residency is a hard constraint. All other criteria are preferences, ranked in the order of the
+//! fields of [`PlacementPenalty`].
 
 use super::home::{HomeSpec, SurvivalGoal};
 use super::{Member, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Voters of the meta and control groups in a cluster that is large enough. All homes depend on
-/// them, so they survive the loss of any two nodes.
+/// Number of voters in the meta and control groups if the cluster is large enough. Every home
+/// depends on these groups, so they should survive the loss of any two nodes.
 const SYSTEM_VOTERS: usize = 5;
-/// Round trips count in steps of this many milliseconds, so that load decides between regions that
-/// are about equally near.
+/// Granularity of round-trip times, in milliseconds. Regions at a similar distance compare as
+/// equal, so that node load breaks the tie.
 const DISTANCE_STEP_MS: u32 = 10;
-/// Round trip in milliseconds to a region that was never measured.
+/// The round-trip time that is assumed when there is no measurement, in milliseconds.
 const UNKNOWN_ROUND_TRIP_MS: u32 = 1_000;
 
-/// Shortcomings of a set of voters, the gravest first. Lower is better.
+/// The score of a set of voters, where lower is better. The fields are compared in order, starting
+/// with the most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PlacementPenalty {
-    /// True if no voter can lead from the home's region.
+    /// True if no voter is in the home's region, so that the leader cannot be there.
     lacks_leader: bool,
-    /// Pairs of voters in one region. For a home that survives a zone: voters in other regions.
+    /// Number of pairs of voters that share a region. If the survival goal is `zone`, this is
+    /// instead the number of voters outside the home's region.
     regions: usize,
-    /// Pairs of voters in one zone.
+    /// Number of pairs of voters that share a zone.
     zones: usize,
-    /// Sum of the round trips from the home's region.
+    /// Sum of the round-trip times from the home's region to each voter, in units of
+    /// `DISTANCE_STEP_MS`.
     distance: u32,
 }
 
 impl PlacementPenalty {
-    /// True if these voters survive less than the others, or have no leader at home.
+    /// Returns `true` if this score is worse than `other` when distance is ignored, that is, if
+    /// these voters tolerate fewer failures or cannot lead from the home's region.
     pub(super) fn is_less_diverse_than(self, other: Self) -> bool {
         Self { distance: 0, ..self } > Self { distance: 0, ..other }
     }
 }
 
 impl Topology {
-    /// Settings of a home by name. `None` for the meta and control groups, which have no home.
+    /// Returns the settings of the named home, or `None` for the meta and control groups, which
+    /// have no home.
     pub(super) fn spec_of(&self, home: &str) -> Option<&HomeSpec> {
         self.home(home).map(|home| &home.spec)
     }
 
-    /// True if the residency of a home allows a replica on this node.
+    /// Returns `true` if the home's residency allows a replica on `node`.
     pub(super) fn may_hold(&self, home: &str, node: NodeId) -> bool {
         self.spec_of(home).is_none_or(|spec| spec.allows(self.region(node))) || probe::planted("residency-ignored")
     }
 
-    /// Rates nodes as the voters of a group of this home.
+    /// Scores `nodes` as the voters of a Raft group in `home`.
     pub(super) fn penalty(&self, home: &str, nodes: &[NodeId]) -> PlacementPenalty {
         let members: Vec<&Member> = nodes.iter().filter_map(|node| self.member(*node)).collect();
         let pairs = |are_together: fn(&Member, &Member) -> bool| {
@@ -71,7 +78,8 @@ impl Topology {
         }
     }
 
-    /// Round trip between two regions in steps. Another region is never as near as the same one.
+    /// Returns the round-trip time between two regions, in units of `DISTANCE_STEP_MS`. The result
+    /// is 0 only within the same region.
     fn distance(&self, from: &str, to: &str) -> u32 {
         if from == to {
             return 0;
@@ -80,10 +88,11 @@ impl Topology {
         1 + measured.unwrap_or(UNKNOWN_ROUND_TRIP_MS) / DISTANCE_STEP_MS
     }
 
-    /// Number of voters that a group of this home should have, if there are enough nodes.
+    /// Returns the number of voters that a Raft group in `home` should have, given enough nodes.
     ///
-    /// The meta and control groups keep three voters where five would survive less: if one region
-    /// or zone would have most of them, although there are three.
+    /// The meta and control groups normally grow to five voters, but stay at three if five would
+    /// tolerate fewer failures. This happens when a majority of five voters would be in one region
+    /// or zone, while three voters could be spread over three.
     pub(super) fn voters_wanted(&self, home: &str) -> usize {
         let replicas = self.replicas as usize;
         let all: Vec<NodeId> = self.staying().map(|member| member.node).collect();
@@ -105,8 +114,10 @@ impl Topology {
         if survived(SYSTEM_VOTERS) < survived(replicas) { replicas } else { SYSTEM_VOTERS }
     }
 
-    /// Number of copies below which a group is under-replicated. A home whose residency leaves it
-    /// too few of the nodes lacks none while it has all that it can have.
+    /// Returns the replica count below which a group is reported as under-replicated.
+    ///
+    /// If a home's residency allows too few nodes for full replication, its groups are not
+    /// considered under-replicated as long as they have as many replicas as the residency permits.
     pub fn replication_target(&self, group: GroupId) -> usize {
         let replicas = self.replicas as usize;
         let Some(placement) = self.placement(group) else { return replicas };
@@ -115,8 +126,8 @@ impl Topology {
         placement.wanted.len().max(if is_confined { 1 } else { replicas })
     }
 
-    /// Adds the best candidates one by one, until there are `count` voters or none is left. Of
-    /// equally good candidates, the earlier one is taken.
+    /// Greedily adds the best-scoring candidate to `voters` until there are `count` voters or no
+    /// candidates remain. Ties go to the earlier candidate.
     pub(super) fn add_voters(&self, home: &str, voters: &mut Vec<NodeId>, candidates: &[NodeId], count: usize) {
         while voters.len() < count {
             let free = candidates.iter().filter(|node| !voters.contains(node) && self.may_hold(home, **node));
@@ -128,8 +139,9 @@ impl Topology {
         }
     }
 
-    /// Members that should lead the partitions of a home: those in its region, or else all within
-    /// its residency. Some of them may be drained or silent.
+    /// Returns the members that should lead a home's partitions: the members in its region, or all
+    /// members within its residency if the region has none. The result may include drained or
+    /// unreachable members.
     pub(super) fn leaders_of(&self, spec: &HomeSpec) -> Vec<NodeId> {
         let is_inhabited = self.staying().any(|member| member.region == spec.region);
         let may_lead =
@@ -138,8 +150,10 @@ impl Topology {
     }
 }
 
-/// Number of voters that a group can have on this number of nodes: an odd number, because an even
-/// one survives no more failures than the odd one below it.
+/// Returns the number of voters that a group can have on `nodes` nodes, up to `wanted`.
+///
+/// If there are too few nodes, the result is rounded down to an odd number, because an even number
+/// of voters tolerates no more failures than one voter fewer.
 pub(super) fn voters_max(nodes: usize, wanted: usize) -> usize {
     let most = nodes.min(wanted).max(1);
     if most < wanted && most.is_multiple_of(2) { most - 1 } else { most }

@@ -1,13 +1,15 @@
-//! Homes: sets of partitions whose leaders stand in one region, each with its own slot table.
+//! Homes. A home is a set of partitions whose leaders are in one region, and it has its own slot
+//! table.
 //!
-//! An agent belongs to one home for ever, and its slot gives its partition there. A home grows by
-//! adding a partition, which then takes slots from the others (ARCHITECTURE 1):
+//! An agent belongs to one home permanently, and its hash slot determines its partition within that
+//! home. A home grows by adding a partition, which then takes over slots from the existing
+//! partitions:
 //!
 //! ```text
-//! PartitionAdded:  its nodes bootstrap a Raft group, which loads the cluster's rules
-//! PartitionOpened: it counts as a partition; the first one of a home gets all slots
-//! HandoffBegun:    another partition gives up some slots, and their state is copied
-//! HandoffEnded:    the slot table names the new owner
+//! PartitionAdded:  the assigned nodes bootstrap a Raft group, which loads the control state
+//! PartitionOpened: the partition is ready for use; a home's first partition receives all slots
+//! HandoffBegun:    an existing partition offers some of its slots, and their state is copied
+//! HandoffEnded:    the slot table assigns the moved slots to their new owner
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,19 +26,21 @@ use crate::limits::{HOMES_MAX, SLOTS};
 use crate::settings::privacy::PrivacyMode;
 use crate::slot::slot_of;
 
-/// Maximum bytes of the name of a region, a zone or a home: that of a Kubernetes label's value.
+/// Maximum length of a region, zone or home name, in bytes. It matches the limit for Kubernetes
+/// label values.
 const NAME_BYTES_MAX: usize = 63;
 /// Maximum number of regions in a residency.
 const RESIDENCY_REGIONS_MAX: usize = 64;
-/// Regions or zones that it takes to survive the loss of any one of them.
+/// Minimum number of regions or zones needed to survive the loss of any one of them.
 const FAILURE_DOMAINS_MIN: usize = 3;
 
 word_enum! {
     /// The largest failure that a home should survive.
     pub enum SurvivalGoal {
-        /// The loss of a region. A verdict takes a round trip to the nearest other region.
+        /// Survive the loss of a region. Each decision takes a round trip to the nearest other
+        /// region.
         Region = "region",
-        /// The loss of an availability zone. All voters are in the home's own region.
+        /// Survive the loss of an availability zone. All voters are in the home's own region.
         Zone = "zone",
     }
 }
@@ -58,27 +62,31 @@ word_enum! {
 )]
 #[serde(default)]
 pub struct HomeSpec {
-    /// Its name.
+    /// The home's name.
     pub name: String,
-    /// Region of its leaders. While that has no members, leaders are anywhere within the residency.
+    /// The region that hosts the leaders of the home's partitions. While this region has no
+    /// members, the leaders may be anywhere within the residency.
     pub region: String,
-    /// The failure that it must survive. Absent for a region, or the best that its nodes can give.
+    /// The survival goal: the failure that the home must tolerate. If absent, the home survives the
+    /// loss of a region, or otherwise the largest failure that its nodes allow.
     pub survive: Option<SurvivalGoal>,
-    /// Regions that its records never leave. Empty for any.
+    /// The regions that the home's records must stay in (data residency). An empty list allows any
+    /// region.
     pub residency: Vec<String>,
-    /// Least redaction of the actions that are stored here, whatever their tenant's setting.
+    /// The minimum level of redaction for actions stored in this home, regardless of the tenant's
+    /// setting.
     pub storage_redaction: Redaction,
-    /// Privacy mode of the tenants that are created here without one.
+    /// The default privacy mode for tenants created in this home.
     pub privacy_mode: PrivacyMode,
 }
 
 impl HomeSpec {
-    /// The home that a region gets by default.
+    /// Returns the settings of a region's default home.
     pub fn of_region(region: &str) -> Self {
         Self { name: region.to_owned(), region: region.to_owned(), ..Self::default() }
     }
 
-    /// True if the home's records may be in this region.
+    /// Returns `true` if the home's residency allows its records to be in `region`.
     pub fn allows(&self, region: &str) -> bool {
         self.residency.is_empty() || self.residency.iter().any(|allowed| allowed == region)
     }
@@ -87,73 +95,77 @@ impl HomeSpec {
 /// A home with its partitions.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Home {
-    /// Its settings.
+    /// The home's settings.
     pub spec: HomeSpec,
-    /// Partition of each of the [`SLOTS`] slots. Empty until its first partition is open.
+    /// The slot table, which maps each of the [`SLOTS`] slots to a partition. Empty until the
+    /// home's first partition is open.
     pub slots: Vec<GroupId>,
-    /// The partitions with which it began. They are the parents of its tenants' leased limits, and
-    /// stay so when slots move.
+    /// The partitions that the home started with. They are the parent partitions that grant leases
+    /// for its tenants' shared limits, and they keep this role when slots move.
     pub first_partitions: Vec<GroupId>,
-    /// True if it gets a partition for each node of its region. A home keeps the partitions that it
-    /// was bootstrapped with until a node joins.
+    /// True if the home should grow to one partition per node in its region. A home that was
+    /// created at bootstrap keeps its initial partitions until a new node joins.
     pub grows: bool,
-    /// The handoff of slots that is under way.
+    /// The slot handoff that is in progress, if any.
     pub handoff: Option<Handoff>,
 }
 
 impl Home {
-    /// Partition of the agents in a slot. `None` until the home has an open partition.
+    /// Returns the partition that owns `slot`, or `None` if the home has no open partition yet.
     pub fn partition_of(&self, slot: Slot) -> Option<GroupId> {
         self.slots.get(usize::from(slot.0)).copied()
     }
 
-    /// Partition that is the parent of the leases in a slot. It never changes.
+    /// Returns the parent partition that grants the leases in `slot`. It does not change when slots
+    /// move.
     pub fn lease_parent(&self, slot: Slot) -> Option<GroupId> {
         let at = usize::from(slot.0).checked_rem(self.first_partitions.len())?;
         Some(self.first_partitions[at])
     }
 
-    /// Slots of a partition, in order.
+    /// Returns the slots that a partition owns, in ascending order.
     pub fn slots_of(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
         (0..SLOTS).zip(&self.slots).filter(move |(_, owner)| **owner == group).map(|(slot, _)| Slot(slot))
     }
 }
 
-/// Slots on their way from one partition to another one of the same home.
+/// A migration of slots between two partitions of the same home.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Handoff {
-    /// Epoch of the topology in which it was planned. Later handoffs have higher ids.
+    /// The handoff's id, which is the topology epoch in which it was planned. Later handoffs have
+    /// higher ids.
     pub id: u64,
-    /// The partition that has the slots.
+    /// The partition that currently owns the slots.
     pub from: GroupId,
-    /// The partition that gets them.
+    /// The partition that receives the slots.
     pub to: GroupId,
-    /// The slots that are offered, in order. `from` may keep some of them.
+    /// The offered slots, in ascending order. The partition `from` may keep some of them.
     pub slots: Vec<Slot>,
 }
 
-/// Checks the name of a region, a zone or a home. `what` says which of them it is.
+/// Validates the name of a region, zone or home. `what` is the kind of name, for use in the error
+/// message.
 ///
 /// # Errors
-/// Says which names are valid.
+/// Returns a message that describes the allowed length and characters.
 pub fn check_place_name(what: &str, name: &str) -> Result<(), String> {
     let is_valid = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_valid) {
         return Ok(());
     }
-    Err(format!("{name:?} is not the name of a {what}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '.' and '_'"))
+    Err(format!("{name:?} is not a valid {what} name: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '.' and '_'"))
 }
 
 impl Topology {
-    /// A home by name.
+    /// Returns the home with the given name.
     pub fn home(&self, name: &str) -> Option<&Home> {
         self.homes.iter().find(|home| home.spec.name == name)
     }
 
-    /// A home by name.
+    /// Returns the home with the given name.
     ///
     /// # Errors
-    /// Lists the homes that there are.
+    /// If there is no such home, returns a message that lists the existing homes.
     pub fn expect_home(&self, name: &str) -> Result<&Home, String> {
         self.home(name).ok_or_else(|| {
             let names: Vec<&str> = self.homes.iter().map(|home| home.spec.name.as_str()).collect();
@@ -161,20 +173,24 @@ impl Topology {
         })
     }
 
-    /// Home of a partition. `None` for the meta group, the control group and unknown partitions.
+    /// Returns the home of a partition, or `None` for the meta group, the control group and unknown
+    /// partitions.
     pub fn home_of(&self, group: GroupId) -> Option<&Home> {
         self.home(&self.placement(group)?.home)
     }
 
-    /// The home for a tenant that is created at this node without one: the first in its region, or
-    /// else one without a region. Never that of another region: the node's own may be about to get
-    /// a home with a residency.
+    /// Returns the default home for a tenant that is created through `node`.
+    ///
+    /// This is the first home in the node's region, or otherwise a home without a region. Another
+    /// region's home is never chosen, because the node's own region may be about to get a home with
+    /// a residency restriction.
     pub fn default_home(&self, node: NodeId) -> Option<&Home> {
         let near = self.homes.iter().find(|home| home.spec.region == self.region(node));
         near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
     }
 
-    /// Partition of an agent. `None` while its home is pending, unknown or has no open partition.
+    /// Returns the partition of an agent. Returns `None` if the agent's home assignment is pending,
+    /// or if the home is unknown or has no open partition.
     pub fn partition_of_agent(&self, tenant: &TenantSpec, agent: &str) -> Option<GroupId> {
         if tenant.is_home_pending(agent) {
             return None;
@@ -182,28 +198,30 @@ impl Topology {
         self.home(tenant.home_of(agent))?.partition_of(slot_of(&tenant.tenant, agent, tenant.placement))
     }
 
-    /// The open partitions in which a tenant may have agents and records, in order.
+    /// Returns the open partitions that may contain a tenant's agents and records, ordered by id.
     pub fn partitions_of_tenant(&self, tenant: &TenantSpec) -> Vec<GroupId> {
         let homes = tenant.homes();
         self.groups.iter().filter(|one| one.is_open && homes.contains(one.home.as_str())).map(|one| one.group).collect()
     }
 
-    /// True if a partition's records may be on this node, or pass through it.
+    /// Returns `true` if data residency allows a partition's records to be stored on `node` or to
+    /// pass through it.
     pub fn is_resident(&self, group: GroupId, node: NodeId) -> bool {
         self.home_of(group).is_none_or(|home| home.spec.allows(self.region(node)))
     }
 
-    /// The open partitions, in order.
+    /// Returns all open partitions, ordered by id.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.groups.iter().filter(|one| one.is_open && one.group.is_partition()).map(|one| one.group)
     }
 
-    /// The open partitions of a home, in order.
+    /// Returns the open partitions of a home, ordered by id.
     pub fn partitions_of<'a>(&'a self, home: &'a str) -> impl Iterator<Item = GroupId> + 'a {
         self.groups.iter().filter(move |one| one.is_open && one.home == home).map(|one| one.group)
     }
 
-    /// Checks that a home can be created. Returns false if it exists with these settings.
+    /// Checks that a home can be created. Returns `Ok(false)` if it already exists with the same
+    /// settings.
     pub(super) fn check_home_created(&self, spec: &HomeSpec) -> Result<bool, String> {
         match self.home(&spec.name) {
             Some(home) if home.spec == *spec => return Ok(false),
@@ -221,14 +239,14 @@ impl Topology {
         self.check_home_settings(spec).map(|()| true)
     }
 
-    /// Checks that the settings of a home can change. Returns false if they are the same.
+    /// Validates a change to a home's settings. Returns `Ok(false)` if the settings are unchanged.
     pub(super) fn check_home_changed(&self, before: &HomeSpec, spec: &HomeSpec) -> Result<bool, String> {
         let old = &self.expect_home(&spec.name)?.spec;
         if old == spec {
             return Ok(false);
         }
         if old != before {
-            return Err(format!("home {} was changed by another order meanwhile: repeat this one", old.name));
+            return Err(format!("home {} was changed concurrently by another request: try again", old.name));
         }
         if old.region != spec.region {
             return Err(format!("home {} is in {}, and cannot change its region", old.name, old.region));
@@ -239,17 +257,18 @@ impl Topology {
         };
         if is_narrower {
             return Err(format!(
-                "the residency of home {} can only be widened, because its records may have been anywhere within it: \
-                 create another home",
+                "the residency of home {} can only be widened, because its records may already be in any of its \
+                 regions: create a new home instead",
                 old.name
             ));
         }
-        // A goal that was met once is kept while nodes are missing.
+        // Validate the survival goal only if it changes. An existing goal remains in place even
+        // while there are too few nodes to meet it.
         let survive = spec.survive.filter(|_| spec.survive != old.survive);
         self.check_home_settings(&HomeSpec { survive, ..spec.clone() }).map(|()| true)
     }
 
-    /// Checks that some placement meets a home's residency and its survival goal.
+    /// Checks that at least one placement satisfies a home's residency and survival goal.
     pub(super) fn check_home_settings(&self, spec: &HomeSpec) -> Result<(), String> {
         let HomeSpec { name, region, residency, .. } = spec;
         if residency.len() > RESIDENCY_REGIONS_MAX {
@@ -262,12 +281,14 @@ impl Topology {
         self.check_survival_goal(spec, None)
     }
 
-    /// Says why the members no longer give homes their survival goals, one sentence for each home.
+    /// Returns a message for each home whose survival goal the current members can no longer meet,
+    /// explaining why.
     pub fn unmet_goals(&self) -> impl Iterator<Item = String> + '_ {
         self.homes.iter().filter_map(|home| self.check_survival_goal(&home.spec, None).err())
     }
 
-    /// Checks that the members can give a home its explicit survival goal, `without` one of them.
+    /// Checks that the members can meet a home's survival goal, if it has an explicit goal. The
+    /// member `without` is excluded, to test the effect of removing it.
     pub(super) fn check_survival_goal(&self, spec: &HomeSpec, without: Option<NodeId>) -> Result<(), String> {
         let Some(goal) = spec.survive else { return Ok(()) };
         let allowed = self.staying().filter(|member| spec.allows(&member.region) && Some(member.node) != without);
@@ -287,10 +308,11 @@ impl Topology {
         }
         if found < FAILURE_DOMAINS_MIN {
             return refusal(format!(
-                "that takes nodes in {FAILURE_DOMAINS_MIN} {what}s{place}, and it may use {found}"
+                "this requires nodes in {FAILURE_DOMAINS_MIN} {what}s{place}, but the home can use only {found}"
             ));
         }
-        // New leaders compare their clocks with those of most members, whatever their residency.
+        // A new leader must compare its clock with a majority of all members, including members
+        // outside the residency.
         let members: Vec<&Member> = self.staying().filter(|member| Some(member.node) != without).collect();
         for Member { region, zone, .. } in &members {
             let fails =
@@ -301,14 +323,14 @@ impl Topology {
             if is_domain && !has_clock_quorum(all - lost, all) {
                 let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
                 return refusal(format!(
-                    "{zone}{region} has {lost} of {all} nodes, and a new leader must compare clocks with most of them"
+                    "{zone}{region} has {lost} of {all} nodes, and a new leader must reach a majority to compare clocks"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Checks that a handoff can begin. Returns false if it has.
+    /// Checks that a handoff can begin. Returns `Ok(false)` if it has already begun.
     pub(super) fn check_handoff_begun(&self, handoff: &Handoff) -> Result<bool, String> {
         let Handoff { id, from, to, slots } = handoff;
         let home = self.home_of(*from).ok_or_else(|| format!("there is no partition {from}"))?;
@@ -320,11 +342,11 @@ impl Topology {
             && slots.iter().all(|slot| home.partition_of(*slot) == Some(*from));
         match *id == self.epoch && home.handoff.is_none() && is_sibling && is_offered {
             true => Ok(true),
-            false => Err(format!("partition {from} cannot hand these slots to partition {to} now")),
+            false => Err(format!("partition {from} cannot hand off these slots to partition {to} now")),
         }
     }
 
-    /// Checks that a handoff can end. Returns false if it has.
+    /// Checks that a handoff can end. Returns `Ok(false)` if it has already ended.
     pub(super) fn check_handoff_ended(&self, id: u64, moved: &[Slot]) -> Result<bool, String> {
         match self.handoffs().find(|handoff| handoff.id == id) {
             Some(handoff) if moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()) => Ok(true),
@@ -333,12 +355,12 @@ impl Topology {
         }
     }
 
-    /// The handoffs that are under way, at most one for each home.
+    /// Returns the handoffs in progress. Each home has at most one.
     pub fn handoffs(&self) -> impl Iterator<Item = &Handoff> {
         self.homes.iter().filter_map(|home| home.handoff.as_ref())
     }
 
-    /// Id below which all handoffs in a partition's home have ended.
+    /// Returns an id such that all handoffs with a lower id in the partition's home have ended.
     pub fn handoffs_ended_below(&self, group: GroupId) -> u64 {
         self.home_of(group).map_or(0, |home| home.handoff.as_ref().map_or(self.epoch, |handoff| handoff.id))
     }
@@ -370,7 +392,7 @@ impl Topology {
         self.homes.iter_mut().find(|home| home.spec.name == name)
     }
 
-    /// Number of slots of each open partition of a home.
+    /// Returns the number of slots owned by each open partition of a home.
     pub fn slot_counts(&self, home: &Home) -> BTreeMap<GroupId, usize> {
         let mut counts: BTreeMap<GroupId, usize> =
             self.partitions_of(&home.spec.name).map(|group| (group, 0)).collect();

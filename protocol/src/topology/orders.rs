@@ -1,7 +1,9 @@
-//! Judges administrators' orders: says which partition would suffer, before anything moves.
+//! Validates administrative operations on the topology before any data moves, and reports which
+//! partition an operation would harm.
 //!
-//! Pure functions. A node uses them for `--dry-run` and before it passes an order on. The control
-//! group uses them again, so that two orders at once are judged together.
+//! All checks are pure functions. A node runs them for `--dry-run` and before it forwards an
+//! operation. The control group runs them again, so that concurrent operations are validated
+//! against each other.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,21 +14,25 @@ use super::{Change, MemberState, Placement, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Maximum number of planned changes per partition. Plans come to rest much earlier.
+/// Maximum number of planned changes per partition. This is a safety limit, and plans converge much
+/// sooner.
 const PLANNED_CHANGES_MAX: usize = 32;
 
 impl Topology {
-    /// Checks that a node can leave: the others must be able to hold all its replicas.
+    /// Checks that a node can leave the cluster. The remaining nodes must be able to host all of
+    /// its replicas.
     ///
     /// # Errors
-    /// Names the first partition that would lack a replica, and says what would help.
+    /// Returns a message that names the first partition that would be short of replicas, or the
+    /// home that would miss its survival goal, and suggests a remedy.
     pub fn check_leave(&self, node: NodeId) -> Result<(), String> {
         let others: Vec<NodeId> = match probe::planted("veto-judges-alone") {
             true => self.active().map(|member| member.node).filter(|other| *other != node).collect(),
             false => self.hosts().filter(|other| *other != node).collect(),
         };
         for Placement { group, home, wanted, .. } in &self.groups {
-            // The meta and control groups go back to as many voters as partitions have.
+            // The meta and control groups may shrink to the same number of voters as ordinary
+            // partitions.
             let needed = wanted.len().min(self.replicas as usize);
             let left = others.iter().filter(|other| self.may_hold(home, **other)).count();
             if left < needed && self.may_hold(home, node) {
@@ -42,18 +48,19 @@ impl Topology {
         kept.map_err(|why| format!("without node {node}, {why}; add a node first"))
     }
 
-    /// Checks that a node can be drained: every partition needs a majority of its replicas without
-    /// it.
+    /// Checks that a node can be drained. Every partition must keep a majority of its replicas
+    /// without the node.
     ///
     /// # Errors
-    /// Names the first partition that could not decide while the node is away.
+    /// Returns a message that names the first partition that would lose its quorum while the node
+    /// is down.
     pub fn check_drain(&self, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let mut held = self.groups.iter().filter(|placement| placement.wanted.contains(&node));
         held.try_for_each(|placement| self.check_without(placement, node, present))
     }
 
-    /// Checks that a partition has a majority of its replicas without this node. Those count that
-    /// are present and not about to be restarted.
+    /// Checks that a partition keeps a majority of its replicas without `node`. Only replicas on
+    /// nodes that are reachable and not draining are counted.
     fn check_without(&self, placement: &Placement, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let is_absent = |other: &&NodeId| {
             let draining = self.state(**other) == Some(MemberState::Draining);
@@ -65,17 +72,20 @@ impl Topology {
         }
         let why = match wanted.len() {
             ..3 => "it has fewer than 3 replicas; add nodes first".to_owned(),
-            _ => format!("it is on nodes {}, of which others are away", listed(wanted)),
+            _ => format!("some of its other nodes are unavailable (it is on nodes {})", listed(wanted)),
         };
-        Err(format!("without node {node}, partition {group} could not decide: {why}"))
+        Err(format!("without node {node}, partition {group} would have no quorum: {why}"))
     }
 
-    /// Nodes of a partition after an administrator has moved one of its replicas to `to`. Without
-    /// `from`, the replica moves that is away, or else the one on the fullest node, as long as this
-    /// keeps the partition in as many regions and zones.
+    /// Returns a partition's desired nodes after an administrator moves one of its replicas to
+    /// `to`.
+    ///
+    /// If `from` is `None`, a replica on an unreachable node is moved first. Otherwise, the replica
+    /// on the most loaded node is moved, provided that the partition still spans as many regions
+    /// and zones.
     ///
     /// # Errors
-    /// Says why the replica cannot move.
+    /// Returns a message that explains why the replica cannot move.
     pub fn moved(
         &self,
         group: GroupId,
@@ -90,7 +100,7 @@ impl Topology {
             return Ok(wanted.clone());
         }
         if wanted.contains(&to) {
-            return Err(format!("partition {group} has a replica on node {to} already"));
+            return Err(format!("partition {group} already has a replica on node {to}"));
         }
         if let Some(from) = from.filter(|from| !wanted.contains(from)) {
             return Err(format!("partition {group} is not on node {from}, but on nodes {}", listed(wanted)));
@@ -109,8 +119,8 @@ impl Topology {
         Ok(after(from))
     }
 
-    /// Checks that a partition may be placed by hand. Returns false if it is on these nodes
-    /// already, and stays there.
+    /// Checks that a partition can be pinned to the given nodes. Returns `Ok(false)` if it is
+    /// already pinned to them.
     pub(super) fn check_pinned(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         if placement.has_exactly(wanted) {
@@ -119,17 +129,18 @@ impl Topology {
         for node in wanted.iter().filter(|node| !placement.wanted.contains(node)) {
             self.check_host(*node)?;
         }
-        // Going back to nodes that still have their replicas begins nothing.
+        // Returning to nodes that still run their replicas does not start a new move, so these
+        // checks do not apply.
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
             let moving = self.moving_count();
             if !placement.is_settled {
                 return Err(format!(
-                    "partition {group} is moving already: `nethical cluster partition cancel {group}` ends that"
+                    "partition {group} is already moving: cancel with `nethical cluster partition cancel {group}`"
                 ));
             }
             if moving >= MOVING_MAX {
                 return Err(format!(
-                    "{moving} partitions are moving, which is the most at a time: wait for one of them"
+                    "{moving} partitions are already moving, which is the limit: wait for a move to finish"
                 ));
             }
             if let Some(harm) = self.harm(placement, wanted) {
@@ -142,16 +153,18 @@ impl Topology {
         self.check_placed(placement, wanted)
     }
 
-    /// Checks that another member can replace a node. Returns false if it does already.
+    /// Checks that the member `with` can replace `node`. Returns `Ok(false)` if this replacement is
+    /// already recorded.
     pub(super) fn check_replaced(&self, node: NodeId, with: NodeId) -> Result<bool, String> {
-        // An order is repeated if its answer was lost. Whatever has changed since, a refusal would
-        // deny that the order is in force.
+        // A client retries the request if the response was lost. The retry must succeed even if the
+        // topology has changed since, because a refusal would wrongly suggest that the replacement
+        // is not in effect.
         if self.heirs.contains(&(node, with)) {
             return Ok(false);
         }
         let state = self.expect_member(node)?.state;
         if matches!(state, MemberState::Invited | MemberState::Left) {
-            return Err(format!("node {node} is {}, and holds nothing", state.as_str()));
+            return Err(format!("node {node} has no replicas because its state is `{}`", state.as_str()));
         }
         if node == with {
             return Err(format!("node {node} cannot replace itself"));
@@ -164,7 +177,7 @@ impl Topology {
                 let group = placement.group;
                 let region = self.region(node);
                 return Err(format!(
-                    "with node {with} in place of node {node}, partition {group} would {harm}: add a node in {region}"
+                    "if node {with} replaced node {node}, partition {group} would {harm}: add a node in {region}"
                 ));
             }
         }
@@ -174,12 +187,13 @@ impl Topology {
     fn check_host(&self, node: NodeId) -> Result<(), String> {
         match self.expect_member(node)?.state {
             MemberState::Up => Ok(()),
-            MemberState::Left => Err(format!("node {node} has left, and gets no replicas")),
-            state => Err(format!("node {node} is {}, and gets no replicas", state.as_str())),
+            MemberState::Left => Err(format!("node {node} has left the cluster and cannot receive replicas")),
+            state => Err(format!("node {node} is {} and cannot receive replicas", state.as_str())),
         }
     }
 
-    /// Says how a partition would be worse off on these nodes. Distance does not count.
+    /// Describes how moving a partition to `wanted` would make its placement worse, or returns
+    /// `None` if it would not. Distance is ignored.
     fn harm(&self, placement: &Placement, wanted: &[NodeId]) -> Option<String> {
         let home = &placement.home;
         if !wanted.iter().all(|node| self.may_hold(home, *node)) {
@@ -189,8 +203,8 @@ impl Topology {
         is_worse.then(|| "be in fewer regions or zones, or leave its home's region".to_owned())
     }
 
-    /// Partitions that move because of a change, each with its nodes after the last move. Assumes
-    /// that nothing fails and nobody orders anything else.
+    /// Returns the partitions that `change` would cause to move, each with its final nodes. The
+    /// prediction assumes that there are no failures and no other administrative operations.
     pub fn predict_moves(
         &self,
         change: &Change,
@@ -205,7 +219,8 @@ impl Topology {
         moved.map(|after| (after.group, after.wanted)).collect()
     }
 
-    /// The topology after all changes that [`Topology::next`] will choose.
+    /// Returns the converged topology, after applying every change that [`Topology::next`] would
+    /// choose.
     pub fn at_rest(mut self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Self {
         for _ in 0..(self.groups.len() + self.members.len() + self.homes.len()) * PLANNED_CHANGES_MAX {
             match self.next(present, full) {
@@ -217,17 +232,18 @@ impl Topology {
         self
     }
 
-    /// True while a partition moves or is set up, or slots are handed over.
+    /// Returns `true` while any partition is moving or being set up, or a handoff is in progress.
     pub fn is_changing(&self) -> bool {
         self.groups.iter().any(Placement::is_moving) || self.handoffs().next().is_some()
     }
 
-    /// Number of moves, new partitions and handoffs that are under way.
+    /// Returns the number of moves, partition setups and handoffs in progress.
     pub fn changes_in_progress(&self) -> usize {
         self.groups.iter().filter(|placement| placement.is_moving()).count() + self.handoffs().count()
     }
 
-    /// Completes at once whatever is under way.
+    /// Marks all moves, partition setups and handoffs as complete, in order to predict the outcome
+    /// of a plan.
     fn complete(&mut self) {
         for handoff in self.handoffs().cloned().collect::<Vec<_>>() {
             self.end_handoff(handoff.id, &handoff.slots);
@@ -241,10 +257,12 @@ impl Topology {
         }
     }
 
-    /// Checks that an order needs only nodes that are `present` and whose disks are not `full`.
+    /// Checks that the replicas that `change` moves have a destination node that is reachable
+    /// (`present`) and whose disk is not `full`.
     ///
     /// # Errors
-    /// Names the nodes, and the first partition that would wait for them.
+    /// Returns a message that names the unavailable nodes and the first partition that would wait
+    /// for them.
     pub fn check_space(
         &self,
         change: &Change,
@@ -273,7 +291,7 @@ impl Topology {
                 Err(format!("partition {group} has nowhere to move: node {} cannot be reached", listed(&nodes)))
             }
             Some((group, nodes)) => Err(format!(
-                "partition {group} would move to a nearly full disk: make space on node {}",
+                "partition {group} would move to a nearly full disk: free up space on node {}",
                 listed(&nodes)
             )),
             None => Ok(()),

@@ -1,15 +1,21 @@
-//! Chooses where partitions are placed: at bootstrap, and one change at a time afterwards.
+//! The placement planner, which assigns partitions to nodes at bootstrap and then proposes one
+//! change at a time.
 //!
-//! Pure functions, so that every node, the simulator and `--dry-run` get the same result. The ring
-//! gives the first placement. From there on this is a local search with these aims, in this order:
+//! The planner consists of pure functions, so that every node, the simulator and `--dry-run`
+//! compute the same result. The initial placement comes from a consistent hash ring. After that,
+//! the planner performs a local search with the following goals, in order of priority:
 //!
-//! 1. Every group has its number of voters, on members that stay and answer.
-//! 2. A home has a partition for each node of its region, and each has its share of the slots.
-//! 3. Voters are diverse and near (`diversity`).
-//! 4. The nodes of a home's region lead equally many of its partitions.
-//! 5. Nodes hold equally many replicas of partitions.
+//! 1. Every Raft group has its target number of voters, on members that are reachable and not
+//!    leaving.
+//! 2. Each home has one partition per node in its region, and each partition has a fair share of
+//!    the slots.
+//! 3. Voters are spread across failure domains and are close to their home's region (see
+//!    `diversity`).
+//! 4. The nodes in a home's region lead equal numbers of its partitions.
+//! 5. All nodes host equal numbers of replicas.
 //!
-//! No change harms an earlier aim, so the search ends, and a balanced cluster stays as it is.
+//! No change sacrifices a higher-priority goal. The search therefore terminates, and a balanced
+//! cluster is left unchanged.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +27,15 @@ use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{HOMES_MAX, PARTITIONS_MAX, SLOTS};
 use crate::ring::{RingNode, fill_slots, preference_lists};
 
-/// Maximum number of partitions that move at the same time.
+/// Maximum number of partitions that can move concurrently.
 pub const MOVING_MAX: usize = 2;
-/// Maximum number of slots in one handoff. Their agents wait while it lasts.
+/// Maximum number of slots in one handoff. Agents in these slots must wait until the handoff ends.
 const HANDOFF_SLOTS_MAX: usize = 256;
 
 impl Topology {
-    /// Topology of a new cluster before it has homes: its members, the meta group and the control
-    /// group. Every initial member computes the same one from its configuration.
+    /// Returns the topology of a new cluster before any homes are added. It contains the members,
+    /// the meta group and the control group. Every initial member computes the same topology from
+    /// its configuration.
     pub fn initial(nodes: &[RingNode], replicas: usize) -> Self {
         let mut members: Vec<Member> = nodes.iter().map(|node| Member::new(node, MemberState::Up)).collect();
         members.sort_by_key(|member| member.node);
@@ -37,11 +44,15 @@ impl Topology {
         initial
     }
 
-    /// Adds the first homes to an [initial](Self::initial) topology. The homes share `partitions`
-    /// in proportion to their nodes, and each gets at least one. `None` gives each node one.
+    /// Adds the first homes to an [initial](Self::initial) topology.
+    ///
+    /// The total number of `partitions` is divided among the homes in proportion to their node
+    /// counts, with at least one partition per home. If `partitions` is `None`, there is one
+    /// partition per node.
     ///
     /// # Errors
-    /// Names a home whose settings the members cannot meet.
+    /// Returns a message if there are too many homes, or if the members cannot satisfy a home's
+    /// settings.
     pub fn with_homes(
         mut self,
         homes: &[HomeSpec],
@@ -68,7 +79,8 @@ impl Topology {
         Ok(self)
     }
 
-    /// Balances groups that do not run yet, so that nothing has to move.
+    /// Balances groups that have not started yet by editing their placements directly, so that no
+    /// data has to move later.
     pub(super) fn balance_at_once(&mut self) {
         let all = self.hosts().collect();
         while let Some(Change::Placed { group, wanted }) = self.balanced(&all) {
@@ -76,7 +88,8 @@ impl Topology {
         }
     }
 
-    /// Adds groups that are settled, because the initial members bootstrap them.
+    /// Adds `count` groups to `home`. They start out settled, because the initial members bootstrap
+    /// them.
     pub(super) fn bootstrap_groups(&mut self, home: &str, count: usize) {
         let groups = (self.next_group.0..).take(count).map(GroupId);
         for (group, order) in preference_lists(groups, self.hosts()) {
@@ -86,12 +99,13 @@ impl Topology {
         }
     }
 
-    /// Voters of a new group: `voters`, and the best of the candidates.
+    /// Chooses the voters of a new group by extending `voters` with the best of the `candidates`.
     fn first_voters(&self, home: &str, mut voters: Vec<NodeId>, candidates: &[NodeId]) -> Vec<NodeId> {
         let mut allowed: Vec<NodeId> = candidates.iter().copied().filter(|node| self.may_hold(home, *node)).collect();
         let count = voters_max(allowed.len(), self.voters_wanted(home));
         if self.is_single_for_now(count) {
-            // One node holds all votes, so that the death of the other one stops nothing.
+            // Put all groups on the same node, so that the failure of the other node causes no
+            // outage.
             allowed.sort_unstable();
             allowed.truncate(if self.staying().count() < 3 { 1 } else { allowed.len() });
             voters.clear();
@@ -100,30 +114,35 @@ impl Topology {
         voters
     }
 
-    /// True for a group that has a single voter only because nodes are missing. It gains nothing
-    /// from moving.
+    /// Returns `true` if a group has a single voter only because there are too few nodes. Moving
+    /// such a group has no benefit.
     fn is_single_for_now(&self, voters: usize) -> bool {
         voters == 1 && self.replicas >= 3
     }
 
-    /// Number of partitions that a home should have: one for each node that can lead one.
+    /// Returns the number of partitions that a home should have: one for each node that is eligible
+    /// to lead its partitions.
     fn partitions_wanted(&self, spec: &HomeSpec) -> usize {
         let allowed = self.staying().filter(|member| spec.allows(&member.region)).count();
         let is_single = self.is_single_for_now(voters_max(allowed, self.replicas as usize));
         if is_single { 1 } else { self.leaders_of(spec).len() }
     }
 
-    /// Returns the next change towards the wanted state. Replicas move only to nodes that are
-    /// `present` and whose disks are not `full`. `None` if everything is in place, or if
-    /// [`MOVING_MAX`] partitions are moving already, not counting those that wait for dead nodes.
+    /// Returns the next change towards the desired state.
+    ///
+    /// Replicas move only to nodes that are reachable (`present`) and whose disks are not `full`.
+    /// Returns `None` if there is nothing to do, or if [`MOVING_MAX`] partitions are already
+    /// moving. Moves that are waiting for dead nodes do not count towards this limit.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
-        // A move to a dead node never ends. It goes elsewhere, however many partitions are moving.
+        // A move to a dead node would never finish, so redirect it regardless of how many
+        // partitions are moving.
         let urgent = self.unstuck(present, takers);
         if urgent.is_some() || self.moving_count() >= MOVING_MAX {
             return urgent;
         }
-        // A partition without a quorum would keep its place among the moving ones from all others.
+        // A partition without a quorum cannot finish a move, and would use up the limit on
+        // concurrent moves that other partitions need.
         let reachable = |placement: &&Placement| {
             let there = placement.wanted.iter().filter(|node| present.contains(node)).count();
             placement.may_move() && there * 2 > placement.wanted.len()
@@ -131,14 +150,16 @@ impl Topology {
         let mut movable = self.groups.iter().rev().filter(reachable);
         let repaired = movable.find_map(|placement| self.repaired(placement, present, takers));
         repaired.or_else(|| self.emptied()).or_else(|| self.grown(present, takers)).or_else(|| {
-            // A node that was only just missed may be restarting.
+            // Postpone balancing while a node has only recently become unreachable, because it may
+            // just be restarting.
             let is_missed = |node: &NodeId| !present.contains(node) && !self.is_presumed_dead(*node);
             let is_calm = !self.groups.iter().any(|placement| placement.wanted.iter().any(is_missed));
             if is_calm { self.balanced(takers) } else { None }
         })
     }
 
-    /// A change for a group that waits for a node which will not come.
+    /// Returns a change that unblocks a group whose move or setup is waiting for a dead or departed
+    /// node.
     fn unstuck(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let is_lost = |node: &NodeId| match self.state(*node) {
             Some(MemberState::Leaving) => !present.contains(node),
@@ -152,8 +173,8 @@ impl Topology {
         })
     }
 
-    /// Placement of a group after nodes that leave or stay silent are replaced, and it has got its
-    /// number of voters. `None` if nothing can be repaired.
+    /// Returns a change that replaces a group's departing or presumed-dead nodes and brings the
+    /// group to its target number of voters. Returns `None` if no repair is needed or possible.
     fn repaired(&self, placement: &Placement, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let home = &placement.home;
         let stays = |node: &NodeId| self.state(*node).is_some_and(|state| !state.is_departing());
@@ -170,7 +191,7 @@ impl Topology {
         }
         free.sort_by_cached_key(|node| (!is_heir(*node), self.load(*node)));
         self.add_voters(home, &mut wanted, &free, goal);
-        // Without a replacement, a silent node keeps its replica.
+        // A presumed-dead node keeps its replica if there is no node to replace it.
         self.add_voters(home, &mut wanted, &silent, goal);
         while wanted.len() > goal {
             let rank = |node: &NodeId| (present.contains(node), self.penalty(home, &without(&wanted, *node)));
@@ -180,20 +201,22 @@ impl Topology {
         is_new.then(|| self.placed(placement, wanted))
     }
 
-    /// Ends the membership of a node that leaves and holds nothing any more.
+    /// Returns a change that completes the removal of a departing node once it no longer stores any
+    /// data.
     fn emptied(&self) -> Option<Change> {
         let empty = self.members.iter().find(|member| member.state.is_departing() && !self.holds_data(member.node))?;
         Some(Change::Became { node: empty.node, state: MemberState::Left })
     }
 
-    /// The next step of a home's growth: slots for a partition that has too few, or a partition for
-    /// a node that leads none.
+    /// Returns the next step in growing a home: a handoff to a partition that has too few slots, or
+    /// a new partition for a node that leads none.
     fn grown(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let mut growing = self.homes.iter().filter(|home| home.grows);
         growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 
-    /// Offers slots of a home's largest partition to the smallest of those that were added.
+    /// Plans a handoff from the home's partition with the most slots to the added partition with
+    /// the fewest slots.
     fn handoff(&self, home: &Home, present: &BTreeSet<NodeId>) -> Option<Change> {
         let mut counts = self.slot_counts(home);
         let share = usize::from(SLOTS).checked_div(counts.len()).filter(|_| home.handoff.is_none())?;
@@ -201,11 +224,12 @@ impl Topology {
         counts.retain(|group, _| self.placement(*group).is_some_and(is_whole));
         let (from, most) = counts.iter().max_by_key(|(_, count)| **count)?;
         let added = counts.iter().filter(|(group, _)| !home.first_partitions.contains(group));
-        // A partition may stay a tenth below its share, which saves many small handoffs.
+        // A partition may stay 10% below its fair share, which avoids many small handoffs.
         let enough = share * 9 / 10;
         let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count < enough)?;
         let count = (share - least).min(most.saturating_sub(enough)).min(HANDOFF_SLOTS_MAX);
-        // Each offer begins elsewhere, so that slots which cannot move are not offered for ever.
+        // Start each offer at a different offset, so that slots that cannot move are not offered
+        // over and over.
         let mut slots: Vec<Slot> = home.slots_of(*from).collect();
         slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
         slots.truncate(count);
@@ -213,7 +237,8 @@ impl Topology {
         (count > 0).then_some(Change::HandoffBegun(Handoff { id: self.epoch, from: *from, to: *to, slots }))
     }
 
-    /// Adds a partition to a home that has fewer than its region has nodes.
+    /// Returns a change that adds a partition to a home, if the home has fewer partitions than
+    /// there are nodes in its region.
     fn added(&self, spec: &HomeSpec, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let own: Vec<&Placement> = self.groups.iter().filter(|one| one.home == spec.name).collect();
         let has_capacity = self.groups.iter().filter(|one| one.group.is_partition()).count() < PARTITIONS_MAX;
@@ -225,9 +250,11 @@ impl Topology {
         let mut candidates: Vec<NodeId> = takers.iter().copied().collect();
         candidates.sort_by_cached_key(|node| self.load(*node));
         let wanted = self.first_voters(&spec.name, vec![leader], &candidates);
-        // It waits for nodes that are away, rather than begin with fewer copies than it could have.
+        // Wait for temporarily unreachable nodes, instead of starting the partition with fewer
+        // replicas than it could have.
         let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.presumed_dead).count();
-        // Agents will move here from the home's other partitions, and must not lose copies by that.
+        // Agents will migrate here from the home's other partitions, and that must not reduce their
+        // replication factor.
         let others = own.iter().map(|one| one.wanted.len()).max().unwrap_or(0);
         (wanted.len() >= voters_max(allowed, self.replicas as usize).max(others)).then(|| Change::PartitionAdded {
             group: self.next_group,
@@ -236,7 +263,8 @@ impl Topology {
         })
     }
 
-    /// One change towards better voters, even leaders or even replicas.
+    /// Returns one change that improves a group's voters, or evens out the number of leaders or
+    /// replicas per node.
     fn balanced(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.partition_load(node))).collect();
         let balancer = Balancer { topology: self, takers, loads };
@@ -245,7 +273,8 @@ impl Topology {
         improved.or_else(leaders).or_else(|| balancer.balance_replicas())
     }
 
-    /// The change that places a group on these nodes, with one of its home's region first.
+    /// Returns the change that places a group on `wanted`, with a node in the home's region as the
+    /// preferred leader.
     fn placed(&self, placement: &Placement, mut wanted: Vec<NodeId>) -> Change {
         let region = self.spec_of(&placement.home).map(|spec| spec.region.as_str());
         let leader = wanted.iter().position(|node| Some(self.region(*node)) == region);
@@ -253,34 +282,36 @@ impl Topology {
         Change::Placed { group: placement.group, wanted }
     }
 
-    /// Members that may get new replicas.
+    /// Returns the members that are eligible to receive new replicas.
     pub(super) fn hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_host = |member: &&Member| member.state == MemberState::Up && !member.presumed_dead;
         self.members.iter().filter(is_host).map(|member| member.node)
     }
 
-    /// Number of partitions wanted on a node. The meta and control groups cost next to nothing.
+    /// Returns the number of partitions assigned to a node. The meta and control groups are
+    /// excluded, because their load is negligible.
     pub(super) fn partition_load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|one| one.group.is_partition() && one.wanted.contains(&node)).count()
     }
 
-    /// Number of Raft groups wanted on a node.
+    /// Returns the number of Raft groups assigned to a node, including the meta and control groups.
     pub fn load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|placement| placement.wanted.contains(&node)).count()
     }
 }
 
-/// Looks for a change that makes a complete placement better.
+/// Searches for a change that improves the placement of groups that already have all their voters.
 struct Balancer<'a> {
     topology: &'a Topology,
-    /// Nodes that can take replicas now.
+    /// Nodes that can currently receive replicas.
     takers: &'a BTreeSet<NodeId>,
-    /// Number of partitions on each node that may get new ones.
+    /// Number of partitions on each node that is eligible for new replicas.
     loads: BTreeMap<NodeId, usize>,
 }
 
 impl Balancer<'_> {
-    /// The change that makes a group's voters most diverse and near, or gives it a leader at home.
+    /// Returns the single replica move that most improves a group's diversity and distance, or a
+    /// change that moves its leader into the home's region.
     fn improve(&self, placement: &Placement) -> Option<Change> {
         let Self { topology, takers, loads } = self;
         let now = topology.penalty(&placement.home, &placement.wanted);
@@ -296,8 +327,9 @@ impl Balancer<'_> {
             .then_some(change)
     }
 
-    /// Passes one leadership on to a node that leads at least two of the home's partitions fewer. A
-    /// replica moves for that only if the two nodes share no partition.
+    /// Transfers the leadership of one partition to a node that leads at least two fewer of the
+    /// home's partitions. A replica is moved only if the receiving node has no replica of any
+    /// partition that the other node leads.
     fn balance_leaders(&self, spec: &HomeSpec) -> Option<Change> {
         let groups = &self.topology.groups;
         let led_by = |node: NodeId| groups.iter().filter(move |one| one.home == spec.name && one.wanted[0] == node);
@@ -316,7 +348,7 @@ impl Balancer<'_> {
         })
     }
 
-    /// Moves a follower from a node to one that has at least two replicas fewer.
+    /// Moves one follower replica to a node that hosts at least two fewer replicas.
     fn balance_replicas(&self) -> Option<Change> {
         uneven(&self.loads).find_map(|(from, to)| {
             let mut followed =
@@ -325,8 +357,8 @@ impl Balancer<'_> {
         })
     }
 
-    /// Nodes of a group after a replica has moved. `None` if it may not, or if that makes the
-    /// voters worse.
+    /// Returns a group's nodes after moving its replica from `from` to `to`. Returns `None` if the
+    /// move is not allowed or would worsen the placement penalty.
     fn swapped(&self, placement: &Placement, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
         let topology = self.topology;
         let home = &placement.home;
@@ -341,13 +373,13 @@ impl Balancer<'_> {
 }
 
 impl Placement {
-    /// True if a move of the partition may begin.
+    /// Returns `true` if the partition is ready to start a move.
     fn may_move(&self) -> bool {
         self.is_open && self.is_settled && self.moves < MOVES_MAX
     }
 }
 
-/// Returns the nodes with one of them replaced.
+/// Returns a copy of `nodes` in which `from` is replaced by `to`.
 pub(super) fn with_swapped(nodes: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
     nodes.iter().map(|node| if *node == from { to } else { *node }).collect()
 }
@@ -356,7 +388,8 @@ fn without(nodes: &[NodeId], node: NodeId) -> Vec<NodeId> {
     nodes.iter().copied().filter(|other| *other != node).collect()
 }
 
-/// Shares out `total` in proportion to weights, and gives each at least one (Adams's method).
+/// Divides `total` in proportion to `weights`, giving each entry at least one (Adams's
+/// apportionment method).
 fn apportion(total: usize, weights: &[usize]) -> Vec<usize> {
     let mut counts = vec![1; weights.len()];
     for _ in weights.len()..total {
@@ -368,7 +401,8 @@ fn apportion(total: usize, weights: &[usize]) -> Vec<usize> {
     counts
 }
 
-/// Pairs of nodes whose numbers differ by two or more, the widest difference first.
+/// Returns the pairs of nodes whose counts differ by two or more, largest difference first. The
+/// first node of each pair has the higher count.
 fn uneven(numbers: &BTreeMap<NodeId, usize>) -> impl Iterator<Item = (NodeId, NodeId)> + use<> {
     let mut pairs = Vec::new();
     for (from, most) in numbers {

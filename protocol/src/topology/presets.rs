@@ -1,7 +1,8 @@
-//! Reads and writes a residency as operators do: names of presets and of regions, with commas.
+//! Parses and formats a residency in the notation that operators use: a comma-separated list of
+//! presets and regions.
 //!
-//! A home records regions, never a preset's name. A later release that knows more regions therefore
-//! widens no residency.
+//! A home stores the expanded list of regions, never the name of a preset. As a result, adding
+//! regions to a preset in a later release does not widen any existing residency.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -10,10 +11,10 @@ use super::home::check_place_name;
 
 /// The preset that allows every region.
 pub const ANYWHERE: &str = "ANYWHERE";
-/// The preset that stands for [`EU`].
+/// The name of the preset that expands to [`EU`].
 const EU_PRESET: &str = "EU_GDPR";
 
-/// Regions in member states of the European Union. London, Zurich and Oslo are in none.
+/// Cloud regions in member states of the European Union. London, Zurich and Oslo are not in the EU.
 const EU: &[&str] = &[
     // Amazon Web Services
     "eu-central-1",
@@ -52,15 +53,16 @@ const EU: &[&str] = &[
     "westeurope",
 ];
 
-/// Each preset with its regions. One without regions allows transfers to any region.
+/// The name and regions of each preset. A preset with an empty list allows transfers to any region.
 pub const PRESETS: [(&str, &[&str]); 2] = [(ANYWHERE, &[]), (EU_PRESET, EU)];
 
-/// A residency as an operator wrote it, such as `EU_GDPR,eu-central-2`.
+/// A residency parsed from operator input, such as `EU_GDPR,eu-central-2`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Residency {
-    /// The allowed regions, in order and each once. Empty for any.
+    /// The allowed regions, sorted and without duplicates. An empty list allows any region.
     pub regions: Vec<String>,
-    /// Those of them that were written out, and so may be misspelt.
+    /// The regions that the operator named explicitly rather than through a preset. Only these can
+    /// be misspelled.
     written: Vec<String>,
 }
 
@@ -72,7 +74,7 @@ impl FromStr for Residency {
         let mut written = Vec::new();
         for word in text.split(',').map(str::trim) {
             match PRESETS.iter().find(|(name, _)| *name == word) {
-                Some((_, [])) if text.contains(',') => return Err(format!("{word} allows any region: write it alone")),
+                Some((_, [])) if text.contains(',') => return Err(format!("{word} cannot be combined with regions")),
                 Some((_, preset)) => regions.extend(preset.iter().copied()),
                 None => {
                     check_place_name("region", word)?;
@@ -86,10 +88,11 @@ impl FromStr for Residency {
 }
 
 impl Residency {
-    /// Checks that a home in this region can have the residency.
+    /// Checks that this residency is valid for a home in `region`.
     ///
     /// # Errors
-    /// Names the allowed regions, and the presets in case one was misspelt.
+    /// If `region` is not allowed, returns a message that lists the allowed regions. The message
+    /// also lists the presets if the input could contain a misspelled preset name.
     pub fn check_region(&self, region: &str) -> Result<(), String> {
         if self.regions.is_empty() || self.regions.iter().any(|allowed| allowed == region) {
             return Ok(());
@@ -101,14 +104,15 @@ impl Residency {
         }
     }
 
-    /// Returns a warning about regions that were written out and have no nodes.
+    /// Returns a warning if any explicitly named region has no nodes, which suggests a typo.
     pub fn warning(&self, has_nodes: impl Fn(&str) -> bool) -> Option<String> {
         let empty: Vec<&str> = self.written.iter().map(String::as_str).filter(|region| !has_nodes(region)).collect();
-        (!empty.is_empty()).then(|| format!("the residency names {}, where no node is: misspelt?", empty.join(", ")))
+        (!empty.is_empty()).then(|| format!("residency region {} has no nodes: check the spelling", empty.join(", ")))
     }
 }
 
-/// Writes the regions of a residency briefly, in a form that [`Residency`] reads.
+/// Formats a list of regions compactly, using presets where possible. [`Residency`] can parse the
+/// result.
 pub fn residency_text(regions: &[String]) -> String {
     if regions.is_empty() {
         return ANYWHERE.to_owned();
@@ -127,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_eu_has_regions_of_three_clouds_and_neither_london_nor_zurich() {
+    fn the_eu_preset_covers_three_clouds_and_excludes_london_and_zurich() {
         for region in ["eu-west-3", "europe-west4", "swedencentral"] {
             assert_eq!(read("EU_GDPR").check_region(region), Ok(()));
         }
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_never_allows_more() {
+    fn a_typo_never_widens_the_residency() {
         assert!(read("eu_gdpr").check_region("eu-west-1").is_err_and(|why| why.contains("the presets are")));
         for bad in ["", "a,,b", "a b", "ANYWHERE,eu-west-1"] {
             assert!(bad.parse::<Residency>().is_err(), "{bad}");
@@ -145,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_residency_reads_back_from_its_text() {
+    fn a_residency_round_trips_through_its_text_form() {
         for (text, brief) in [("ANYWHERE", ANYWHERE), ("b, a,b", "a,b"), ("zurich,EU_GDPR", "EU_GDPR,zurich")] {
             assert_eq!(residency_text(&read(text).regions), brief);
             assert_eq!(read(brief).regions, read(text).regions);
@@ -153,9 +157,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_region_that_was_written_out_can_be_misspelt() {
+    fn only_explicitly_named_regions_trigger_a_spelling_warning() {
         let warning = |text| read(text).warning(|region| region == "eu-west-1");
         assert_eq!(warning("EU_GDPR,eu-west-1"), None);
-        assert!(warning("eu-west-1,eu-wset-3").is_some_and(|warning| warning.contains("names eu-wset-3, where")));
+        assert!(warning("eu-west-1,eu-wset-3").is_some_and(|warning| warning.contains("region eu-wset-3 has no")));
     }
 }

@@ -1,7 +1,8 @@
-//! Eras, and the topology of a cluster that is restored from its backup.
+//! Eras, and the topology of a cluster that is restored from backup.
 //!
-//! A restore loses the end of each log, which may have been signed and shown to clients. The log
-//! therefore continues under a new origin, and its new leaves get new ids:
+//! A restore loses the end of each audit log, and clients may already have seen signed checkpoints
+//! of the lost leaves. To avoid reusing their ids, the restore starts a new era. Each log continues
+//! under a new checkpoint origin, and new leaves get ids that contain the new era:
 //!
 //! ```text
 //! leaf   0 ............ 40 | 41 ...... 57
@@ -14,53 +15,58 @@ use super::home::Home;
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::ring::RingNode;
 
-/// One restore. All logs of a cluster change their era together.
+/// The record of one restore from backup. A restore starts a new era for all of the cluster's logs
+/// at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,
     /// Id of the cluster whose backup was restored.
     pub former_cluster_id: [u8; 32],
-    /// Number of leaves that each log kept. A log that is not listed kept none.
+    /// Number of leaves that survived the restore in each log. No leaves survived in logs that are
+    /// not listed.
     pub kept: Vec<(GroupId, u64)>,
-    /// The wrong log time that the restore has set back, in nanoseconds since 1970.
+    /// If the restore rewound an incorrect log time, this is the incorrect value, in nanoseconds
+    /// since 1970.
     pub rewound_from_ns: Option<u64>,
 }
 
 impl Restore {
-    /// Number of leaves that a group's log kept.
+    /// Returns the number of leaves in a group's log that survived the restore.
     pub fn kept(&self, group: GroupId) -> u64 {
         self.kept.iter().find(|(kept, _)| *kept == group).map_or(0, |(_, leaves)| *leaves)
     }
 }
 
 impl Topology {
-    /// The present era, from 1.
+    /// Returns the current era, starting at 1.
     pub fn era(&self) -> u32 {
         self.restores.len() as u32 + 1
     }
 
-    /// A group's log in the present era.
+    /// Returns the id of a group's log in the current era.
     pub fn log(&self, group: GroupId) -> LogId {
         LogId { group, era: self.era() }
     }
 
-    /// Id of a leaf. It names the era in which the leaf was written.
+    /// Returns the id of a leaf. The id contains the era in which the leaf was written.
     pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
         let last_before = self.restores.iter().rposition(|restore| restore.kept(group) <= leaf_index);
         DecisionId { log: LogId { group, era: last_before.map_or(1, |at| at as u32 + 2) }, leaf_index }
     }
 
-    /// True if the id is of an earlier era, and beyond what the following restore has kept.
+    /// Returns `true` if `id` belongs to an earlier era and refers to a leaf that was lost in a
+    /// restore.
     pub fn was_lost(&self, id: DecisionId) -> bool {
         (1..self.era()).contains(&id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
     }
 
-    /// Places the homes and open partitions of this topology on new nodes, for the next era. Slot
-    /// tables stay as they are, and handoffs under way are dropped.
+    /// Returns the topology for the next era, with this topology's homes and open partitions placed
+    /// on the new `nodes`. Slot tables are unchanged, and handoffs in progress are abandoned.
     ///
     /// # Errors
-    /// Names a home whose residency or survival goal the nodes cannot meet.
+    /// Returns a message that names a home whose residency or survival goal the new nodes cannot
+    /// satisfy.
     pub fn restored(&self, nodes: &[RingNode], restore: Restore) -> Result<Self, String> {
         let mut next = Self::initial(nodes, self.replicas as usize);
         next.homes = self.homes.iter().map(|home| Home { handoff: None, ..home.clone() }).collect();
@@ -68,7 +74,7 @@ impl Topology {
             if !nodes.iter().any(|node| spec.allows(&node.region)) {
                 let name = &spec.name;
                 let regions = spec.residency.join(", ");
-                return Err(format!("home {name} must stay within {regions}, and no node would be there"));
+                return Err(format!("home {name} must stay within {regions}, but none of the new nodes is there"));
             }
             next.check_home_settings(spec)?;
         }
@@ -128,6 +134,6 @@ mod tests {
     #[test]
     fn a_home_is_not_restored_outside_its_residency() {
         let why = cluster(&["a"]).restored(&nodes(3, "b"), keeping(1)).expect_err("abroad");
-        assert_eq!(why, "home a must stay within a, and no node would be there");
+        assert_eq!(why, "home a must stay within a, but none of the new nodes is there");
     }
 }

@@ -1,29 +1,31 @@
-//! Says which failures a cluster or a home survives. A pure function of the topology.
+//! Computes which failures a cluster or a home can survive, as a pure function of the topology.
 //!
-//! Agents get verdicts while their partition and the control group each have a quorum, and while a
-//! majority of all members compare their clocks (ARCHITECTURE 9).
+//! An agent can get decisions as long as its partition and the control group each have a quorum,
+//! and a majority of all members are available to compare clocks.
 
 use std::collections::BTreeSet;
 
 use super::{Member, Placement, Topology};
 use crate::ids::{GroupId, NodeId};
 
-/// Maximum number of failures that a sentence names.
+/// Maximum number of failures that are listed by name when a `Survival` is displayed.
 const NAMED_MAX: usize = 4;
 
-/// Failures that stop agents. Each list is empty if any one failure of its kind is survived.
+/// The single failures that would prevent agents from getting decisions. An empty list means that
+/// any one failure of that kind is survivable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survival {
-    /// Regions whose loss stops agents.
+    /// Regions whose loss would cause an outage.
     pub regions: Vec<String>,
-    /// Zones whose loss stops agents. `None` if a voter's zone is unknown.
+    /// Zones whose loss would cause an outage. `None` if the zone of any voter is unknown.
     pub zones: Option<Vec<String>>,
-    /// Nodes whose loss stops agents.
+    /// Nodes whose loss would cause an outage.
     pub nodes: Vec<NodeId>,
 }
 
 impl Topology {
-    /// Failures that stop agents of a home, or of any home. Silent members count as lost already.
+    /// Returns the failures that would cause an outage for `home`, or for any home if it is `None`.
+    /// Members that are presumed dead are treated as already failed.
     pub fn survival(&self, home: Option<&str>) -> Survival {
         let is_needed = |one: &&Placement| match one.group {
             GroupId::META => false,
@@ -56,13 +58,14 @@ impl Topology {
     }
 }
 
-/// True if enough clocks are known to trust their median: those of a majority of the members. Of
-/// two members one is enough, because two clocks cannot outvote each other anyway.
+/// Returns `true` if enough clock readings are `known` to trust their median, which requires a
+/// majority of the members. In a two-member cluster one reading is enough, because two clocks
+/// cannot outvote each other anyway.
 pub fn has_clock_quorum(known: usize, members: usize) -> bool {
     known > members / 2 || (members == 2 && known == 1)
 }
 
-/// Writes, for example, "survives any one zone; does not survive eu-west-1".
+/// Formats a summary such as "survives any one zone; does not survive eu-west-1".
 impl std::fmt::Display for Survival {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.regions.is_empty() {

@@ -1,4 +1,5 @@
-//! Topologies grow, shrink and stay balanced, and contradictory changes are refused.
+//! Tests that topologies stay balanced as they grow and shrink, and that conflicting changes are
+//! refused.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +7,15 @@ use super::*;
 
 mod homes;
 
-/// No disk is full.
+/// An empty set of nodes with full disks.
 const NONE: &BTreeSet<NodeId> = &BTreeSet::new();
 
 fn nodes(count: u64, regions: u64) -> Vec<RingNode> {
     (1..=count).map(|n| RingNode::in_region(NodeId(n), &format!("region-{}", n % regions))).collect()
 }
 
-/// A cluster with one home that has no region, so that its leaders may be anywhere.
+/// Bootstraps a cluster with a single home that has no region, so that its leaders may be on any
+/// node.
 fn bootstrapped(count: u64, regions: u64, partitions: u32) -> Topology {
     let home = HomeSpec { name: "all".to_owned(), ..HomeSpec::default() };
     Topology::initial(&nodes(count, regions), 3)
@@ -31,7 +33,7 @@ fn make(topology: &mut Topology, change: &Change) {
     topology.fold(change);
 }
 
-/// Lets a node join in a place, which is `REGION` or `REGION/ZONE`.
+/// Adds a node at `place`, which has the form `REGION` or `REGION/ZONE`.
 fn join(topology: &mut Topology, place: &str) -> NodeId {
     let node = topology.next_node();
     make(topology, &Change::Invited(Member::new(&node_in(node, place), MemberState::Invited)));
@@ -40,8 +42,8 @@ fn join(topology: &mut Topology, place: &str) -> NodeId {
     node
 }
 
-/// Lets everything happen that the topology wants. Returns the number of replicas that moved, and
-/// the nodes that received them.
+/// Applies and completes planned changes until the topology converges. Returns the number of
+/// replicas that moved and the nodes that received them.
 fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
     let present: BTreeSet<NodeId> = topology.active().filter(|one| !one.presumed_dead).map(|one| one.node).collect();
     let mut moved = 0;
@@ -75,7 +77,7 @@ fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
             make(topology, &Change::Wiped { group: open.group, node });
         }
     }
-    panic!("the cluster never comes to rest: {topology:?}");
+    panic!("the topology does not converge: {topology:?}");
 }
 
 fn spread(topology: &Topology, number: impl Fn(NodeId) -> usize) -> usize {
@@ -88,7 +90,7 @@ fn leads(topology: &Topology, node: NodeId) -> usize {
 }
 
 #[test]
-fn a_cluster_is_bootstrapped_balanced_and_then_rests() {
+fn a_bootstrapped_cluster_is_balanced_and_needs_no_moves() {
     for (count, regions) in [(1, 1), (3, 3), (5, 5), (6, 3), (9, 3), (30, 10)] {
         let mut topology = bootstrapped(count, regions, 48);
         assert!(spread(&topology, |node| topology.partition_load(node)) <= 1, "{count} nodes");
@@ -111,7 +113,7 @@ fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
 }
 
 #[test]
-fn of_two_nodes_one_holds_all_votes() {
+fn a_two_node_cluster_places_all_voters_on_one_node() {
     let topology = bootstrapped(2, 2, 6);
     assert_eq!(topology.replicas, 3);
     assert!(topology.groups.iter().all(|placement| placement.wanted == [NodeId(1)]));
@@ -159,7 +161,7 @@ fn replicas_of_a_group_stay_in_different_regions() {
 }
 
 #[test]
-fn a_node_that_returns_to_a_group_continues_above_its_old_numbers() {
+fn a_node_that_rejoins_a_group_uses_higher_incarnation_numbers() {
     let mut topology = bootstrapped(4, 1, 1);
     let placed =
         |wanted: &[u64]| Change::Placed { group: GroupId(2), wanted: wanted.iter().copied().map(NodeId).collect() };
@@ -172,7 +174,7 @@ fn a_node_that_returns_to_a_group_continues_above_its_old_numbers() {
 }
 
 #[test]
-fn changes_that_come_too_late_are_refused() {
+fn stale_and_invalid_changes_are_refused() {
     let mut topology = bootstrapped(4, 4, 1);
     let stale = topology.placement(GroupId(2)).expect("known").wanted.clone();
     let other = (1..=4).map(NodeId).find(|node| !stale.contains(node)).expect("a fourth");
@@ -203,7 +205,7 @@ fn a_node_that_leaves_cannot_be_drained_instead() {
 }
 
 #[test]
-fn nobody_waits_for_a_node_whose_disk_is_destroyed() {
+fn the_cluster_does_not_wait_for_a_node_whose_disk_is_destroyed() {
     let mut topology = bootstrapped(4, 4, 12);
     make(&mut topology, &Change::Became { node: NodeId(2), state: MemberState::Lost });
     assert!(topology.present().all(|member| member.node != NodeId(2)));
@@ -213,7 +215,7 @@ fn nobody_waits_for_a_node_whose_disk_is_destroyed() {
 }
 
 #[test]
-fn groups_on_their_way_to_a_node_that_is_lost_go_elsewhere() {
+fn moves_to_a_lost_node_are_redirected() {
     let mut topology = bootstrapped(4, 1, 12);
     let new = join(&mut topology, "region-0");
     let present: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
@@ -230,7 +232,7 @@ fn groups_on_their_way_to_a_node_that_is_lost_go_elsewhere() {
 }
 
 #[test]
-fn a_plan_from_before_a_node_left_brings_nothing_to_it() {
+fn a_stale_plan_cannot_place_replicas_on_a_draining_node() {
     let mut topology = bootstrapped(4, 4, 1);
     let wanted = topology.placement(GroupId(2)).expect("known").wanted.clone();
     let other = (1..=4).map(NodeId).find(|node| !wanted.contains(node)).expect("a fourth");
@@ -248,7 +250,7 @@ fn wanted(topology: &Topology, group: GroupId) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
+fn a_manually_moved_group_stays_pinned_until_one_of_its_nodes_leaves() {
     let group = GroupId(4);
     let mut topology = bootstrapped(5, 1, 13);
     let before = wanted(&topology, group);
@@ -269,7 +271,7 @@ fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
 }
 
 #[test]
-fn a_move_by_hand_is_refused_in_words() {
+fn an_invalid_manual_move_is_refused_with_an_explanation() {
     let mut topology = bootstrapped(5, 5, 6);
     let group = GroupId(3);
     let nodes = wanted(&topology, GroupId(3));
@@ -283,13 +285,13 @@ fn a_move_by_hand_is_refused_in_words() {
     for (from, to, message) in [
         (None, NodeId(9), "node 9 is not a member of this cluster"),
         (Some(free), NodeId(9), "partition 3 is not on node"),
-        (Some(nodes[0]), nodes[1], "has a replica on node"),
+        (Some(nodes[0]), nodes[1], "already has a replica on node"),
     ] {
         assert!(refused(&topology, from, to, &present).contains(message), "{message}");
     }
     let without = |gone: NodeId| present.iter().copied().filter(|node| *node != gone).collect::<BTreeSet<_>>();
     assert!(refused(&topology, None, free, &without(free)).contains("cannot be reached"));
-    assert!(refused(&topology, Some(nodes[0]), free, &without(nodes[1])).contains("could not decide"));
+    assert!(refused(&topology, Some(nodes[0]), free, &without(nodes[1])).contains("would have no quorum"));
     let moved = topology.moved(group, None, free, &without(nodes[1])).expect("the missing replica moves");
     assert!(!moved.contains(&nodes[1]));
 
@@ -299,11 +301,11 @@ fn a_move_by_hand_is_refused_in_words() {
     make(&mut topology, &Change::Pinned { group, wanted: nodes.clone() });
     assert_eq!(wanted(&topology, group), nodes, "a move can be taken back at any time");
     make(&mut topology, &Change::Became { node: free, state: MemberState::Draining });
-    assert!(refused(&topology, None, free, &present).contains("is draining, and gets no replicas"));
+    assert!(refused(&topology, None, free, &present).contains("is draining and cannot receive replicas"));
 }
 
 #[test]
-fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
+fn a_manual_move_does_not_reduce_the_number_of_regions() {
     let topology = bootstrapped(6, 3, 4);
     let group = GroupId(2);
     let nodes = wanted(&topology, GroupId(2));
@@ -317,7 +319,7 @@ fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
 }
 
 #[test]
-fn a_node_is_replaced_by_the_one_that_was_named() {
+fn a_replaced_node_moves_its_replicas_to_the_designated_node() {
     let mut topology = bootstrapped(5, 1, 23);
     let old = NodeId(2);
     let new = join(&mut topology, "region-0");
@@ -333,7 +335,7 @@ fn a_node_is_replaced_by_the_one_that_was_named() {
 }
 
 #[test]
-fn a_repeated_order_to_remove_a_node_is_never_refused() {
+fn a_repeated_request_to_remove_a_node_is_never_refused() {
     let node = NodeId(2);
     let with = NodeId(5);
     let became = |node, state| Change::Became { node, state };
@@ -351,7 +353,7 @@ fn a_repeated_order_to_remove_a_node_is_never_refused() {
 }
 
 #[test]
-fn a_node_is_not_replaced_if_a_group_would_suffer() {
+fn a_replacement_that_would_worsen_a_placement_is_refused() {
     let mut topology = bootstrapped(3, 3, 6);
     assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "nobody is free");
     let new = join(&mut topology, "region-2");
@@ -368,7 +370,7 @@ fn a_node_is_not_replaced_if_a_group_would_suffer() {
 }
 
 #[test]
-fn a_change_that_moves_nothing_foresees_nothing() {
+fn no_moves_are_predicted_for_a_drain() {
     let topology = bootstrapped(3, 3, 6);
     let drained = Change::Became { node: NodeId(1), state: MemberState::Draining };
     assert!(topology.predict_moves(&drained, &all(&topology), NONE).is_empty());
@@ -385,7 +387,8 @@ fn a_cluster_stays_balanced_while_it_grows_and_shrinks() {
             }
             let (moved, _) = settle(&mut topology);
             let case = format!("{regions} regions, {partitions} partitions, turn {turn}");
-            // Beyond its own replicas, a new node moves at most a leader's and the control voters'.
+            // Apart from its own replicas, a new node causes at most two more moves: one to balance
+            // leaders, and one for the control group's voters.
             let own = topology.load(NodeId(turn));
             assert!(turn >= 13 || moved <= own + 2, "{case}: {moved} replicas moved for {own}");
             assert!(spread(&topology, |node| leads(&topology, node)) <= 1, "{case}: leaders");
@@ -411,7 +414,7 @@ fn a_cluster_that_grows_into_three_regions_survives_the_loss_of_each() {
 }
 
 #[test]
-fn nothing_moves_to_a_node_that_is_away_or_has_no_capacity() {
+fn nothing_moves_to_a_node_that_is_unreachable_or_full() {
     let mut topology = bootstrapped(3, 1, 4);
     let old = all(&topology);
     let four = join(&mut topology, "region-0");
@@ -423,14 +426,14 @@ fn nothing_moves_to_a_node_that_is_away_or_has_no_capacity() {
         Change::Replaced { node: NodeId(1), with: four },
         Change::Pinned { group: GroupId(0), wanted: vec![NodeId(1), NodeId(2), four] },
     ] {
-        let why = "partition 0 would move to a nearly full disk: make space on node 4";
+        let why = "partition 0 would move to a nearly full disk: free up space on node 4";
         assert_eq!(topology.check_space(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
         assert_eq!(topology.check_space(&order, &all(&topology), &old), Ok(()));
     }
 }
 
 #[test]
-fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
+fn moves_to_a_dead_node_are_redirected_to_its_replacement() {
     let mut topology = bootstrapped(3, 1, 12);
     let dead = join(&mut topology, "region-0");
     while let Some(change) = topology.next(&all(&topology), NONE) {
@@ -446,7 +449,7 @@ fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
 }
 
 #[test]
-fn no_group_begins_to_move_without_a_quorum_or_a_place() {
+fn no_group_starts_moving_without_a_quorum_and_a_destination() {
     let mut topology = bootstrapped(5, 1, 12);
     let present = [3, 4, 5].map(NodeId).into();
     let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };

@@ -1,16 +1,18 @@
-//! Homes keep their leaders near, their voters diverse and their records within their residency.
+//! Tests that homes keep their leaders in their region, their voters spread across failure domains,
+//! and their records within their residency.
 
 use super::*;
 use crate::topology::home::SurvivalGoal;
 
 const ZONES: [&str; 3] = ["eu/a", "eu/b", "eu/c"];
 
-/// Bootstraps nodes in these places. Each region gets a home, with `settings` applied.
+/// Bootstraps a cluster with one node at each of `places`. Each region gets a home, which is
+/// customized by `settings`.
 fn cluster(places: &[&str], settings: impl Fn(HomeSpec) -> HomeSpec) -> Result<Topology, String> {
     let nodes: Vec<RingNode> = (1..).zip(places).map(|(node, place)| node_in(NodeId(node), place)).collect();
     let regions: BTreeSet<&str> = nodes.iter().map(|node| node.region.as_str()).collect();
     let homes: Vec<HomeSpec> = regions.iter().map(|region| settings(HomeSpec::of_region(region))).collect();
-    // The regions stand on a line, 30 ms apart.
+    // The regions are arranged along a line, 30 ms apart.
     let from = |at: u32| (0..).zip(&regions).map(|(to, name)| ((*name).to_owned(), 30 * at.abs_diff(to))).collect();
     let round_trips = (0..).zip(&regions).map(|(at, name)| ((*name).to_owned(), from(at))).collect();
     Topology::initial(&nodes, 3).with_homes(&homes, None, round_trips)
@@ -27,7 +29,8 @@ fn resident(regions: &[&str]) -> impl Fn(HomeSpec) -> HomeSpec {
     }
 }
 
-/// Regions of the voters of each partition of a home, the leader's first.
+/// Returns the regions of the voters of each partition in a home, starting with the leader's
+/// region.
 fn regions_of<'a>(topology: &'a Topology, home: &'a str) -> Vec<Vec<&'a str>> {
     let of = |group| {
         let mut regions: Vec<&str> = wanted(topology, group).into_iter().map(|node| topology.region(node)).collect();
@@ -38,7 +41,7 @@ fn regions_of<'a>(topology: &'a Topology, home: &'a str) -> Vec<Vec<&'a str>> {
 }
 
 #[test]
-fn a_home_leads_from_its_region_and_votes_in_the_nearest_ones() {
+fn a_home_has_leaders_in_its_region_and_voters_in_the_nearest_regions() {
     let mut topology = default_cluster(&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"]);
     assert_eq!(regions_of(&topology, "a"), [["a", "b", "c"]]);
     assert_eq!(regions_of(&topology, "e"), [["e", "d", "f"]]);
@@ -60,11 +63,11 @@ fn a_home_that_survives_a_zone_stays_in_its_region() {
     let refused = topology.check_leave(NodeId(1)).expect_err("two zones would be left");
     assert!(refused.contains("home eu cannot survive the loss of a zone"), "{refused}");
     let refused = cluster(&["eu/a", "eu/b", "eu/b"], zonal).expect_err("two zones");
-    assert!(refused.ends_with("takes nodes in 3 zones of eu, and it may use 2"), "{refused}");
+    assert!(refused.ends_with("nodes in 3 zones of eu, but the home can use only 2"), "{refused}");
 }
 
 #[test]
-fn a_goal_is_refused_if_one_failure_takes_half_of_the_clocks() {
+fn a_survival_goal_is_refused_if_one_failure_domain_has_half_of_the_nodes() {
     let with = |survive| move |spec| HomeSpec { survive: Some(survive), ..spec };
     for (places, goal, words) in [
         (&["a", "a", "b", "c"], SurvivalGoal::Region, ": a has 2 of 4 nodes"),
@@ -88,7 +91,8 @@ fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
         (&["eu/a", "eu/a", "eu/b"], "survives any one node; does not survive zone a of eu"),
         (&["eu", "eu", "us"], "survives any one node; does not survive eu"),
         (&["eu", "us"], "does not survive node 1"),
-        // The other two regions have no majority of the clocks.
+        // The other two regions do not contain a majority of the nodes, which is needed to compare
+        // clocks.
         (&["eu", "eu", "eu", "us", "ap"], "survives any one node; does not survive eu"),
     ] {
         assert_eq!(default_cluster(places).survival(None).to_string(), line, "{places:?}");
@@ -96,7 +100,7 @@ fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
 }
 
 #[test]
-fn the_control_group_has_five_voters_from_five_nodes_on_unless_three_survive_more() {
+fn the_control_group_has_five_voters_on_five_nodes_unless_three_are_more_resilient() {
     let mut topology = default_cluster(&ZONES);
     let mut voters = Vec::new();
     for place in ["eu/a", "eu/b"] {
@@ -131,7 +135,7 @@ fn a_cluster_grows_to_twenty_nodes_that_each_lead_a_share_of_the_slots() {
 }
 
 #[test]
-fn a_silent_node_is_replaced_only_where_there_is_capacity() {
+fn a_presumed_dead_node_is_replaced_only_if_there_is_spare_capacity() {
     let silent = |presumed_dead| Change::PresumedDead { node: NodeId(1), presumed_dead };
     let mut topology = default_cluster(&ZONES);
     make(&mut topology, &silent(true));
@@ -146,7 +150,7 @@ fn a_silent_node_is_replaced_only_where_there_is_capacity() {
 }
 
 #[test]
-fn no_partition_is_added_with_fewer_copies_than_the_others_of_its_home() {
+fn no_partition_is_added_with_fewer_replicas_than_the_others_in_its_home() {
     let mut topology = bootstrapped(3, 1, 1);
     topology.homes[0].grows = true;
     make(&mut topology, &Change::PresumedDead { node: NodeId(3), presumed_dead: true });
@@ -158,7 +162,7 @@ fn no_partition_is_added_with_fewer_copies_than_the_others_of_its_home() {
 }
 
 #[test]
-fn moves_in_a_dead_region_keep_no_other_home_from_being_repaired() {
+fn moves_in_a_dead_region_do_not_block_repairs_of_other_homes() {
     let places = ["eu/a", "eu/b", "eu/c", "eu/c", "us/a", "us/b", "us/c", "us/c", "ap/a", "ca/a", "sa/a"];
     let mut topology = cluster(&places, resident(&["eu"])).expect("valid");
     for group in topology.partitions_of("eu").take(plan::MOVING_MAX).collect::<Vec<_>>() {
@@ -172,7 +176,7 @@ fn moves_in_a_dead_region_keep_no_other_home_from_being_repaired() {
 }
 
 #[test]
-fn no_replica_leaves_its_residency_until_an_order_widens_it() {
+fn no_replica_leaves_its_residency_until_an_administrator_widens_it() {
     let mut topology = cluster(&["de", "ie", "ie", "us", "ap"], resident(&["de", "ie"])).expect("valid");
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
     let group = topology.partitions_of("de").next().expect("a partition");
@@ -193,22 +197,22 @@ fn no_replica_leaves_its_residency_until_an_order_widens_it() {
     assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("can only be widened"));
     make(&mut topology, &changed(&["de", "ie", "us"]));
     assert_eq!(topology.check(&changed(&["de", "ie", "us"])), Ok(false), "a repeat");
-    assert!(topology.check(&changed(&["ap", "de", "ie", "us"])).expect_err("stale").contains("another order"));
+    assert!(topology.check(&changed(&["ap", "de", "ie", "us"])).expect_err("stale").contains("another request"));
     settle(&mut topology);
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "us"]]);
 }
 
 #[test]
-fn a_home_that_cannot_be_placed_is_refused_in_words() {
+fn a_home_that_cannot_be_placed_is_refused_with_an_explanation() {
     let topology = default_cluster(&["a", "b", "c"]);
     let home = |region: &str| HomeSpec { name: "new".to_owned(), ..HomeSpec::of_region(region) };
     let in_two = HomeSpec { survive: Some(SurvivalGoal::Region), ..resident(&["a", "b"])(home("a")) };
     for (spec, words) in [
         (home("x"), "region x has no nodes; the cluster has nodes in a, b, c"),
         (HomeSpec { residency: vec!["b".to_owned()], ..home("a") }, "its residency allows only b"),
-        (in_two, "takes nodes in 3 regions, and it may use 2"),
+        (in_two, "requires nodes in 3 regions, but the home can use only 2"),
         (HomeSpec { name: "b".to_owned(), ..home("a") }, "home b exists with other settings"),
-        (HomeSpec { name: "a b".to_owned(), ..home("a") }, "is not the name of a home"),
+        (HomeSpec { name: "a b".to_owned(), ..home("a") }, "is not a valid home name"),
     ] {
         let refused = topology.check(&Change::HomeCreated(spec)).expect_err(words);
         assert!(refused.contains(words), "{refused}");
@@ -216,7 +220,7 @@ fn a_home_that_cannot_be_placed_is_refused_in_words() {
 }
 
 #[test]
-fn a_new_partition_that_loses_a_node_begins_again_under_another_id() {
+fn a_new_partition_that_loses_a_node_is_recreated_with_a_new_id() {
     let mut topology = default_cluster(&["a", "b", "c", "d"]);
     make(&mut topology, &Change::HomeCreated(HomeSpec { name: "new".to_owned(), ..HomeSpec::of_region("a") }));
     let first = topology.next_group;
