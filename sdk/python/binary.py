@@ -1,4 +1,4 @@
-"""Builds wheels that carry the `nethical` binary, so that `uvx nethical dev` works."""
+"""Builds wheels that include the `nethical` binary, so that `uvx nethical dev` works."""
 
 import os
 import platform
@@ -9,10 +9,10 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class BinaryHook(BuildHookInterface):  # type: ignore[type-arg]
-    """Adds the binary that NETHICAL_BINARY names, and names its platform."""
+    """Adds the binary at the path in `NETHICAL_BINARY` to the wheel, and sets the wheel's platform tag."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Prepare the wheel. Without a binary it runs everywhere."""
+        """Configure the wheel. Without a binary, the wheel is pure Python and runs on any platform."""
         binary = os.environ.get("NETHICAL_BINARY")
         if binary and self.target_name == "wheel" and version == "standard":
             build_data["pure_python"] = False
@@ -21,7 +21,7 @@ class BinaryHook(BuildHookInterface):  # type: ignore[type-arg]
 
 
 def _platform() -> str:
-    """Name this platform. A binary runs with this C library or a newer one."""
+    """Return the platform tag. On Linux, the binary requires the build host's glibc version or newer."""
     name, libc = sysconfig.get_platform(), platform.libc_ver()
     if name.startswith("linux-") and libc[0] == "glibc":
         name = f"manylinux_{libc[1]}_{platform.machine()}"

@@ -1,7 +1,8 @@
-"""The client for `async` code. It runs the same code in threads of its own.
+"""The client for `async` code, which runs the synchronous client in a dedicated thread pool.
 
-So there is one way to ask, to repeat and to fail. An agent's actions have one order, which makes
-many calls at once rare, and a thread costs far less than a decision.
+Both clients therefore share one implementation of requests, retries and errors. The threads are affordable:
+an agent's actions are sequential, so many concurrent calls are rare, and a thread costs far less than a
+decision.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
 T = TypeVar("T")
 
-#: Questions that one process asks at once. More wait for their turn.
+#: Maximum number of concurrent requests per process. Additional requests are queued.
 _THREADS_MAX = 64
 _threads: tuple[int, ThreadPoolExecutor] | None = None
 
 
 def _executor() -> ThreadPoolExecutor:
-    """Return this process's threads. A fork has none of its parent's."""
+    """Return the thread pool of this process. A forked child does not inherit threads, so it gets a new pool."""
     global _threads
     if _threads is None or _threads[0] != os.getpid():
         _threads = os.getpid(), ThreadPoolExecutor(_THREADS_MAX, "nethical")
@@ -40,35 +41,35 @@ def _executor() -> ThreadPoolExecutor:
 
 
 class AsyncNethical:
-    """A client for `async` code: `Nethical(…).aio`. It shares everything with `sync`."""
+    """A client for `async` code, obtained from `Nethical(…).aio`. It shares all state with the client `sync`."""
 
     def __init__(self, sync: Client) -> None:
         self.sync = sync
 
     async def run(self, call: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
-        """Run a call of `sync` in a thread."""
+        """Run a blocking call, such as a method of `sync`, in the thread pool."""
         context = contextvars.copy_context()
         return await asyncio.get_running_loop().run_in_executor(
             _executor(), partial(context.run, partial(call, *args, **named))
         )
 
     async def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
-        """Ask if an action may run, as `Nethical.decide` does."""
+        """Request a decision for an action. See `Nethical.decide`."""
         return await self.run(self.sync.decide, name, args, **options)
 
     async def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
-        """Return the decision that allows an action, or raise `Denied`."""
+        """Return the decision if the action is allowed, and raise `Denied` otherwise. See `Nethical.authorize`."""
         decision = await self.decide(name, args, **options)
         if decision.approval and self.sync.approval_wait > 0:
             return await self.wait_for_approval(decision, self.sync.approval_wait)
         return decision.check()
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
-        """Guard a block: `async with guard.action("refund", {"cents": 500}) as permit: …`."""
+        """Authorize a block of code: `async with guard.action("refund", {"cents": 500}) as permit: …`."""
         return Permit(self.sync, name, args, options)
 
     async def wait_for_approval(self, decision: Decision, timeout: float = 3600.0) -> Decision:
-        """Wait until a person has approved an action. Keeps no thread busy."""
+        """Wait up to `timeout` seconds for a person to approve an action, without occupying a thread between polls."""
         for pause in pauses(timeout):
             if not decision.approval:
                 break
@@ -77,29 +78,30 @@ class AsyncNethical:
         return decision.check()
 
     async def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:
-        """Tell what the agent is about to read."""
+        """Submit content for inspection before the agent reads it. See `Nethical.observe`."""
         return await self.run(self.sync.observe, source, content, user=user, session=session)
 
     async def check_result(
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,
         failed: bool = False,
     ) -> None:  # fmt: skip
-        """Have a tool's result judged before the agent reads it. Raises `Withheld`."""
+        """Submit a tool's result for inspection. Raises `Withheld` unless the agent may read it unchanged."""
         await self.run(self.sync.check_result, tool, result, session, args=args, failed=failed)
 
     async def filter_result(
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,
         failed: bool = False,
     ) -> Any:  # fmt: skip
-        """Return what the agent may read of a tool's result. Raises `Withheld`."""
+        """Return a tool's result, redacted if the policy requires it. Raises `Withheld` if the agent may not read it.
+        """
         return await self.run(self.sync.filter_result, tool, result, session, args=args, failed=failed)
 
     async def check_error(
         self, tool: str, error: Exception, session: str | None = None, *, args: Mapping[str, Any] | None = None
     ) -> None:
-        """Have the text of a tool's exception judged. Raises `ToolFailed` or `Withheld`."""
+        """Submit the message of a tool's exception for inspection. See `Nethical.check_error`."""
         await self.run(self.sync.check_error, tool, error, session, args=args)
 
     async def settle(self, decision: Decision, used: Mapping[str, float] | None = None) -> None:
-        """Say what an action with reserved costs has used."""
+        """Report the actual usage of an action with reserved costs. See `Nethical.settle`."""
         await self.run(self.sync.settle, decision, used)

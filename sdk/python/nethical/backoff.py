@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-#: Seconds between two questions whether a person has answered.
+#: Initial and maximum interval between polls for an approval, in seconds.
 _POLL, _POLL_MAX = 1.0, 15.0
 
 
 def pauses(timeout: float) -> Iterator[float]:
-    """Yield growing pauses until the time is up."""
+    """Yield exponentially growing delays, in seconds, until `timeout` seconds have passed."""
     until, pause = time.monotonic() + timeout, _POLL
     while (left := until - time.monotonic()) > 0:
         yield min(pause, left)

@@ -1,4 +1,4 @@
-"""The client: asks a cluster before an agent acts."""
+"""The client, which requests a decision from the cluster before an agent performs an action."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Nethical:
-    """A client of a cluster. Threads may share it, and it survives a fork.
+    """A client for a Nethical cluster. It is thread-safe and can still be used after a fork.
 
-    What is left out is read from `NETHICAL_ENDPOINT` (separated by commas), `NETHICAL_TOKEN`,
-    `NETHICAL_TENANT` and `NETHICAL_AGENT`.
+    Omitted settings are read from the environment variables `NETHICAL_ENDPOINT` (a comma-separated list),
+    `NETHICAL_TOKEN`, `NETHICAL_TENANT` and `NETHICAL_AGENT`.
     """
 
     def __init__(
@@ -49,52 +49,55 @@ class Nethical:
         attempt: float = 2.5,
         ttl_s: int = 600,
     ) -> None:
-        """Name the nodes, the tenant and the agent.
+        """Create a client for the given endpoints, tenant and agent.
 
-        `supported_obligations` lists obligations of policies that your program meets, such as `sandbox`. Tools wait
-        `approval_wait` seconds for a person to approve. `deadline` is the longest time for a
-        decision in seconds, and `attempt` the time after which another node is asked. The
-        reservation of a model call or a tool expires after `ttl_s` seconds, at most 3600.
+        - `supported_obligations`: the policy obligations that your program fulfils, such as `sandbox`.
+        - `approval_wait`: how long tools wait for a person to approve an action, in seconds.
+        - `deadline`: the maximum time to obtain a decision, including retries, in seconds.
+        - `attempt`: the timeout of a single attempt, in seconds, after which the client tries another node.
+        - `ttl_s`: the lifetime of the reservation for a model call or tool call, in seconds (at most 3600).
         """
         given = endpoints or os.environ.get("NETHICAL_ENDPOINT") or "http://127.0.0.1:8001"
         nodes = [node for node in given.split(",") if node.strip()] if isinstance(given, str) else list(given)
         key = key or os.environ.get("NETHICAL_TOKEN")
         self._cluster = Cluster(nodes, key, deadline, attempt)
         self.tenant = tenant or os.environ.get("NETHICAL_TENANT")
-        # A key has its tenant.
+        # The tenant can be omitted if there is an API key, because the key identifies its tenant.
         if not self.tenant and not key:
-            raise Misconfigured("name the tenant: Nethical(…, tenant='airline') or NETHICAL_TENANT")
+            raise Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT")
         self.agent = agent or os.environ.get("NETHICAL_AGENT")
         self.session = session
         self.approval_wait = approval_wait
         self.ttl_s = ttl_s
-        #: Set once the cluster has said that this key may not state costs.
+        #: Set when the cluster has responded that this API key is not permitted to report costs.
         self.costs_refused = threading.Event()
         self._supported_obligations = frozenset(supported_obligations)
-        # A node answers before this client turns to another one.
+        # The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
         self._node_wait_ms = max(int(attempt * 900), 1)
 
     def for_agent(self, agent: str, session: str | None = None) -> Nethical:
-        """Return this client for another agent or session. Both share their connections."""
+        """Return a copy of this client for another agent or session. The copy shares this client's connections."""
         other = object.__new__(type(self))
         other.__dict__ |= self.__dict__ | {"agent": agent, "session": session or self.session}
         return other
 
     @property
     def aio(self) -> AsyncNethical:
-        """This client for `async` code."""
+        """The `async` interface of this client."""
         return AsyncNethical(self)
 
     def name(self) -> str:
-        """Return the agent's name. Raises `Misconfigured` if there is none."""
+        """Return the agent's name. Raises `Misconfigured` if no agent is configured."""
         if not self.agent:
-            raise Misconfigured("name the agent: Nethical(…, agent='booking-bot') or NETHICAL_AGENT")
+            raise Misconfigured("no agent name: pass `agent` or set NETHICAL_AGENT")
         return self.agent
 
     def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
-        """Ask if an action may run. The decision is false if it may not, or only with other `args`.
+        """Request a decision for an action.
 
-        Raises `Unavailable` if nobody decides, and `Refused` if the request is wrong.
+        The decision is falsy if the action is denied, or if it may run only with different `args`. Raises
+        `Unavailable` if no node returns a decision in time, and `Refused` if the cluster rejects the
+        request itself.
         """
         own: Options = {}
         if self.agent:
@@ -106,16 +109,16 @@ class Nethical:
         return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
-        """Guard a block: `with guard.action("refund", {"cents": 500}) as permit: …`.
+        """Authorize a block of code: `with guard.action("refund", {"cents": 500}) as permit: …`.
 
-        The block runs only if the action is allowed. Reserved costs are settled at its end.
+        The block runs only if the action is allowed. Reserved costs are settled when the block exits.
         """
         return Permit(self, name, args, options)
 
     def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
-        """Return the decision that allows an action, or raise `Denied`.
+        """Request a decision, and return it if the action is allowed. Raises `Denied` otherwise.
 
-        Waits for a person if the client has an `approval_wait`.
+        If the action requires approval, wait up to `approval_wait` seconds for a person to approve it.
         """
         decision = self.decide(name, args, **options)
         if decision.approval and self.approval_wait > 0:
@@ -123,9 +126,10 @@ class Nethical:
         return decision.check()
 
     def wait_for_approval(self, decision: Decision, timeout: float = 3600.0) -> Decision:
-        """Wait until a person has approved an action, and return the decision that allows it.
+        """Wait for a person to approve an action, and return the decision that allows it.
 
-        Raises `Denied` if the answer is no, and `NeedsApproval` if there is none in time.
+        Raises `Denied` if the approver denies the action, and `NeedsApproval` if the approval is still
+        pending after `timeout` seconds.
         """
         for pause in pauses(timeout):
             if not decision.approval:
@@ -135,23 +139,25 @@ class Nethical:
         return decision.check()
 
     def resubmit(self, decision: Decision) -> Decision:
-        """Ask once more for an action that a person may have approved by now."""
+        """Submit an escalated action again with its approval. Returns `decision` if the approval is still pending."""
         request = {**decision.request, "request_id": new_id(), "approval": decision.approval}
         return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
-        """Ask what a decision would be. This leaves no record, and its answer is not permission to act."""
+        """Check whether an approval is still pending, using a dry run, which records nothing and permits no action."""
         dry_run = {**request, "request_id": new_id(), "options": {**request["options"], "mode": "dry_run"}}
         try:
             answer = self._cluster.ask("/v1/decisions", dry_run, dry_run["request_id"], lambda reply: reply.body)
         except Refused:
-            return False  # This node does not make dry runs.
+            return False  # This node does not support dry runs.
         return answer.get("verdict") == "escalate"
 
     def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:
-        """Tell what the agent is about to read. If the decision is false, keep it from the model.
+        """Submit content for inspection before the agent reads it.
 
-        `source` is a tool, a page or a mailbox. `user` marks the user's own words.
+        If the decision is falsy, do not pass the content to the model. `source` identifies where the
+        content came from, such as a tool, a web page or a mailbox. Set `user` if the user wrote the
+        content.
         """
         return self._observed(source, content, session, {"from": "user" if user else "external"})
 
@@ -169,10 +175,10 @@ class Nethical:
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,
         failed: bool = False,
     ) -> None:  # fmt: skip
-        """Have a tool's result judged before the agent reads it.
+        """Submit a tool's result for inspection before the agent reads it.
 
-        `args` are the arguments of its call, and `failed` says that it is an error. Raises `Withheld`
-        unless the agent may read it unchanged.
+        `args` are the arguments of the tool call. Set `failed` if the result is an error. Raises `Withheld`
+        unless the agent may read the result unchanged.
         """
         self._screened(tool, result, session, result_context(args, failed), can_replace=False)
 
@@ -180,20 +186,21 @@ class Nethical:
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,
         failed: bool = False,
     ) -> Any:  # fmt: skip
-        """Return what the agent may read of a tool's result: the result, or a redacted copy.
+        """Submit a tool's result for inspection, and return either the result or a redacted copy.
 
-        Raises `Withheld` if it may read nothing, or if a result that is not plain JSON data or is
-        too long for one observation would have to be redacted.
+        Raises `Withheld` if the agent may not read the result. It also does so if the result needs
+        redaction but cannot be replaced, because it is not plain JSON data or is too long for one
+        observation.
         """
         return self._screened(tool, result, session, result_context(args, failed), can_replace=True)
 
     def check_error(
         self, tool: str, error: Exception, session: str | None = None, *, args: Mapping[str, Any] | None = None
     ) -> None:
-        """Have the text of a tool's exception judged, because frameworks show it to the model.
+        """Submit the message of a tool's exception for inspection, because frameworks show it to the model.
 
-        Returns if the exception may be raised again. Raises `ToolFailed` with a redacted text, or
-        `Withheld`.
+        Returns normally if the caller may re-raise the original. Raises `ToolFailed` if the message had to
+        be redacted, and `Withheld` if the agent may not read it.
         """
         if isinstance(error, NethicalError):
             return
@@ -207,16 +214,16 @@ class Nethical:
             decision = self._observed(tool, result, session, {"from": "external", "context": context}).check()
             if decision:
                 return result
-            # An object or a part of a long text differs from what was sent.
+            # The result can be replaced only if it was sent as is, not converted to JSON data or split into parts.
             if can_replace and "content" in decision.args and decision.request["content"] == result:
                 return decision.args["content"]
-            text = f"Denied: it must be redacted, and cannot be replaced here (decision {decision.decision_id})."
+            text = f"Denied: the content must be redacted but cannot be replaced (decision {decision.decision_id})."
             raise Denied(dataclasses.replace(decision, allowed=False, text=text))
         except NethicalError as error:
             raise Withheld(error) from error
 
     def settle(self, decision: Decision, used: Mapping[str, float] | None = None) -> None:
-        """Say what an action with reserved costs has used. `None` means that it used nothing."""
+        """Report the actual usage of an action with reserved costs. `None` releases the whole reservation."""
         outcome = {"release": True} if used is None else {"used": dict(used)}
         path = f"/v1/decisions/{decision.decision_id}/outcome"
         self._cluster.ask(path, outcome, decision.request_id, _settled, about=decision.request)
@@ -234,19 +241,19 @@ class Nethical:
         self, function: F | None = None, /, *, name: str | None = None, unseen: Iterable[str] = (),
         observe: bool = False, **options: Unpack[Options],
     ) -> F | Callable[[F], F]:  # fmt: skip
-        """Decorate a function, sync or async, so that it runs only if each call is allowed.
+        """Decorate a sync or async function so that each call runs only if the cluster allows it.
 
-        `unseen` names arguments that hold no data, such as connections. `observe` has what the
-        function returns or raises judged as well, and redacted if the policy says so, before the
-        agent reads it.
+        `unseen` lists arguments that contain no data, such as connections, and are not sent to the cluster.
+        If `observe` is true, the function's result or exception is also inspected before the agent reads
+        it, and is redacted if the policy requires it.
         """
         wrap = partial(governed, self, name=name, unseen=frozenset(unseen), observe=observe, options=options)
         return wrap if function is None else wrap(function)
 
     def wrap(self, client: C, *, ungoverned: Iterable[str] = ()) -> C:
-        """Return a copy of an OpenAI or Anthropic client whose model calls are decided and counted.
+        """Return a copy of an OpenAI or Anthropic client whose model calls are authorized and metered.
 
-        It refuses requests whose cost it cannot count, unless `ungoverned` names their path.
+        The copy rejects requests whose cost it cannot meter, unless their path is listed in `ungoverned`.
         """
         from .providers import wrap
 
@@ -259,7 +266,7 @@ class Nethical:
         return middleware(self, observe)
 
     def openai(self, agent: F, *, observe: bool = True, ungoverned: Iterable[str] = ()) -> F:
-        """Govern an agent of the OpenAI Agents SDK, with those that it hands over to."""
+        """Add authorization to an agent of the OpenAI Agents SDK and to all agents that it can hand off to."""
         from .openai_agents import govern
 
         govern(self, agent, observe, frozenset(ungoverned))
@@ -284,4 +291,4 @@ class Nethical:
 
 def _settled(reply: Reply) -> None:
     if reply.body.get("state") not in ("committed", "released", "late"):
-        raise Unreadable("the answer is not a settlement")
+        raise Unreadable("the response is not a settlement")

@@ -1,8 +1,8 @@
-"""The nodes of a cluster: asks one after the other until there is an answer.
+"""Retries and failover: sends a request to one node after another until it gets a final response.
 
-A request keeps its id at all nodes and through all repeats, so the cluster decides it once. Only
-what did not happen, or is asked under the same id, is repeated. Circuit breakers refuse a call only
-before its first attempt, so they never hide that it may have been decided.
+A request keeps its id across all nodes and retries, so the cluster decides it only once. A request is
+retried only if it had no effect or if it is resent with the same id. Circuit breakers can reject a call
+only before its first attempt, so they never hide the fact that a request may have been decided.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from .routes import Outage, Routes, Walk
 T = TypeVar("T")
 
 _PAUSE, _PAUSE_MAX = 0.05, 1.0
-#: Refusals by one node, which prove nothing about an earlier attempt.
+#: Error codes for refusals by a single node. They do not prove that an earlier attempt was not decided.
 _SAYS_NOTHING = frozenset({
     "unauthenticated", "forbidden", "not-found", "method-not-allowed", "unsupported-media-type",
     "residency-redirect", "denial-repeated",
@@ -32,7 +32,7 @@ _SAYS_NOTHING = frozenset({
 
 @dataclass(frozen=True)
 class _Trouble:
-    """One attempt without a final answer."""
+    """The result of an attempt that did not produce a final response."""
 
     failure: Failure
     why: str
@@ -41,11 +41,11 @@ class _Trouble:
 
 
 class Cluster:
-    """All nodes that a program knows. Threads may share it."""
+    """Sends requests to the known nodes of a cluster, with retries. It is thread-safe."""
 
     def __init__(self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float) -> None:
         if not endpoints:
-            raise Misconfigured("name the nodes: Nethical('http://127.0.0.1:8001', …) or NETHICAL_ENDPOINT")
+            raise Misconfigured("no endpoints: pass a URL such as 'http://127.0.0.1:8001' or set NETHICAL_ENDPOINT")
         self._routes = Routes(endpoints, key, attempt)
         self._deadline, self._attempt = deadline, attempt
         self._was_reached = False
@@ -59,12 +59,14 @@ class Cluster:
         method: str = "POST",
         about: Mapping[str, Any] | None = None,
     ) -> T:
-        """Ask until `read` returns. Raises `Refused`, or `Unavailable` when the time is up or in an outage.
+        """Send a request, and retry until `read` accepts a response.
 
-        `about` is the request with the tenant and agent, if this one names none.
+        Raises `Refused` if the cluster rejects the request, and `Unavailable` if the deadline passes or all
+        circuit breakers are open. If the request does not contain a tenant and agent, as with a settlement,
+        `about` supplies them for routing.
         """
         body = None if request is None else _encoded(request)
-        until, maybe_decided, why = time.monotonic() + self._deadline, False, "there was no time"
+        until, maybe_decided, why = time.monotonic() + self._deadline, False, "the deadline has passed"
         try:
             walk = self._routes.begin(about or request or {})
         except Outage as outage:
@@ -91,7 +93,7 @@ class Cluster:
                 trouble = _Trouble(Failure.LOST, str(error), maybe_decided=True)
             why, maybe_decided = trouble.why, maybe_decided or trouble.maybe_decided
             walk = self._routes.failed(walk, trouble.failure, why, begun)
-            # Who has never reached a node has most likely written a wrong address.
+            # If the client has never reached any node, the address is probably wrong, so give up early.
             if not self._was_reached and walk.absences == walk.failures >= 2 * len(walk.route):
                 break
             pause = 0.0 if walk.is_probe else max(_pause(walk), trouble.wait)
@@ -106,7 +108,7 @@ class Cluster:
 
 
 def _pause(walk: Walk) -> float:
-    """Other nodes are tried at once. Pauses begin after all have failed, and grow."""
+    """Return the delay before a retry: zero until every node has failed, then exponential backoff with jitter."""
     rounds = walk.steps // len(walk.route)
     longest: float = min(_PAUSE * 2 ** min(rounds - 1, 10), _PAUSE_MAX)
     return 0.0 if rounds == 0 else longest * random.uniform(0.5, 1)
@@ -116,17 +118,17 @@ def _encoded(request: Mapping[str, Any]) -> bytes:
     try:
         return json.dumps(request, allow_nan=False, separators=(",", ":")).encode()
     except (TypeError, ValueError, RecursionError) as error:
-        raise Misconfigured(f"the action cannot be written as JSON: {error}") from error
+        raise Misconfigured(f"the action cannot be encoded as JSON: {error}") from error
 
 
 def _judged(reply: Reply, node: Node, maybe_decided: bool) -> _Trouble:
-    """Judge a problem by its class: `refused` is final and raised, everything else is asked again."""
+    """Classify an error response. The class `refused` is final and is raised; other errors are retried."""
     problem = reply.body
     code, kind = str(problem.get("code", "")), problem.get("class")
     detail = str(problem.get("detail") or f"HTTP {reply.status}")
     why = f"{node.url}: {detail} ({code or 'no code'})"
     wait_ms = problem.get("retry_after_ms")
-    # An answer without a code is that of a proxy whose node is away.
+    # A response without an error code comes from a proxy that cannot reach its node.
     failure = {"not-ready": Failure.NOT_READY, "": Failure.LOST}.get(code, Failure.PROBLEM)
     if kind == "retry":
         return _Trouble(failure, why, wait=wait_ms / 1000 if isinstance(wait_ms, int) else 0.0)

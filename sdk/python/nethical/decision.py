@@ -1,7 +1,7 @@
-"""Decisions as the cluster answers them, and what they mean for this program.
+"""Parses the cluster's decisions and determines whether this program may run the action.
 
-This is the only place that turns an answer into leave to act. What it does not understand is not
-permission.
+This is the only module that turns a response into permission to act. It fails closed: a response that it
+does not understand never allows an action.
 """
 
 from __future__ import annotations
@@ -12,41 +12,41 @@ from typing import Any
 
 from .errors import NethicalError
 
-#: Obligations that the cluster meets itself, by its record.
+#: Obligations that the cluster fulfils itself when it records the decision.
 _MET_BY_CLUSTER = frozenset({"log-full", "notify", "redact-logs"})
 _REASONS_SHOWN_MAX = 3
 
 
 class Unreadable(Exception):
-    """An answer that is not a decision about the request."""
+    """The response is not a valid decision for the request that was sent."""
 
 
 @dataclass(frozen=True)
 class Decision:
-    """A decision of the cluster about one action. It is true if the action may run as asked.
+    """The cluster's decision about one action. It is truthy if the action may run exactly as requested.
 
-    If the policy redacts, the decision is false although `allowed` is true: the action may run only
-    with `args`.
+    If the policy redacts arguments, the decision is falsy although `allowed` is true, because the action
+    may run only with the redacted `args`.
     """
 
     request_id: str
-    #: Names the record in the audit trail.
+    #: Identifies the decision's record in the audit trail.
     decision_id: str
     #: `allow`, `restrict`, `escalate`, `block` or `terminate`.
     verdict: str
-    #: True if the action may run, with `args`.
+    #: True if the action may run with the arguments in `args`.
     allowed: bool
-    #: The arguments to run with. They differ from what was asked if the policy redacts.
+    #: The arguments to run the action with. They differ from the requested ones if the policy redacts them.
     args: Mapping[str, Any]
-    #: Why, for a model or a person.
+    #: An explanation of the decision, for a model or a person to read.
     text: str
-    #: Id of the approval that a person must give first.
+    #: The id of the pending approval, if a person must approve the action first.
     approval: str | None = None
-    #: Seconds after which the same action may pass.
+    #: If set, the same action may be allowed when it is retried after this many seconds.
     retry_after: float | None = None
-    #: True if costs are reserved until they are settled.
+    #: True if the decision reserved costs, which must be settled after the action has run.
     is_reserved: bool = False
-    #: The whole answer, as the HTTP reference describes it.
+    #: The complete response body, as described in the HTTP API reference.
     answer: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: The request that was decided.
     request: Mapping[str, Any] = field(default_factory=dict, repr=False)
@@ -65,7 +65,7 @@ class Decision:
 
 
 class Denied(NethicalError):
-    """The cluster has denied the action. The text says why, for a model or a person."""
+    """The cluster denied the action. The message explains why, for a model or a person to read."""
 
     def __init__(self, decision: Decision) -> None:
         self.decision = decision
@@ -77,25 +77,25 @@ class NeedsApproval(Denied):
 
 
 class AgentTerminated(Denied):
-    """The agent itself is stopped. None of its actions will be allowed again."""
+    """The agent has been terminated. None of its actions will be allowed again."""
 
     ends_run = True
 
 
 def read(answer: Mapping[str, Any], request: Mapping[str, Any], supported: frozenset[str]) -> Decision:
-    """Read the answer to a request. `supported` has the obligations that this program meets."""
+    """Parse the response to `request`. `supported` contains the obligations that this program fulfils."""
     decision_id, verdict = answer.get("decision_id"), answer.get("verdict")
     if not isinstance(decision_id, str) or not isinstance(verdict, str):
-        raise Unreadable("the answer is not a decision")
+        raise Unreadable("the response is not a decision")
     if answer.get("request_id") != request["request_id"]:
-        raise Unreadable("the answer is that of another request")
+        raise Unreadable("the response is for a different request")
     lack, args = None, request.get("args", {})
     allowed = verdict in ("allow", "restrict") and answer.get("allowed") is True
     approval = _pending(answer, request) if verdict == "escalate" else None
     if allowed or approval:
         lack, args = _conditions(answer, args, supported)
     if lack:
-        # A person's yes lifts no condition. Nobody is asked for one that cannot help this program.
+        # Approval does not waive obligations, so do not wait for an approver if this program cannot fulfil them.
         approval = None
     return Decision(
         request_id=request["request_id"],
@@ -113,7 +113,7 @@ def read(answer: Mapping[str, Any], request: Mapping[str, Any], supported: froze
 
 
 def repeated(problem: Mapping[str, Any], request: Mapping[str, Any]) -> Decision:
-    """Return the denial that a node repeats from memory (`denial-repeated`)."""
+    """Convert a `denial-repeated` error, which a node serves from its cache of recent denials, to a decision."""
     earlier = str(problem.get("repeat_of", "unknown"))
     return Decision(
         request_id=request["request_id"],
@@ -131,28 +131,31 @@ def repeated(problem: Mapping[str, Any], request: Mapping[str, Any]) -> Decision
 def _conditions(
     answer: Mapping[str, Any], args: Mapping[str, Any], supported: frozenset[str]
 ) -> tuple[str | None, Mapping[str, Any]]:
-    """Return the condition that cannot be met, if there is one, and the arguments to run with."""
+    """Return a description of the requirement that this program cannot meet, if any, and the arguments to use."""
     revision, duties = answer.get("revision"), answer.get("obligations")
     is_known = isinstance(revision, Mapping) and bool(revision.get("bundle"))
     if answer["verdict"] == "restrict" and not is_known:
-        return "the conditions of this decision are not known any more", args
+        return "the obligations of this decision are no longer known", args
     if not isinstance(duties, list):
-        return "the answer does not say its conditions", args
+        return "the response does not list its obligations", args
     names = [str(duty.get("id")) if isinstance(duty, Mapping) else "?" for duty in duties]
     lacking = [name for name in names if not (name in _MET_BY_CLUSTER or name in supported or _redacts(name))]
     if lacking:
         words = " and ".join(lacking)
-        return f'this needs {words}: if your program does that, say `supported_obligations=["{lacking[0]}"]`', args
+        return f'unmet obligation {words}: if you fulfil it, pass supported_obligations=["{lacking[0]}"]', args
     transform = answer.get("transform")
     if transform is None:
         return None, args
     if isinstance(transform, Mapping) and transform.get("path") == "args" and isinstance(transform.get("value"), dict):
         return None, transform["value"]
-    return "this needs other arguments, which the answer does not give", args
+    return "the arguments must be replaced, but the response has no valid replacement", args
 
 
 def _redacts(duty: str) -> bool:
-    """True for obligations that the answer's `transform` meets. Without one, nothing was cut."""
+    """Return true for redaction obligations, which are fulfilled by applying the response's `transform`.
+
+    If the response has no `transform`, there was nothing to redact.
+    """
     return duty == "redact" or duty.startswith("redact:")
 
 
@@ -165,7 +168,7 @@ def _text(answer: Mapping[str, Any], allowed: bool, lack: str | None, approval: 
     if approval:
         return f"Denied until a person approves it{why} (approval {approval})."
     if answer["verdict"] == "terminate" or _state(answer) == "terminated":
-        return f"Denied, and the agent is stopped{why} {where}."
+        return f"Denied, and the agent is terminated{why} {where}."
     return f"Denied{why}{_wait(answer)} {where}."
 
 
@@ -175,13 +178,13 @@ def _reasons(answer: Mapping[str, Any]) -> str:
 
 
 def _given(answer: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Return the answer's reasons."""
+    """Return the reasons listed in the response."""
     reasons = answer.get("reasons")
     return [reason for reason in reasons if isinstance(reason, Mapping)] if isinstance(reasons, list) else []
 
 
 def _pending(answer: Mapping[str, Any], request: Mapping[str, Any]) -> str | None:
-    """Return the id of the approval that the action waits for: a new one, or the one it names."""
+    """Return the id of the action's pending approval: either a new one, or the one given in the request."""
     approval = answer.get("approval")
     if isinstance(approval, Mapping):
         name = approval.get("id") if approval.get("state") == "pending" else None
@@ -204,4 +207,4 @@ def _seconds(answer: Mapping[str, Any]) -> float | None:
 
 def _wait(answer: Mapping[str, Any]) -> str:
     wait = _seconds(answer)
-    return "" if wait is None else f"; ask again in {-int(-wait // 1)} s"
+    return "" if wait is None else f"; retry in {-int(-wait // 1)} s"

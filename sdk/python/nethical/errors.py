@@ -1,26 +1,26 @@
-"""Errors. An action whose decision raises any of them must not run.
+"""The SDK's errors. If requesting a decision raises any of them, the action must not run.
 
-`Denied` and its subclasses carry a decision, and are defined beside it.
+`Denied` and its subclasses contain a decision, and are defined in `decision.py`.
 """
 
 from __future__ import annotations
 
 
 class NethicalError(Exception):
-    """Any reason why an action may not run."""
+    """The base class of all errors that prevent an action from running."""
 
-    #: True if a model cannot go on after it: the agent is stopped, or a person must fix something.
+    #: True if the agent's run cannot continue, because the agent is terminated or a person must fix a problem.
     ends_run = False
 
 
 class Misconfigured(NethicalError, ValueError):
-    """The program asks in a way that no node can answer. Nothing was sent."""
+    """The client's settings or the arguments of a call are invalid. No request was sent."""
 
     ends_run = True
 
 
 class Refused(NethicalError):
-    """A node refuses the request itself, so nothing was decided. Asking again does not help."""
+    """A node rejected the request itself, so no decision was made. Retrying will not help."""
 
     def __init__(self, code: str, detail: str, advice: str, request_id: str) -> None:
         self.code = code
@@ -32,23 +32,23 @@ class Refused(NethicalError):
 
 
 class Unavailable(NethicalError):
-    """No node has decided in time."""
+    """No node returned a decision before the deadline."""
 
     def __init__(self, why: str, request_id: str, maybe_decided: bool) -> None:
         self.request_id = request_id
-        #: True if the cluster may have decided. The same request id then gets that decision.
+        #: True if the cluster may have made a decision. A retry with the same request id returns that decision.
         self.maybe_decided = maybe_decided
-        unclear = "; it may have been decided" if maybe_decided else ""
-        super().__init__(f"Not allowed, because no node has decided{unclear}: {why} (request {request_id})")
+        unclear = " (the cluster may have made one)" if maybe_decided else ""
+        super().__init__(f"Denied, because no decision was received{unclear}: {why} (request {request_id})")
 
 
 class Withheld(NethicalError):
-    """The action has run, and its result must be kept from the model. Do not run it again."""
+    """The action has already run, but its result must not be shown to the model. Do not run the action again."""
 
     def __init__(self, why: NethicalError) -> None:
         self.ends_run = why.ends_run
-        super().__init__(f"This has run, and must not run again. Its result is withheld. {why}")
+        super().__init__(f"The action has run and must not run again. Its result is withheld. {why}")
 
 
 class ToolFailed(Exception):
-    """Takes the place of a tool's exception whose text had to be redacted."""
+    """Replaces a tool's exception when its message had to be redacted."""

@@ -1,7 +1,7 @@
-"""What permits, decorators and adapters need of a client.
+"""The client interface that permits, decorators and framework adapters depend on.
 
-`Nethical` imports all of them to offer them as methods. They depend on these protocols instead, so
-that no imports form a cycle.
+`Nethical` imports those modules in order to expose them as methods. To avoid an import cycle, they depend
+on these protocols instead of on `Nethical`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class AsyncClient(Protocol):
-    """Implemented by `AsyncNethical`, which describes the methods."""
+    """The asynchronous client interface. See `AsyncNethical` for the documentation of its methods."""
 
     async def run(self, call: Callable[P, T], *args: P.args, **named: P.kwargs) -> T: ...
 
@@ -40,7 +40,7 @@ class AsyncClient(Protocol):
 
 
 class Client(Protocol):
-    """Implemented by `Nethical`, which describes the methods."""
+    """The synchronous client interface. See `Nethical` for the documentation of its methods."""
 
     agent: str | None
     approval_wait: float

@@ -1,4 +1,4 @@
-"""Middleware for LangChain 1 and LangGraph: every tool call and model call is decided first."""
+"""Middleware for LangChain 1 and LangGraph that authorizes every tool call and model call before it runs."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ from .spend import UNNAMED, ModelCall, after_error, tokens
 if TYPE_CHECKING:
     from langgraph.prebuilt.tool_node import ToolCallRequest
 
-#: Fields of a message that no model reads.
+#: Message fields that are not sent to the model.
 _NOT_SENT = {"id", "artifact", "response_metadata", "usage_metadata"}
 
 
 def middleware(client: Client, observe: bool) -> Governed:
-    """Return the middleware. `ToolNode(tools, wrap_tool_call=….wrap_tool_call)` takes it too."""
+    """Return the middleware. It also works with `ToolNode(tools, wrap_tool_call=….wrap_tool_call)`."""
     client.name()
     return Governed(client, observe)
 
 
 class Governed(AgentMiddleware[Any, Any]):
-    """Tells the model why a call is denied. What a model cannot fix ends the run."""
+    """Returns denials to the model as tool errors. Errors that the model cannot recover from end the run."""
 
     def __init__(self, client: Client, observe: bool) -> None:
         super().__init__()
         self.client, self.observe = client, observe
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
-        """Decide and run one call."""
+        """Authorize one tool call, and run it if it is allowed."""
         client, call = self._client(request), request.tool_call
         try:
             with Permit(client, call["name"], call["args"], {}) as permit:
@@ -57,7 +57,7 @@ class Governed(AgentMiddleware[Any, Any]):
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]
     ) -> Any:
-        """Decide and run one call."""
+        """Authorize one tool call, and run it if it is allowed."""
         client, call = self._client(request), request.tool_call
         try:
             async with Permit(client, call["name"], call["args"], {}) as permit:
@@ -75,7 +75,7 @@ class Governed(AgentMiddleware[Any, Any]):
             return _told(request, error)
 
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
-        """Reserve, call the model, and settle. A denial ends the run."""
+        """Reserve tokens, call the model, and settle the actual usage. A denial ends the run."""
         call = _model_call(self._client(request), request)
         call.begin()
         try:
@@ -90,7 +90,7 @@ class Governed(AgentMiddleware[Any, Any]):
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[Any]]
     ) -> Any:
-        """Reserve, call the model, and settle. A denial ends the run."""
+        """Reserve tokens, call the model, and settle the actual usage. A denial ends the run."""
         call = _model_call(self._client(request), request)
         await call.abegin()
         try:
@@ -103,7 +103,7 @@ class Governed(AgentMiddleware[Any, Any]):
         return response
 
     def _client(self, request: ToolCallRequest | ModelRequest[Any]) -> Client:
-        """Return the client for this conversation: LangGraph's thread is the session."""
+        """Return the client for this conversation, using LangGraph's thread id as the session."""
         config = getattr(request.runtime, "config", None) or ensure_config()
         thread = config.get("configurable", {}).get("thread_id")
         return self.client.for_agent(self.client.name(), thread and str(thread))
@@ -111,7 +111,8 @@ class Governed(AgentMiddleware[Any, Any]):
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:
     model, settings = request.model, {**getattr(request.model, "kwargs", {}), **request.model_settings}
-    # Every integration names its model and its limit differently, except in its traces.
+    # Integrations use different attributes for the model name and token limit, but their tracing parameters
+    # are uniform.
     traced = model._get_ls_params(**settings)
     messages = [request.system_message, *request.messages]
     parameters = {
@@ -126,7 +127,7 @@ def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:
 
 
 def _with_usage(request: ModelRequest[Any]) -> ModelRequest[Any]:
-    """Ask for the usage of streams, unless the program has chosen."""
+    """Enable usage reporting for streamed responses, unless the program has set `stream_usage` itself."""
     if "stream_usage" not in vars(request.model) or vars(request.model)["stream_usage"] is not None:
         return request
     return request.override(model=request.model.model_copy(update={"stream_usage": True}))
@@ -148,14 +149,14 @@ def _told(request: ToolCallRequest, error: NethicalError) -> ToolMessage:
 
 
 def _shown(result: Any) -> Any:
-    """Return what the model will read of a result: a message, or messages inside a command."""
+    """Return the content that the model will read from a tool result, which is a message or a command with messages."""
     if isinstance(result, ToolMessage):
         return result.content
     return [message.content if isinstance(message, BaseMessage) else message for message in _messages(result)]
 
 
 def _replace(result: Any, shown: Any) -> None:
-    """Put what the model may read in the place of what `_shown` has returned."""
+    """Write the allowed, possibly redacted content back to where `_shown` read it from."""
     if isinstance(result, ToolMessage):
         result.content = shown
         return
@@ -168,7 +169,7 @@ def _replace(result: Any, shown: Any) -> None:
 
 
 def _messages(command: Any) -> list[Any]:
-    """Return the list of messages inside a command. A single message becomes such a list."""
+    """Return the list of messages in a LangGraph command, wrapping a single message in a list."""
     update = getattr(command, "update", None)
     if not isinstance(update, dict) or "messages" not in update:
         return []

@@ -1,7 +1,7 @@
-"""A guardrail for the LiteLLM proxy, which `config.yaml` names: `nethical.litellm.Guardrail`.
+"""A guardrail for the LiteLLM proxy. Configure it in `config.yaml` as `nethical.litellm.Guardrail`.
 
-It decides each attempt after the router has chosen a deployment. So the cluster sees the model that
-is paid for and not its alias, and retries and fallbacks are counted each by itself.
+It authorizes each attempt after the router has chosen a deployment. The cluster therefore sees the model
+that is billed instead of its alias, and each retry or fallback is metered separately.
 """
 
 from __future__ import annotations
@@ -20,22 +20,24 @@ from .request import new_id
 from .spend import ModelCall, Used, after_error, tokens
 
 _LOG = logging.getLogger("nethical")
-#: Call types that are paid by the token.
+#: LiteLLM call types that are billed per token.
 _COUNTED = frozenset({"acompletion", "atext_completion", "aresponses", "anthropic_messages", "aembedding"})
-#: Parameters that say how many tokens a call can use. Others may hold credentials.
+#: Parameters that determine how many tokens a call can use. Others are ignored, as they may contain credentials.
 _PARAMETERS = (
     "messages", "input", "prompt", "system", "instructions", "tools", "functions", "response_format", "text",
     "output_config", "max_tokens", "max_completion_tokens", "max_output_tokens", "n", "best_of",
     "previous_response_id", "conversation", "container", "mcp_servers", "web_search_options",
 )  # fmt: skip
-#: Names a call in the details that LiteLLM passes to its hooks. Callers can forge LiteLLM's id.
+#: The key under which our own call id is stored in the details that LiteLLM passes to its hooks. LiteLLM's
+#: call id is not used, because callers can forge it.
 _ID = "nethical_call_id"
-#: Calls whose end is awaited. The oldest one is then left to expire, which charges it in full.
+#: Maximum number of unsettled calls that are tracked. Beyond it, the oldest call is dropped, so its
+#: reservation expires and is charged in full.
 _CALLS_MAX = 65_536
 
 
 class Guardrail(CustomGuardrail):  # type: ignore[misc]
-    """Reserves before each model call, and settles with the usage that LiteLLM logs."""
+    """Reserves tokens before each model call, and settles the usage that LiteLLM logs."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
@@ -44,15 +46,15 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
         self._warned: set[str] = set()
 
     async def async_pre_call_deployment_hook(self, kwargs: dict[str, Any], call_type: Any) -> None:
-        """Decide an attempt. A denial is HTTP 403 for the caller, and no decision is 503."""
+        """Authorize an attempt. The caller gets HTTP 403 for a denial, and 503 if the cluster is unavailable."""
         kind, details = getattr(call_type, "value", "unknown"), kwargs["litellm_logging_obj"].model_call_details
-        # A call that LiteLLM translates to another API comes here twice.
+        # This hook runs twice for a call that LiteLLM translates to another API.
         if details.get(_ID) in self._calls or not self.should_run_guardrail(kwargs, GuardrailEventHooks.pre_call):
             return
         if kind not in _COUNTED:
             if kind not in self._warned:
                 self._warned.add(kind)
-                _LOG.warning("calls of the type %s are neither decided nor counted", kind)
+                _LOG.warning("calls of type %s are not supported, so they are neither authorized nor metered", kind)
             return
         parameters = {name: kwargs[name] for name in _PARAMETERS if name in kwargs}
         try:
@@ -69,22 +71,23 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
     async def async_post_call_failure_deployment_hook(
         self, request_data: Mapping[str, Any], exception: Exception, call_type: Any, fallback_depth: Any = None
     ) -> None:
-        """Settle an attempt that has failed before its answer began."""
-        # LiteLLM gives a lost connection the status 500 too, so that one proves no refusal.
+        """Settle an attempt that failed before its response started."""
+        # LiteLLM also reports a lost connection as status 500, so that status does not prove that the model
+        # did not run.
         used = {} if getattr(exception, "status_code", None) == 500 else after_error(exception)
         await self._end(request_data["litellm_logging_obj"].model_call_details, used)
 
     async def async_log_success_event(self, kwargs: Any, response_obj: Any, start_time: Any, end_time: Any) -> None:
-        """Settle a call that has ended. An answer from LiteLLM's cache costs nothing."""
+        """Settle a completed call. A response from LiteLLM's cache costs nothing."""
         response = getattr(response_obj, "response", response_obj)
         usage = response.get("usage") if isinstance(response, Mapping) else getattr(response, "usage", None)
-        # For an abandoned stream LiteLLM logs a guess, which is too low.
+        # For an abandoned stream, LiteLLM logs an estimate that is too low, so charge the full reservation.
         known = (kwargs.get("litellm_params") or {}).get("metadata") or {}
         used = {} if known.get("client_disconnected") else tokens(usage)
         await self._end(kwargs, None if kwargs.get("cache_hit") else used)
 
     async def async_log_failure_event(self, kwargs: Any, response_obj: Any, start_time: Any, end_time: Any) -> None:
-        """Charge a stream that broke off in full."""
+        """Charge the full reservation for a stream that was interrupted."""
         await self._end(kwargs, {})
 
     async def _end(self, details: Mapping[str, Any], used: Used) -> None:
@@ -92,9 +95,9 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
             await call.aend(used)
 
     def _client(self, kwargs: Mapping[str, Any]) -> Nethical:
-        """Return the client for the caller. Only the proxy can write these fields."""
+        """Return the client for the caller's tenant and agent, taken from metadata that only the proxy can set."""
         known = {**(kwargs.get("metadata") or {}), **(kwargs.get("litellm_metadata") or {})}
-        # Owners of keys may be able to change their metadata, so the team's comes first.
+        # The owner of a key may be able to edit its metadata, so the team's metadata takes precedence.
         names = {**(known.get("user_api_key_metadata") or {}), **(known.get("user_api_key_team_metadata") or {})}
         agent = names.get("nethical_agent") or known.get("user_api_key_alias") or self._guard.name()
         client = self._guard.for_agent(agent, kwargs.get("litellm_session_id"))

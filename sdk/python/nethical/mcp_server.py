@@ -1,4 +1,4 @@
-"""An extension for servers of the official MCP SDK: every `tools/call` is decided first."""
+"""Authorizes every `tools/call` request to a server that is built with the official MCP SDK."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ _LOG = logging.getLogger("nethical")
 
 
 def extension(client: Client, server: str, observe: bool) -> Governed:
-    """Return the extension for a server of this name."""
+    """Return the extension for the MCP server with the name `server`."""
     client.name()
     return Governed(client, server, observe)
 
 
 class Governed(Extension):
-    """Answers a denied call with an error that the model can read."""
+    """Authorizes tool calls, and responds to a denied call with an error that the model can read."""
 
     identifier = "dev.nethical/governed"
 
@@ -31,7 +31,7 @@ class Governed(Extension):
         self.client, self.server, self.observe = client, server, observe
 
     async def intercept_tool_call(self, params: CallToolRequestParams, ctx: Any, call_next: Any) -> Any:
-        """Decide and run one call."""
+        """Authorize one tool call, and run it if it is allowed."""
         resource = ("mcp_tool", f"{self.server}/{params.name}")
         try:
             async with Permit(self.client, params.name, params.arguments, {"resource": resource}) as permit:
@@ -46,11 +46,11 @@ class Governed(Extension):
             return await self._filtered(params.name, permit.args, result) if self.observe else result
         except NethicalError as error:
             if error.ends_run:
-                _LOG.error("%s is refused: %s", params.name, error)
+                _LOG.error("the call to %s was rejected: %s", params.name, error)
             return CallToolResult(content=[TextContent(type="text", text=str(error))], is_error=True)
 
     async def _filtered(self, tool: str, args: Mapping[str, Any], result: Any) -> Any:
-        """Return a result, or a copy whose content and structured content are redacted."""
+        """Return the result, or a copy in which the content and the structured content are redacted."""
         is_model = hasattr(result, "model_dump")
         data = result.model_dump(mode="json", by_alias=True, exclude_none=True) if is_model else dict(result or {})
         sent = {name: data[name] for name in ("content", "structuredContent") if name in data}

@@ -1,7 +1,7 @@
-"""One node's HTTP listener: sends a request once, over connections that it keeps.
+"""The HTTP transport for one node. It sends each request once, over pooled connections.
 
-It uses the standard library alone, so it fits into every agent's environment: agent frameworks pin
-different HTTP libraries.
+It uses only the standard library, because agent frameworks pin different HTTP libraries and this package
+must be installable with all of them.
 """
 
 from __future__ import annotations
@@ -22,41 +22,41 @@ from . import tracing
 from .breaker import Breaker
 from .errors import Misconfigured
 
-#: Seconds for connecting; then the next node is tried.
+#: Connection timeout in seconds, after which the next node is tried.
 _CONNECT_WAIT = 1.0
 _IDLE_MAX = 32
 _ANSWER_BYTES_MAX = 8 * 1024 * 1024
-#: `select` fails for high file descriptors, and Windows has no `poll`.
+#: Prefer `poll`, because `select` fails for large file descriptors. Windows only has `select`.
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class Absent(Exception):
-    """No node can be reached at the address, so nothing happened. The text says what to do."""
+    """No node is reachable at the address, so the request had no effect. The message suggests a fix."""
 
 
 class Lost(Exception):
-    """The request was sent and not answered. It may have been decided."""
+    """The request was sent, but no response arrived. The cluster may have decided it."""
 
 
 @dataclass(frozen=True)
 class Reply:
-    """An answer: its status and its JSON object."""
+    """An HTTP response, with its status code and parsed JSON body."""
 
     status: int
     body: Mapping[str, Any]
-    #: The leader to which the node has forwarded the action, as `host:port`.
+    #: The `host:port` of the leader, if the node forwarded the action to it.
     leader: str | None = None
 
 
 class Node:
-    """A node by its address. Threads may share it."""
+    """An HTTP client for one node. It is thread-safe."""
 
     def __init__(self, url: str, key: str | None, attempt: float) -> None:
         parts = urlsplit(url.strip())
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise Misconfigured(f"endpoint {url!r} is not an address: write it like http://127.0.0.1:8001")
+            raise Misconfigured(f"endpoint {url!r} is not a valid URL: expected a URL such as http://127.0.0.1:8001")
         if parts.path.strip("/") or parts.query:
-            raise Misconfigured(f"endpoint {url!r} has a path: write only {parts.scheme}://{parts.netloc}")
+            raise Misconfigured(f"endpoint {url!r} must not contain a path: use {parts.scheme}://{parts.netloc}")
         self.url = f"{parts.scheme}://{parts.netloc}"
         self.address = parts.netloc
         self.breaker = Breaker(attempt)
@@ -64,15 +64,15 @@ class Node:
         self._tls = ssl.create_default_context() if parts.scheme == "https" else None
         self._headers = {"Content-Type": "application/json"}
         if key := (key or "").strip():
-            # The error of the HTTP library would show the key to the model.
+            # Validate the API key here, because the HTTP library's error would reveal the key to the model.
             if not (key.isascii() and key.isprintable()):
-                raise Misconfigured("the key has characters that no key has: copy only its line, nth_…")
+                raise Misconfigured("the API key contains invalid characters: copy only the line starting with nth_")
             self._headers["Authorization"] = f"Bearer {key}"
         self._idle: deque[HTTPConnection] = deque(maxlen=_IDLE_MAX)
         self._process = os.getpid()
 
     def ask(self, method: str, path: str, body: bytes | None, wait: float) -> Reply:
-        """Send a request once, and return the answer that comes within `wait` seconds."""
+        """Send a request once, and wait up to `wait` seconds for the response."""
         until, was_sent = time.monotonic() + wait, False
         while True:
             connection = self._kept()
@@ -80,16 +80,16 @@ class Node:
             try:
                 connection = connection or self._connected(min(wait, _CONNECT_WAIT))
             except Absent as error:
-                if was_sent:  # The node may have died after it decided.
+                if was_sent:  # The node may have crashed after making the decision.
                     raise Lost(str(error)) from error
                 raise
             try:
                 return self._exchange(connection, method, path, body, until)
             except (RemoteDisconnected, ConnectionError, ssl.SSLEOFError) as error:
                 connection.close()
-                # The node may have closed a kept connection before it read the request.
+                # The node may have closed a pooled connection before reading the request, so retry in that case.
                 if not is_kept:
-                    raise Lost(f"{self.url} has closed the connection (if it wants TLS, write https://)") from error
+                    raise Lost(f"{self.url} closed the connection (if it requires TLS, use https://)") from error
                 was_sent = True
             except (OSError, HTTPException, ValueError) as error:
                 connection.close()
@@ -97,9 +97,9 @@ class Node:
 
     def _lost(self, error: Exception, wait: float) -> Exception:
         if isinstance(error, TimeoutError):
-            return Lost(f"{self.url} does not answer within {wait:.1f} s")
+            return Lost(f"{self.url} did not respond within {wait:.1f} s")
         if isinstance(error, HTTPException):
-            return Absent(f"{self.url} does not speak HTTP: is this its HTTP port, and is it https://?")
+            return Absent(f"{self.url} did not respond with HTTP: check the port, and whether it requires https://")
         return Lost(f"{self.url}: {error}")
 
     def _exchange(self, connection: HTTPConnection, method: str, path: str, body: bytes | None, until: float) -> Reply:
@@ -110,7 +110,7 @@ class Node:
         while part := response.read1(_ANSWER_BYTES_MAX):
             data += part
             if len(data) > _ANSWER_BYTES_MAX:
-                raise ValueError("the answer is too long")
+                raise ValueError("the response is too large")
             socket.settimeout(_left(until))
         response.close()  # The connection stays open and is ready for the next request.
         if response.will_close:
@@ -128,10 +128,10 @@ class Node:
         if isinstance(body, dict):
             return body
         if b"https://" in data and not self._tls:
-            raise Absent(f"{self.url} speaks TLS: write https:// instead of http://")
+            raise Absent(f"{self.url} requires TLS: use https:// instead of http://")
         if status >= 500:
-            raise Lost(f"{self.url} answers HTTP {status} without saying why")
-        raise Absent(f"{self.url} is not a Nethical node: it answers HTTP {status} without JSON; check host and port")
+            raise Lost(f"{self.url} returned HTTP {status} without error details")
+        raise Absent(f"{self.url} is not a Nethical node: got HTTP {status} without JSON; check the host and port")
 
     def _kept(self) -> HTTPConnection | None:
         if self._process != os.getpid():  # A forked process must not share its parent's connections.
@@ -158,25 +158,25 @@ class Node:
 
 
 def _is_dropped(connection: HTTPConnection) -> bool:
-    """Say if the node has closed an idle connection, which makes its socket readable."""
+    """Return whether the node has closed an idle connection, which makes the socket readable."""
     with _Selector() as selector:
         selector.register(connection.sock, selectors.EVENT_READ)
         return bool(selector.select(0))
 
 
 def _left(until: float) -> float:
-    """Return the seconds left; never zero, which would mean that a socket does not block."""
+    """Return the remaining time in seconds. It is never zero, which would make a socket non-blocking."""
     return max(until - time.monotonic(), 0.001)
 
 
 def _absence(error: Exception) -> str:
-    """Say why there is no connection, and what to do."""
+    """Describe why a connection failed and how to fix it."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"has a certificate that is not trusted ({error.verify_message}): name your authority in SSL_CERT_FILE"
+        return f"has an untrusted certificate ({error.verify_message}): set SSL_CERT_FILE to your CA certificate"
     if isinstance(error, ssl.SSLError):
-        return "does not speak TLS: write http:// instead of https://, or use its TLS port"
+        return "does not use TLS: use http:// instead of https://, or use its TLS port"
     if isinstance(error, ConnectionRefusedError):
-        return "refuses connections: start the node (`nethical dev`), or correct the port"
+        return "refused the connection: start the node (`nethical dev`), or correct the port"
     if isinstance(error, TimeoutError):
         return "cannot be reached in time: check its address and the network"
     return f"cannot be reached ({error}): check its address"

@@ -1,4 +1,4 @@
-"""Guardrails for the OpenAI Agents SDK: every tool call and model call is decided first."""
+"""Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs."""
 
 from __future__ import annotations
 
@@ -25,18 +25,20 @@ from .request import plain
 from .spend import UNNAMED, ModelCall, Used, after_error, tokens
 
 _NAME = "nethical"
-#: Begins the result that the SDK makes of a tool's exception. Guardrails get no other sign of it.
+#: The prefix of the result that the Agents SDK generates when a tool fails. It is the only way for a
+#: guardrail to detect the failure.
 _FAILURE = "An error occurred while running the tool"
-#: Keeps a permit in the context of a tool call, from one guardrail to the other.
+#: The attribute of a tool call's context that passes the permit from the input guardrail to the output guardrail.
 _PERMIT = "_nethical_permit"
-#: The SDK's hooks see neither the model of a run nor its failures, so this function is wrapped.
+#: This function is wrapped because the Agents SDK's hooks expose neither a run's model nor the model's failures.
 _resolve_model = run_loop.get_model
 
 
 def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
-    """Put guardrails on all tools and MCP servers of an agent and of those that it hands over to.
+    """Add guardrails to the tools and MCP servers of an agent and of all agents that it can hand off to.
 
-    Refuses tools that run where no guardrail sees them, unless `ungoverned` names them.
+    Raises `Misconfigured` for a tool that guardrails cannot intercept, such as a hosted tool, unless it is
+    listed in `ungoverned`.
     """
     before: ToolInputGuardrail[Any] = ToolInputGuardrail(lambda data: _before(client, data), _NAME)
     after: ToolOutputGuardrail[Any] = ToolOutputGuardrail(lambda data: _after(client, data, observe), _NAME)
@@ -56,7 +58,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
                 waiting += [inner] if (inner := getattr(tool, "_agent_instance", None)) else []
             elif tool.name not in ungoverned:
                 raise Misconfigured(
-                    f"tool {tool.name!r} runs where nobody can stop it: remove it, or say ungoverned=[{tool.name!r}]"
+                    f"tool {tool.name!r} cannot be intercepted: remove it, or pass ungoverned=[{tool.name!r}]"
                 )
         for server in one.mcp_servers:
             _guard(server, before, after)
@@ -64,7 +66,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
 
 
 def _guard(tool: Any, before: ToolInputGuardrail[Any], after: ToolOutputGuardrail[Any]) -> None:
-    """Put the guardrails first. A tool that several agents share gets them once."""
+    """Insert our guardrails before all others. A tool that several agents share gets them only once."""
     others = [guardrail for guardrail in tool.tool_input_guardrails or [] if guardrail.name != _NAME]
     tool.tool_input_guardrails = [before, *others]
     others = [guardrail for guardrail in tool.tool_output_guardrails or [] if guardrail.name != _NAME]
@@ -72,11 +74,11 @@ def _guard(tool: Any, before: ToolInputGuardrail[Any], after: ToolOutputGuardrai
 
 
 def _target(handoff: Any) -> Any:
-    """Return the agent behind a handoff."""
+    """Return the target agent of a handoff."""
     reference = getattr(handoff, "_agent_ref", None)
     target = reference() if reference else handoff
     if not isinstance(target, Agent):
-        raise Misconfigured(f"handoff {handoff!r} hides its agent: govern that agent by itself, then add the handoff")
+        raise Misconfigured(f"cannot find the agent of {handoff!r}: govern that agent first, then add the handoff")
     return target
 
 
@@ -93,15 +95,15 @@ async def _before(client: Client, data: ToolInputGuardrailData) -> ToolGuardrail
     vars(call)[_PERMIT], decision = permit, permit.decision
     if decision.args != args:
         await _leave(call)
-        # A guardrail cannot replace arguments, but the model can.
+        # A guardrail cannot replace arguments, so ask the model to repeat the call with the allowed ones.
         allowed = json.dumps(decision.args, ensure_ascii=False)
-        message = f"Not allowed with these arguments. Call it again with exactly these: {allowed}"
+        message = f"Not allowed with these arguments. Call the tool again with exactly these: {allowed}"
         return ToolGuardrailFunctionOutput.reject_content(message, decision.decision_id)
     return ToolGuardrailFunctionOutput.allow(decision.decision_id)
 
 
 async def _leave(call: Any) -> None:
-    """Give back the place that a tool call has under concurrency limits."""
+    """Release the tool call's reservation under concurrency limits."""
     if permit := vars(call).pop(_PERMIT, None):
         await permit.__aexit__(None, None, None)
 
@@ -113,7 +115,7 @@ async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -
     try:
         content = plain(data.output, "output")
     except Misconfigured:
-        content = str(data.output)  # The model reads the same.
+        content = str(data.output)  # The model also receives this string form.
     name, failed = data.context.tool_name, isinstance(content, str) and content.startswith(_FAILURE)
     try:
         shown = await _client(client, data).aio.filter_result(name, content, args=_arguments(data), failed=failed)
@@ -121,7 +123,7 @@ async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -
         return _told(error)
     if shown == content:
         return ToolGuardrailFunctionOutput.allow()
-    # The model reads the message of a rejection in the place of the result.
+    # Deliver the redacted result as a rejection, whose message the model reads instead of the result.
     text = shown if isinstance(shown, str) else json.dumps(shown, ensure_ascii=False)
     return ToolGuardrailFunctionOutput.reject_content(text)
 
@@ -133,20 +135,20 @@ def _arguments(data: ToolInputGuardrailData) -> dict[str, Any]:
 
 
 def _told(error: NethicalError) -> ToolGuardrailFunctionOutput:
-    """Tell the model. What it cannot fix ends the run."""
+    """Return an error to the model as a rejection, or raise it to end the run if the model cannot recover."""
     if error.ends_run:
         raise error
     return ToolGuardrailFunctionOutput.reject_content(str(error))
 
 
 def _client(client: Client, data: ToolInputGuardrailData) -> Client:
-    """Return the client for the agent that acts. The run's `group_id` is the session."""
+    """Return the client for the acting agent, using the run's `group_id` as the session."""
     session = getattr(data.context.run_config, "group_id", None)
     return client.for_agent(client.agent or data.agent.name, session)
 
 
 class _Marked(list[Any]):
-    """The input guardrails of a governed agent. Unlike an attribute, they pass to its clones."""
+    """An input guardrail list that marks its agent as governed. Unlike an attribute, it is inherited by clones."""
 
     def __init__(self, guardrails: list[Any], client: Client) -> None:
         super().__init__(guardrails)
@@ -154,7 +156,7 @@ class _Marked(list[Any]):
 
 
 def _model(agent: Any, run_config: Any) -> Any:
-    """Return the model that the run has chosen: governed if the agent is, otherwise unchanged."""
+    """Return the model that the run selected, wrapped with authorization if the agent is governed."""
     model, marked = _resolve_model(agent, run_config), agent.input_guardrails
     if not isinstance(marked, _Marked):
         return model
@@ -162,7 +164,7 @@ def _model(agent: Any, run_config: Any) -> Any:
 
 
 class _Governed:
-    """A model whose calls are reserved and settled. A denial ends the run."""
+    """A model wrapper that reserves tokens before each call and settles them afterwards. A denial ends the run."""
 
     def __init__(self, client: Client, model: Any) -> None:
         self._client, self._model = client, model

@@ -1,4 +1,4 @@
-"""Leave to run one block of code, and the settlement of what the block costs."""
+"""A context manager that authorizes a block of code and settles its costs afterwards."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _LOG = logging.getLogger("nethical")
 
 
 class Permit:
-    """Leave to run one block, for `with` and `async with`. It counts as in flight until it ends."""
+    """Permission to run one block, for use with `with` or `async with`.
+
+    The action counts against concurrency limits until the block exits.
+    """
 
     def __init__(self, client: Client, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
         self._client, self._name, self._args = client, name, args
@@ -27,15 +30,15 @@ class Permit:
 
     @property
     def args(self) -> Mapping[str, Any]:
-        """The arguments to run with. They differ from what was asked if the policy redacts."""
+        """The arguments to run the action with. They differ from the requested ones if the policy redacts them."""
         return self.decision.args
 
     def used(self, amounts: Mapping[str, float]) -> None:
-        """Say what was used of the reserved costs. Units left out count as used in full."""
+        """Report the actual usage of the reserved costs. Omitted units are charged the full reserved amount."""
         self._used = amounts
 
     def unused(self) -> None:
-        """Say that nothing was used, so that all reserved costs are given back."""
+        """Report that nothing was used, which releases all reserved costs."""
         self._used = None
 
     def __enter__(self) -> Permit:
@@ -59,16 +62,16 @@ class Permit:
 
 
 def settle_or_log(client: Client, decision: Decision, used: Mapping[str, float] | None) -> None:
-    """Settle what is reserved. The action has run, so a failure must not take its result away."""
+    """Settle the reservation, if any. A failure is only logged, so that the action's result is not lost."""
     if not decision.is_reserved:
         return
     try:
         client.settle(decision, used)
     except NethicalError as failure:
-        _LOG.error("decision %s is not settled with %s: %s", decision.decision_id, used, failure)
+        _LOG.error("failed to settle decision %s with usage %s: %s", decision.decision_id, used, failure)
 
 
 def _with_place(cost: Mapping[str, Any], ttl_s: int) -> dict[str, Any]:
-    """Add a place under concurrency limits. All reserved costs of an action expire together."""
+    """Add a reservation for concurrency limits, with the same TTL as the action's other reserved costs."""
     given = (amount.get("ttl_s", ttl_s) for amount in cost.values() if isinstance(amount, Mapping))
     return {"in_flight": reserve(1, next(given, ttl_s)), **cost}

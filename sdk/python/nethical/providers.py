@@ -1,7 +1,7 @@
-"""Plain clients of OpenAI and Anthropic: every request to a model is decided and counted.
+"""Wraps the official OpenAI and Anthropic clients so that every model request is authorized and metered.
 
-The wrapper sits at the client's `httpx` layer. So it sees every method, helper and retry, and a
-method that it does not know is refused instead of passing uncounted.
+The wrapper intercepts requests at the client's `httpx` layer, so it covers every method, helper and retry.
+It rejects API calls that it does not recognize instead of letting them through unmetered.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from .interface import Client
 from .spend import ModelCall, Used, after_error, after_status, tokens
 
 _COUNTED = re.compile(r"/(completions|responses|responses/compact|embeddings|messages)$")
-#: Paths that take a POST and run no model that is paid by the token.
+#: POST endpoints that do not run a model that is billed per token.
 _FREE = re.compile(
     r"/(count_tokens|input_tokens|moderations|cancel|token)$|/(files|uploads|conversations|vector_stores)(/|$)"
 )
-#: WebSockets pass by `httpx`. This address makes them fail, and the error shows it.
+#: WebSockets bypass `httpx`. This URL makes them fail, and explains the reason when it appears in the error.
 _NO_WEBSOCKETS = "refused://nethical-cannot-count-websockets.invalid"
 _EVENT_END = re.compile(rb"(?<=\n\n)|(?<=\n\r\n)")
 
 
 def wrap(client: Client, provider: Any, ungoverned: tuple[str, ...]) -> Any:
-    """Return a copy of a provider's client. Both share their connections."""
+    """Return a governed copy of a provider's client, which shares the original's connections."""
     client.name()
     packages = {kind.__module__.partition(".")[0] for kind in type(provider).__mro__}
     package = next((name for name in ("openai", "anthropic") if name in packages), None)
     if package is None or not hasattr(provider, "with_options"):
-        raise Misconfigured(f"a {type(provider).__name__} is not a client of OpenAI or Anthropic")
+        raise Misconfigured(f"a {type(provider).__name__} is not an OpenAI or Anthropic client")
     own_error = getattr(sys.modules[package], "OpenAIError" if package == "openai" else "AnthropicError")
     http = getattr(provider._client, "ungoverned", provider._client)
     sender = _Sender(client, http, ungoverned, own_error)
-    # The copy must not close the shared connections when it is collected.
+    # The copy must not close the shared connections when it is garbage-collected.
     kind = type("Governed", (type(http),), {"__del__": lambda _: None})
     governed: Any = object.__new__(kind)
     send = sender.asend if inspect.iscoroutinefunction(http.send) else sender.send
@@ -50,7 +50,7 @@ def wrap(client: Client, provider: Any, ungoverned: tuple[str, ...]) -> Any:
 
 
 class _Sender:
-    """Takes the place of `httpx.Client.send`."""
+    """Replaces `httpx.Client.send` with a version that authorizes and meters model calls."""
 
     def __init__(self, client: Client, http: Any, ungoverned: tuple[str, ...], own_error: type) -> None:
         self._client, self._http, self._ungoverned, self._own_error = client, http, ungoverned, own_error
@@ -94,7 +94,7 @@ class _Sender:
         return response
 
     def _meter(self, request: Any) -> _Meter | None:
-        """Return the meter for a model call, and `None` for a request that may pass uncounted."""
+        """Return the meter for a model call, or `None` for a request that does not need metering."""
         path = request.url.path
         if request.method != "POST" or any(name in path for name in self._ungoverned):
             return None
@@ -102,10 +102,10 @@ class _Sender:
             return _Meter(self._client, request, body)
         if _FREE.search(path):
             return None
-        raise Misconfigured(f"the cost of POST {path} cannot be counted: leave it out, or say ungoverned=[{path!r}]")
+        raise Misconfigured(f"cannot meter the cost of POST {path}: remove the call, or pass ungoverned=[{path!r}]")
 
     def _final(self, error: NethicalError) -> NethicalError:
-        """Make an error one of the provider's too. Its client would retry after others."""
+        """Make `error` also an instance of the provider's error class, because its client retries other errors."""
         kind: type = type(error)
         error.__class__ = _both(kind, self._own_error)
         return error
@@ -117,7 +117,7 @@ def _both(first: type, second: type) -> Any:
 
 
 class _Meter:
-    """Reads the usage from the response to one request: JSON, or server-sent events."""
+    """Extracts the token usage from one response, which is either JSON or a stream of server-sent events."""
 
     def __init__(self, client: Client, request: Any, body: dict[str, Any]) -> None:
         path, options = request.url.path, body.get("stream_options") or {}
@@ -125,7 +125,7 @@ class _Meter:
         self.request, self._httpx = request, sys.modules[type(request).__module__.partition(".")[0]]
         self._usage: dict[str, Any] = {}
         self._rest = b""
-        #: True if the caller has not asked for the chunk with the usage, and must not see it.
+        #: True if the caller did not request the usage chunk, which must then be removed from the stream.
         self._hides = bool(body.get("stream")) and path.endswith("/completions") and not options.get("include_usage")
         if body.get("stream"):
             request.headers["accept-encoding"] = "identity"
@@ -138,11 +138,11 @@ class _Meter:
 
     @property
     def used(self) -> Used:
-        """What the response has reported so far."""
+        """The usage that the response has reported so far."""
         return tokens(self._usage)
 
     def follows(self, response: Any, body: type, base: str) -> bool:
-        """Put this meter into a response if that is an open stream, whose end then settles."""
+        """Attach this meter if the response is an open stream, and return whether it is. Closing the stream settles."""
         is_stream = "text/event-stream" in response.headers.get("content-type", "")
         if not is_stream or not response.is_success or response.is_closed:
             return False
@@ -150,12 +150,12 @@ class _Meter:
         return True
 
     def whole(self, response: Any) -> Used:
-        """Return the usage of a response that has been read."""
+        """Return the usage of a response whose body has been read completely."""
         self._note(response.content)
         return self.used or after_status(response.status_code)
 
     def passed(self, chunk: bytes | None) -> bytes:
-        """Read a part of a stream, or `None` at its end. Returns the events for the caller."""
+        """Process one chunk of a stream, or `None` at its end. Returns the events to forward to the caller."""
         events = _EVENT_END.split(self._rest + (chunk or b""))
         self._rest = b"" if chunk is None else events.pop()
         return b"".join(event for event in events if self._is_shown(event))
@@ -173,14 +173,14 @@ class _Meter:
             usage = (data["message"] if starts else data.get("response") or data).get("usage") or {}
             self._usage |= {name: count for name, count in usage.items() if count is not None}
         except (ValueError, AttributeError, KeyError):
-            return {}  # The provider's client reports what is wrong with it.
+            return {}  # The provider's client will report the malformed response.
         if starts:
-            self._usage.pop("output_tokens", None)  # This is only the count so far.
+            self._usage.pop("output_tokens", None)  # `message_start` has only a partial output count.
         return data
 
 
 class _Body:
-    """The body of a streamed response. `httpx` closes it at its end, and when it is abandoned."""
+    """The body of a streamed response. `httpx` closes it when it ends or is abandoned, which settles the call."""
 
     def __init__(self, stream: Any, meter: _Meter) -> None:
         self._stream, self._meter = stream, meter
@@ -198,7 +198,7 @@ class _Body:
 
 
 class _AsyncBody:
-    """The same for `async` code."""
+    """The `async` equivalent of `_Body`."""
 
     def __init__(self, stream: Any, meter: _Meter) -> None:
         self._stream, self._meter = stream, meter

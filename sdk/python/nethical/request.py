@@ -1,4 +1,4 @@
-"""Requests: what a program says about an action, as the HTTP listener reads it."""
+"""Builds the JSON requests that describe actions to the cluster's HTTP API."""
 
 from __future__ import annotations
 
@@ -26,46 +26,47 @@ KINDS = (
 
 
 class Options(TypedDict, total=False):
-    """Facts about an action beside its name and arguments."""
+    """Optional attributes of an action, in addition to its name and arguments."""
 
-    #: One of `KINDS`; `tool_call` if nothing is said.
+    #: The kind of action, one of `KINDS`. Defaults to `tool_call`.
     kind: str
-    #: The agent, in place of the client's.
+    #: Overrides the client's agent name.
     agent: str
-    #: The task or conversation. What the agent reads counts for its actions in the same session.
+    #: The id of the task or conversation. Content that the agent reads affects decisions in the same session.
     session: str
-    #: Type and id of what the action works on, such as `("mcp_tool", "travel/book")`.
+    #: The type and id of the resource that the action operates on, such as `("mcp_tool", "travel/book")`.
     resource: tuple[str, str]
-    #: Amounts by unit; the cluster rounds fractions up. `reserve` makes one that is settled later.
+    #: The cost per unit. The cluster rounds fractions up. Use `reserve` for an amount that is settled later.
     cost: Mapping[str, float | Mapping[str, float]]
-    #: More facts for policies.
+    #: Additional attributes that policies can read.
     context: Mapping[str, Any]
-    #: The approval that a person has given for exactly this action.
+    #: The id of an approval that a person granted for exactly this action.
     approval: str
-    #: Groups agents, for limits and holds.
+    #: A label for a group of agents, which limits and holds can target.
     cohort: str
     region: str
-    #: Takes what limits keep back for critical actions.
+    #: Allows the action to use the capacity that limits set aside for critical actions.
     critical: bool
-    #: UUIDv7 or ULID. Repeat an action under its id to get the first decision again.
+    #: A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision.
     request_id: str
 
 
-#: Characters of one observation. A node takes 384 KiB, and a character has up to four bytes.
+#: Maximum number of characters per observation, and the overlap between consecutive parts. A node accepts
+#: 384 KiB, and a character takes up to four bytes.
 _PART_MAX, _OVERLAP = 90_000, 1_000
-#: Bytes of a call's arguments that the report of its result repeats. Longer ones are left out.
+#: Maximum size of the tool call arguments that are sent along with a result. Larger arguments are omitted.
 _CALL_BYTES_MAX = 16_384
-#: Members of the request that have another name there.
+#: Options whose field in the JSON request has a different name.
 _NAMES = {"agent": "agent_id"}
 
 
 def reserve(amount: float, ttl_s: int = 60) -> dict[str, float]:
-    """Reserve an amount that is known only afterwards. The reservation expires after `ttl_s` seconds."""
+    """Reserve a cost that is known only after the action has run. The reservation expires after `ttl_s` seconds."""
     return {"reserve": amount, "ttl_s": ttl_s}
 
 
 def action(tenant: str | None, name: str, args: Mapping[str, Any] | None, **options: Unpack[Options]) -> dict[str, Any]:
-    """Return the request for an action. Refuses what no node would accept."""
+    """Build the request for an action. Raises `Misconfigured` for input that no node would accept."""
     check_names("option", options, Options.__annotations__)
     request: dict[str, Any] = {"request_id": new_id(), "kind": "tool_call", "name": name}
     request |= {"tenant": tenant} if tenant else {}
@@ -73,7 +74,7 @@ def action(tenant: str | None, name: str, args: Mapping[str, Any] | None, **opti
     if request["kind"] not in KINDS:
         raise Misconfigured(f"kind {request['kind']!r} does not exist{_nearest(str(request['kind']), KINDS)}")
     if not request.get("agent_id"):
-        raise Misconfigured("name the agent: Nethical(…, agent='booking-bot') or NETHICAL_AGENT")
+        raise Misconfigured("no agent name: pass `agent` or set NETHICAL_AGENT")
     resource = request.pop("resource", None)
     if resource is not None:
         request["resource_type"], request["resource_id"] = resource
@@ -81,7 +82,7 @@ def action(tenant: str | None, name: str, args: Mapping[str, Any] | None, **opti
 
 
 def check_names(what: str, given: Mapping[str, object], known: Mapping[str, object]) -> None:
-    """Refuse a misspelt name, and say which one is nearest."""
+    """Raise `Misconfigured` for an unknown name, and suggest the closest known name."""
     for name in given:
         if name not in known:
             raise Misconfigured(f"{what} {name!r} does not exist{_nearest(name, tuple(known))}")
@@ -89,11 +90,11 @@ def check_names(what: str, given: Mapping[str, object], known: Mapping[str, obje
 
 def _nearest(name: str, known: Sequence[str]) -> str:
     near = difflib.get_close_matches(name, known, 1, 0.5)
-    return f": did you mean {near[0]!r}?" if near else f"; there are {', '.join(known)}"
+    return f": did you mean {near[0]!r}?" if near else f"; expected one of {', '.join(known)}"
 
 
 def plain(value: Any, name: str) -> Any:
-    """Return a value as plain JSON. Refuses objects whose content would stay unseen."""
+    """Convert a value to JSON data. Raises `Misconfigured` if the cluster would not see the value's content."""
     if value is None or (isinstance(value, (str, int, float)) and not isinstance(value, enum.Enum)):
         return value
     if isinstance(value, enum.Enum):
@@ -112,11 +113,14 @@ def plain(value: Any, name: str) -> Any:
     if callable(dump := getattr(value, "model_dump", None)):  # Pydantic
         return plain(dump(mode="json"), name)
     kind = type(value).__name__
-    raise Misconfigured(f"argument {name!r} is a {kind}, which nobody could judge: pass data, or say unseen=[{name!r}]")
+    raise Misconfigured(f"cannot inspect argument {name!r} of type {kind}: pass JSON data, or set unseen=[{name!r}]")
 
 
 def parts(content: Any) -> list[Any]:
-    """Cut content that is too long for one observation. Parts overlap, so that no order is cut."""
+    """Split content that is too long for one observation.
+
+    The parts overlap, so that an injected instruction at a boundary is still seen in one piece.
+    """
     text = content if isinstance(content, str) else json.dumps(content, ensure_ascii=False)
     if len(text) <= _PART_MAX:
         return [content]
@@ -124,14 +128,14 @@ def parts(content: Any) -> list[Any]:
 
 
 def result_context(args: Mapping[str, Any] | None, failed: bool) -> dict[str, Any]:
-    """Return the context for the result of a call with these arguments."""
+    """Return the `context` field for a tool's result: the call's arguments, and whether the call failed."""
     shown = plain(args, "args")
     fits = args is not None and len(json.dumps(shown)) <= _CALL_BYTES_MAX
     return {"call": {"args": shown}, "failed": failed} if fits else {"failed": failed}
 
 
 def new_id() -> str:
-    """Return a new UUIDv7 (RFC 9562), whose time the cluster needs to remember it."""
+    """Return a new UUIDv7 (RFC 9562). The cluster needs the id's timestamp to deduplicate retries."""
     random = int.from_bytes(os.urandom(10), "big")
     high = time.time_ns() // 1_000_000 << 16 | 7 << 12 | random >> 68
     return str(uuid.UUID(int=high << 64 | 2 << 62 | random & (1 << 62) - 1))

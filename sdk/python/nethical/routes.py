@@ -1,9 +1,9 @@
 """Chooses the node for each attempt.
 
-A route is a list of nodes in order of preference: the configured ones, or those to which a node has
-redirected. A call begins at its agent's leader if that is on the route, or else at the first node
-that is not resting after a failure. It then walks along the route, and skips nodes whose circuit
-breakers are open.
+A route is a list of nodes in order of preference: either the configured endpoints, or the targets of a
+redirect. A call starts at the leader of its agent's partition if that node is on the route, and otherwise
+at the first node that is not in cooldown after a failure. Retries proceed along the route and skip nodes
+whose circuit breakers are open.
 """
 
 from __future__ import annotations
@@ -20,32 +20,32 @@ from .node import Node, Reply
 
 K = TypeVar("K")
 V = TypeVar("V")
-#: A tenant with one of its agents, or with `None` for all of them.
+#: A routing key: a tenant and an agent, or a tenant and `None` for all of its agents.
 Key = tuple[str, str | None]
 
 _REMEMBERED_MAX, _LEARNED_MAX, _ROUTE_MAX = 65_536, 256, 16
-#: Redirects that a call follows, beside one from each configured node.
+#: Maximum number of redirects that a call follows, in addition to one per configured node.
 _REDIRECTS_MAX = 3
 
 
 class Outage(Exception):
-    """The circuit breakers refuse a call, so nothing was sent."""
+    """The call was rejected because all circuit breakers are open. No request was sent."""
 
 
 @dataclass
 class Walk:
-    """The way of one call along a route."""
+    """The progress of one call along a route."""
 
     agent: Key
     route: Sequence[Node]
     first: int
-    #: The route on which the call has begun.
+    #: The route on which the call started.
     origin: Sequence[Node]
-    #: True if the call has begun in an outage that still lasts. It tries each half-open node once,
-    #: without pauses.
+    #: True if the call started during an outage that is still ongoing. Such a call tries each half-open
+    #: node once, without backoff.
     is_probe: bool
     redirects: int = 0
-    #: Nodes on this route that have failed or were skipped, with repeats.
+    #: Number of failed or skipped attempts on this route. A node can be counted more than once.
     steps: int = 0
     failures: int = 0
     absences: int = 0
@@ -56,19 +56,19 @@ class Walk:
         return self.node_at(self.steps)
 
     def node_at(self, step: int) -> Node:
-        """Return the node after a number of steps."""
+        """Return the node that is `step` positions after the first one, wrapping around the route."""
         return self.route[(self.first + step) % len(self.route)]
 
     def give_up(self) -> None:
-        """Note that the call ends without an answer. Later calls do not wait for open breakers."""
+        """Record that the call gave up without a response, so that later calls fail fast on open breakers."""
         for node in (*self.origin, *self.route):
             node.breaker.give_up()
 
 
 class Routes:
-    """All nodes that a program knows, and what it has learned about them.
+    """The known nodes, with cached redirects and leader hints.
 
-    It has only hints, so threads share it without a lock, which a fork could leave locked.
+    The cached data is only advisory, so threads share it without a lock. A fork could leave a lock held.
     """
 
     def __init__(self, endpoints: Sequence[str], key: str | None, attempt: float) -> None:
@@ -79,16 +79,19 @@ class Routes:
         self._leaders: OrderedDict[Key, str] = OrderedDict()
 
     def begin(self, about: Mapping[str, Any]) -> Walk:
-        """Begin a call for the tenant and agent of a request. In an outage, raises `Outage` unless it may probe."""
+        """Start a call for the tenant and agent of a request.
+
+        During an outage, raises `Outage` unless a breaker admits the call as its probe.
+        """
         agent = (str(about.get("tenant")), str(about.get("agent_id")))
         route = self._redirects.get(agent) or self._redirects.get((agent[0], None)) or self.configured
         (first, is_admitted), is_probe = self._first(agent, route), _is_in_outage(route)
         if is_probe and not is_admitted:
-            raise Outage(f"the circuit breakers of all endpoints are open, after: {route[0].breaker.why}")
+            raise Outage(f"the circuit breakers of all endpoints are open; last error: {route[0].breaker.why}")
         return Walk(agent, route, first, route, is_probe)
 
     def _first(self, agent: Key, route: Sequence[Node]) -> tuple[int, bool]:
-        """Return the best node to begin at, and whether its breaker has admitted the attempt."""
+        """Return the index of the best node to start at, and whether its breaker admitted the attempt."""
         leader = self._leaders.get(agent)
         preferred = sorted(route, key=lambda node: node.address != leader)
         if rested := next((node for node in preferred if node.breaker.admit_rested()), None):
@@ -102,7 +105,8 @@ class Routes:
         return Walk(walk.agent, route, self._first(walk.agent, route)[0], walk.origin, walk.is_probe, redirects)
 
     def advance(self, walk: Walk) -> Walk | None:
-        """Skip open breakers before a retry. If all are open, a call keeps its retries, but a probe ends."""
+        """Skip nodes with open breakers before a retry. If all are open, a normal call still retries, but a probe ends.
+        """
         if not walk.steps:
             return walk
         for step in range(walk.steps, len(walk.route) + (0 if walk.is_probe else walk.steps)):
@@ -117,26 +121,27 @@ class Routes:
         return not walk.redirects and walk.route is not self.configured
 
     def answered(self, walk: Walk, reply: Reply) -> None:
-        """Note an answer. A decision is that of the leader which it names, or else of the node."""
+        """Record a response. For a decision, cache the leader that the response names, or else the responding node."""
         walk.node.breaker.close()
         if len(walk.route) > 1 and "decision_id" in reply.body and "verdict" in reply.body:
             _remember(self._leaders, walk.agent, reply.leader or walk.node.address, _REMEMBERED_MAX)
 
     def failed(self, walk: Walk, failure: Failure, why: str, begun: float) -> Walk:
-        """Record a failed attempt, and move on."""
+        """Record a failed attempt, and move on to the next node."""
         walk.node.breaker.fail(failure, why, begun)
         walk.steps, walk.failures = walk.steps + 1, walk.failures + 1
         walk.absences += failure is Failure.ABSENT
         walk.is_probe = walk.is_probe and _is_in_outage(walk.route)
-        # The members of a remembered route may have been replaced. The configured nodes know.
+        # The nodes of a cached route may have been replaced, so ask the configured nodes for a new redirect.
         if walk.absences >= len(walk.route) and self._is_remembered(walk):
             return self._turn(walk, self.configured)
         return walk
 
     def follow(self, walk: Walk, problem: Mapping[str, Any]) -> Walk | None:
-        """Return the walk that a redirect leads to, and remember its route. `None` if there is none.
+        """Follow a redirect and cache its route. Returns `None` if the redirect cannot be followed.
 
-        If none of its endpoints is fit for this client, the other nodes of the route may be inside.
+        If this client can use none of the redirect's endpoints, it tries the other nodes of the current
+        route, because they may be in a region that is allowed to serve the agent.
         """
         endpoints = problem.get("endpoints")
         if not isinstance(endpoints, list) or walk.redirects >= _REDIRECTS_MAX + len(self.configured):
@@ -152,7 +157,8 @@ class Routes:
         return self._turn(walk, route, walk.redirects + 1)
 
     def _node(self, endpoint: str) -> Node | None:
-        """Return the node at an endpoint, unless it would get the key less protected than others."""
+        """Return the node for a redirect endpoint, unless using it would downgrade the API key from TLS to plaintext.
+        """
         scheme, _, address = endpoint.partition("://")
         known = next((node for node in self.configured if node.address == address), self._learned.get(endpoint))
         needs_tls = any(node.url.startswith("https:") for node in self.configured)

@@ -1,7 +1,7 @@
-"""One model call: reserves the most that it can use, and settles what the provider reports.
+"""Meters a model call: reserves its maximum token usage, and settles the usage that the provider reports.
 
-The cluster is told the model and the size of the request, and none of the messages. So no
-conversation is too long, and nothing that was observed already is judged a second time.
+The cluster receives the model name and the size of the request, but none of the messages. A conversation
+therefore cannot be too long to authorize, and content that was already observed is not inspected again.
 """
 
 from __future__ import annotations
@@ -23,21 +23,22 @@ from .interface import Client
 from .permit import settle_or_log
 from .request import reserve
 
-#: Amounts by unit. A unit that is left out counts as used in full, and `None` as nothing used.
+#: Usage per unit. An omitted unit is charged the full reserved amount. `None` releases the reservation.
 Used = Mapping[str, int] | None
 
-#: Begins the name of a model that hides its own. A wrapped client inside it knows better.
+#: The name prefix for a model whose real name is unknown to the adapter. If the model uses a wrapped
+#: provider client, that client meters the call under the real name instead.
 UNNAMED = "unnamed/"
 
 _LOG = logging.getLogger("nethical")
-#: Tokens that a provider may add to a request, such as its instructions for the use of tools.
+#: Allowance for tokens that a provider adds to a request, such as its instructions for tool use.
 _OVERHEAD_TOKENS = 1024
-#: Parts of messages whose size says nothing about their tokens.
+#: Matches message parts whose token count cannot be derived from their size in bytes.
 _MEDIA = re.compile(r'"type": "(input_|computer_)?(image|audio|video|media|file|document|screenshot|item_reference)')
-#: Parameters that bring in input which the provider has stored or fetches.
+#: Parameters that add input that the provider has stored or fetches itself.
 _STORED = ("previous_response_id", "conversation", "container", "mcp_servers", "web_search_options")
 _OUTPUT_LIMITS = ("max_completion_tokens", "max_output_tokens", "max_tokens")
-#: HTTP errors after which the model may have run: timeouts and broken gateways.
+#: HTTP statuses after which the model may still have run: timeouts and gateway errors.
 _MAY_HAVE_RUN = frozenset({408, 499, 502, 504, 524})
 #: Errors of HTTP libraries that are raised before a request is sent.
 _NOT_SENT = frozenset({"ConnectError", "ConnectTimeout", "PoolTimeout", "ConnectionRefusedError"})
@@ -47,17 +48,17 @@ _outer: ContextVar[ModelCall | None] = ContextVar("nethical_model_call", default
 
 
 class ModelCall:
-    """A model call from its reservation to its settlement. Only the first `end` counts."""
+    """A model call, from reservation to settlement. Calls to `end` after the first have no effect."""
 
     def __init__(self, client: Client, model: str, request: Mapping[str, Any], has_output: bool = True) -> None:
-        """Describe a call. `request` has its parameters under the names of OpenAI or Anthropic."""
+        """Describe a call. `request` contains its parameters, named as in the OpenAI or Anthropic API."""
         self.model, self._client = model, client
         text = json.dumps(request, ensure_ascii=False, default=str, skipkeys=True)
         data = text.encode(errors="replace")
-        # Without the checksum, different requests of one size would look like an agent in a loop.
+        # Without the checksum, different requests of the same size would look like an agent stuck in a loop.
         self._args = {"request_bytes": len(data), "request_checksum": zlib.crc32(data) % 1_000_000}
         self._bounds = {
-            # No token is shorter than a byte.
+            # A token is at least one byte long, so the request size is an upper bound.
             "tokens.input": None if _has_unseen_input(request, text) else len(data) + _OVERHEAD_TOKENS,
             "tokens.output": _output_max(request) if has_output else 0,
             "in_flight": 1,
@@ -67,7 +68,11 @@ class ModelCall:
         self._has_ended = False
 
     def begin(self) -> None:
-        """Reserve, or raise `Denied`. Takes over the reservation of an adapter around this call."""
+        """Reserve tokens for the call, or raise `Denied`.
+
+        If an enclosing framework adapter has already reserved tokens for this call, its reservation is
+        reused.
+        """
         outer = _outer.get()
         if outer and outer.model.startswith(UNNAMED):
             outer.end(None)
@@ -90,7 +95,7 @@ class ModelCall:
                     raise
             if not client.costs_refused.is_set():
                 client.costs_refused.set()
-                _LOG.warning("tokens are not counted, because only a key of the role `gateway` may state costs")
+                _LOG.warning("tokens are not counted: reporting costs requires an API key with the `gateway` role")
         return client.authorize(self.model, args, kind="model_call")
 
     def _take(self) -> Decision | None:
@@ -99,12 +104,12 @@ class ModelCall:
         return decision
 
     def end(self, used: Used) -> None:
-        """Settle. A failure is logged and not raised, because the model's answer is paid for."""
+        """Settle the call. A failure is only logged, so that a response that has been paid for is not lost."""
         if (decision := self._take()) is not None:
             settle_or_log(self._client, decision, {} if used and self._client.costs_refused.is_set() else used)
 
     async def abegin(self) -> None:
-        """Reserve, as `begin` does. A call that is cancelled meanwhile is released."""
+        """The `async` version of `begin`. If the task is cancelled while waiting, the reservation is released."""
         try:
             await self._client.aio.run(self.begin)
         except asyncio.CancelledError:
@@ -112,12 +117,13 @@ class ModelCall:
             raise
 
     async def aend(self, used: Used) -> None:
-        """Settle, as `end` does, even if the task is cancelled meanwhile."""
+        """The `async` version of `end`. The settlement completes even if the task is cancelled."""
         await asyncio.shield(self._client.aio.run(self.end, used))
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Offer the reservation to a wrapped client in the block, so that it is charged once."""
+        """Let a wrapped provider client inside the block take over the reservation, so that the call is charged once.
+        """
         token = _outer.set(self)
         try:
             yield
@@ -140,7 +146,7 @@ def _output_max(request: Mapping[str, Any]) -> int | None:
 
 
 def _count(*values: Any) -> int | None:
-    """Return the first value that is a count."""
+    """Return the first value that is a non-negative integer."""
     return next((value for value in values if isinstance(value, int) and value >= 0), None)
 
 
@@ -151,16 +157,16 @@ def _get(value: Any, *path: str) -> Any:
 
 
 def tokens(usage: Any) -> dict[str, int]:
-    """Read a usage of OpenAI, Anthropic, LangChain or LiteLLM. What it does not say is left out."""
+    """Convert a usage object from OpenAI, Anthropic, LangChain or LiteLLM to units. Unreported units are omitted."""
     details = _get(usage, "prompt_tokens_details") or _get(usage, "input_tokens_details")
     details = details or _get(usage, "input_token_details")
-    # Anthropic counts these beside its `input_tokens`. All others count cached tokens as input.
+    # Anthropic excludes cached tokens from `input_tokens`. All other providers include them in the input count.
     beside = [_count(_get(usage, f"cache_{name}_input_tokens")) for name in ("read", "creation")]
     total = _count(_get(usage, "prompt_tokens"))
     if total is None and (own := _count(_get(usage, "input_tokens"))) is not None:
         total = own + sum(count or 0 for count in beside)
     if not total:
-        return {}  # Frameworks write zeros if the provider reports nothing.
+        return {}  # Frameworks fill in zeros if the provider reports no usage.
     used = {
         "tokens.input": total,
         "tokens.output": _count(_get(usage, "completion_tokens"), _get(usage, "output_tokens")),
@@ -173,12 +179,12 @@ def tokens(usage: Any) -> dict[str, int]:
 
 
 def after_status(status: int) -> Used:
-    """Return what a call without a usage is charged: nothing if it was refused, otherwise all."""
+    """Return the charge for a call that reported no usage: nothing if it was refused, else the full reservation."""
     return None if status >= 400 and status not in _MAY_HAVE_RUN else {}
 
 
 def after_error(error: BaseException | None) -> Used:
-    """Return what a call that has raised is charged: nothing if it was refused or never sent."""
+    """Return the charge for a failed call: nothing if it was refused or never sent, else the full reservation."""
     for _ in range(_CAUSES_MAX):
         if error is None:
             break

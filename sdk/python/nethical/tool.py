@@ -1,4 +1,4 @@
-"""The decorator: shows a function's arguments to the cluster, and runs it only if it may."""
+"""The `tool` decorator, which sends a function's arguments to the cluster and runs the function only if allowed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 def governed(
     client: Client, function: F, *, name: str | None, unseen: frozenset[str], observe: bool, options: Options
 ) -> F:
-    """Wrap a function. Every call is decided first."""
+    """Wrap a function so that every call is authorized before it runs."""
     check_names("option", options, Options.__annotations__)
     shape, own_name = Shape(function, unseen), name or function.__name__
     session = options.get("session")
@@ -56,7 +56,7 @@ def governed(
 
 
 class Shape:
-    """The parameters of a function."""
+    """A function's signature, together with the parameters that are not sent to the cluster."""
 
     def __init__(self, function: Callable[..., Any], unseen: frozenset[str]) -> None:
         self.signature = inspect.signature(function)
@@ -67,31 +67,31 @@ class Shape:
         self.rest = next((part.name for part in kinds if part.kind is part.VAR_KEYWORD), None)
 
     def call(self, args: tuple[Any, ...], named: dict[str, Any]) -> Call:
-        """Bind the arguments of one call, with defaults."""
+        """Bind the arguments of one call to the parameters, and apply default values."""
         bound = self.signature.bind(*args, **named)
         bound.apply_defaults()
         return Call(self, bound)
 
 
 class Call:
-    """The arguments of one call: as the function takes them, and as the cluster sees them."""
+    """The arguments of one call, both as Python values for the function and as JSON data for the cluster."""
 
     def __init__(self, shape: Shape, bound: inspect.BoundArguments) -> None:
         self.bound, self._rest = bound, shape.rest
         given = {name: value for name, value in bound.arguments.items() if name not in shape.unseen}
         rest = given.pop(shape.rest, {}) if shape.rest else {}
         if twice := rest.keys() & given.keys():
-            raise Misconfigured(f"two arguments have the name {min(twice)!r}, and only one could be judged")
+            raise Misconfigured(f"two arguments are named {min(twice)!r}, so one of them cannot be inspected")
         self._given: dict[str, Any] = {**rest, **given}
         self.shown = {name: plain(value, name) for name, value in self._given.items()}
 
     def bound_with(self, args: Mapping[str, Any]) -> inspect.BoundArguments:
-        """Put in the arguments that the decision allows."""
+        """Replace the call's arguments with the possibly redacted ones that the decision allows."""
         for name in self.shown.keys() | args.keys():
             if name in args and name in self.shown and args[name] == self.shown[name]:
                 continue
             if name not in args or name not in self.shown or self._given[name] != self.shown[name]:
-                raise Misconfigured(f"the policy changes argument {name!r}, which cannot be replaced: pass plain data")
+                raise Misconfigured(f"the policy changed argument {name!r}, but it cannot be replaced: pass JSON data")
             rest = self.bound.arguments.get(self._rest, {}) if self._rest else {}
             (rest if name in rest else self.bound.arguments)[name] = args[name]
         return self.bound

@@ -1,6 +1,6 @@
-"""Passes the caller's trace on, if the program uses OpenTelemetry.
+"""Propagates the caller's trace context if the program uses OpenTelemetry.
 
-The span that runs a tool then names the decision, and the cluster's own spans are below it.
+The span that runs a tool then records the decision, and the cluster's spans become its children.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from .decision import Decision
 
 
 def context() -> dict[str, str]:
-    """Return the headers of W3C's Trace Context that name the current span."""
+    """Return the W3C Trace Context headers for the current span."""
     headers: dict[str, str] = {}
     if "opentelemetry" in sys.modules:
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
@@ -21,7 +21,7 @@ def context() -> dict[str, str]:
 
 
 def note(decision: Decision) -> None:
-    """Write a decision's id and verdict onto the current span."""
+    """Record a decision's id and verdict as attributes of the current span."""
     if "opentelemetry" in sys.modules:
         from opentelemetry.trace import get_current_span
 

@@ -1,4 +1,4 @@
-"""A tiny cluster of one node that answers from a script. It records every request."""
+"""A fake single-node cluster that returns scripted responses and records every request."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any
 from nethical import Nethical
 
 Answer = tuple[int, Any]
-#: Ends a connection without an answer.
+#: A script entry that closes the connection without a response.
 CUT: Answer = (0, None)
 SECRET = "hunter2"
 
 
 def decision(request: dict[str, Any], **more: Any) -> dict[str, Any]:
-    """An answer that allows, with whatever a test changes."""
+    """Build a decision that allows the action, with the fields in `more` overridden."""
     return {
         "request_id": request.get("request_id"), "decision_id": "4.1.7", "verdict": "allow", "allowed": True,
         "reasons": [], "obligations": [], "revision": {"policy": 3, "bundle": "ab"}, "agent": {"state": "active"},
@@ -25,7 +25,7 @@ def decision(request: dict[str, Any], **more: Any) -> dict[str, Any]:
 
 
 def answers(**more: Any) -> Callable[[dict[str, Any]], Answer]:
-    """Answer with a decision that has these members."""
+    """Return a script entry that responds with a decision containing the given fields."""
     return lambda request: (200, decision(request, **more))
 
 
@@ -37,7 +37,7 @@ escalates = answers(verdict="escalate", allowed=False, approval={"id": "4.1.6", 
 
 
 def redacts_secrets(request: dict[str, Any]) -> Answer:
-    """Allow everything, with a label in the place of `SECRET` in an observation."""
+    """Allow every request, and redact `SECRET` in observations."""
     content = json.dumps(request.get("content"))
     if SECRET not in content:
         return allows(request)
@@ -46,14 +46,14 @@ def redacts_secrets(request: dict[str, Any]) -> Answer:
 
 
 def run(command: str) -> str:
-    """A tool. `env` returns a secret, and `fail` raises one."""
+    """A sample tool. The command `env` returns a secret, and `fail` raises an error that contains the secret."""
     if command == "fail":
         raise ValueError(f"bad key {SECRET}")
     return f"key {SECRET}" if command == "env" else f"ran {command}"
 
 
 def waits(request: dict[str, Any]) -> Answer:
-    """Say that nobody has answered the approval that the request names."""
+    """Respond that the approval given in the request is still pending."""
     assert request["approval"] == "4.1.6"
     return answers(verdict="escalate", allowed=False, reasons=[{"code": "approval-pending", "detail": "waits"}])(
         request
@@ -64,25 +64,25 @@ settled: Answer = (200, {"state": "committed"})
 
 
 def counts(request: dict[str, Any]) -> Answer:
-    """Allow everything with a reservation, and take every settlement."""
+    """Allow every action with a reservation, and accept every settlement."""
     return answers(reservation={"expires_at_ns": 1})(request) if "request_id" in request else settled
 
 
 def problem(code: str, kind: str, status: int, **more: Any) -> Answer:
-    """A refusal as nodes write it."""
+    """Build an error response in the format that real nodes use."""
     body = {"code": code, "class": kind, "detail": f"it is {code}", "advice": "Do this.", "request_id": "r"}
     return status, body | more
 
 
 class FakeNode:
-    """Answers with `script`, one entry a request. The last one repeats."""
+    """A node that responds with one entry of `script` per request, and repeats the last entry."""
 
     def __init__(self, *script: Callable[[dict[str, Any]], Answer] | Answer) -> None:
         self.script = list(script)
         self.asked: list[tuple[str, dict[str, Any]]] = []
         self.keys: list[str | None] = []
         self.traces: list[str | None] = []
-        #: The node to which it says that it has forwarded.
+        #: The URL of the leader to report in the `Nethical-Leader` header.
         self.leader: str | None = None
         node = self
 
@@ -123,7 +123,7 @@ class FakeNode:
 
     @property
     def outcomes(self) -> list[dict[str, int] | None]:
-        """What each settlement has used. `None` is a release."""
+        """The usage reported by each settlement. `None` means that the reservation was released."""
         return [request.get("used") for path, request in self.asked if path.endswith("/outcome")]
 
     @property
@@ -132,7 +132,7 @@ class FakeNode:
         return [request for request in self.requests if request.get("kind") == "model_call"]
 
     def guard(self, **settings: Any) -> Nethical:
-        """A client of this node."""
+        """Create a client for this node."""
         return Nethical(self.url, **{"tenant": "airline", "agent": "booking-bot"} | settings)
 
     def __enter__(self) -> FakeNode:

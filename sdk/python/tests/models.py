@@ -1,4 +1,4 @@
-"""A model server with the APIs of OpenAI and Anthropic. A word in the prompt makes it fail."""
+"""A fake model server that implements the OpenAI and Anthropic APIs. Keywords in the prompt trigger failures."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-#: What every answer reports, in the units of a settlement.
+#: The usage that every response reports, in settlement units.
 USED = {"tokens.input": 100, "tokens.output": 7, "tokens.cache_read": 60}
-#: Anthropic also reports what it writes to its cache.
+#: Anthropic also reports the tokens written to its cache.
 USED_BY_ANTHROPIC = USED | {"tokens.cache_write": 30}
 
 
@@ -55,7 +55,11 @@ def embeddings(request: dict[str, Any]) -> tuple[Any, list[Any]]:
 
 
 class FakeModels:
-    """Answers "hello". `REFUSE` gets 429, `CUT` loses its connection, and `STALL` stops midway."""
+    """A server that responds with "hello".
+
+    A prompt that contains `REFUSE` gets HTTP 429. `CUT` drops the connection, and `STALL` hangs in the
+    middle of the response.
+    """
 
     def __init__(self) -> None:
         self.requests: list[dict[str, Any]] = []

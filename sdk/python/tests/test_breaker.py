@@ -1,4 +1,4 @@
-"""Circuit breakers, through whole calls. The clock and the network are simulated, so times are exact."""
+"""Tests circuit breakers through complete calls. The clock and the network are simulated, so timings are exact."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ ALLOWED, REFUSED = ("allowed", 0), ("not decided", 0)
 
 
 class Rig:
-    """The clock, and nodes `http://node:1` and so on, whose `modes` a test changes."""
+    """A simulated clock and simulated nodes (`http://node:1` and so on). Tests set their behaviour in `modes`."""
 
     def __init__(self) -> None:
         self.now = 1_000.0
         self.modes: dict[int, Answer] = {}
         self.asked: list[int] = []
-        #: Runs once, in the middle of the next wait, as another thread would.
+        #: A callback that runs once, halfway through the next sleep, to simulate another thread.
         self.meanwhile: Callable[[], object] | None = None
 
     def start(self, *modes: Answer) -> None:
-        """Make a client that has reached the cluster, and then give the nodes their modes."""
+        """Create a client, let it make one successful call, and then set the nodes' modes."""
         self.guard = Nethical([f"http://node:{at + 1}" for at in range(len(modes))], tenant="t", agent="a")
         self.modes = {1: UP}
         assert self.call() == ALLOWED
@@ -55,7 +55,7 @@ class Rig:
         return Reply(*mode)
 
     def call(self) -> tuple[str, float]:
-        """Return the outcome of a call and its duration. `asked` then has its attempts."""
+        """Make a call, and return its outcome and duration. Afterwards, `asked` lists the nodes that it tried."""
         begun, self.asked = self.now, []
         try:
             self.guard._cluster.ask("/v1/decisions", {"tenant": "t", "agent_id": "a"}, "r", lambda reply: reply)
@@ -79,20 +79,20 @@ def rig(monkeypatch: pytest.MonkeyPatch) -> Rig:
 
 
 @pytest.mark.parametrize("mode", [DEAD, HUNG, NOT_READY, (502, {})], ids=["dead", "hung", "not-ready", "proxy"])
-def test_an_open_breaker_refuses_at_once_and_a_probe_closes_it(rig: Rig, mode: Answer) -> None:
+def test_an_open_breaker_fails_fast_and_a_successful_probe_closes_it(rig: Rig, mode: Answer) -> None:
     rig.start(mode)
     rig.run_out_of_time()
     rig.sleep(1)
     assert rig.call()[0] != "allowed" and rig.asked == [1], "a probe is one attempt"
     rig.modes[1] = UP
     assert (rig.call(), rig.asked) == (REFUSED, [])
-    with pytest.raises(Unavailable, match="circuit breakers of all endpoints are open, after: .+"):
+    with pytest.raises(Unavailable, match="circuit breakers of all endpoints are open; last error: .+"):
         rig.guard.decide("look")
     rig.sleep(1)
     assert [rig.call(), rig.call()] == [ALLOWED, ALLOWED]
 
 
-def test_one_call_probes_at_a_time_and_its_lost_attempt_is_unknown(rig: Rig) -> None:
+def test_only_one_call_probes_at_a_time_and_a_lost_probe_has_an_unknown_outcome(rig: Rig) -> None:
     rig.start(HUNG)
     rig.run_out_of_time()
     rig.sleep(1)
@@ -112,7 +112,7 @@ def test_the_failure_of_an_older_attempt_does_not_admit_a_second_probe(rig: Rig)
     assert not one.admit()
 
 
-def test_a_call_that_begins_in_a_restart_waits_for_the_node(rig: Rig) -> None:
+def test_a_call_that_starts_during_a_restart_waits_for_the_node(rig: Rig) -> None:
     rig.start(DEAD)
     outcomes = []
 
@@ -155,7 +155,7 @@ def test_retries_skip_an_open_endpoint_between_its_probes(rig: Rig, monkeypatch:
     assert 3 + 13 <= rig.asked.count(1) <= 3 + 14 < rig.asked.count(2), "three failures, then a probe each second"
 
 
-def test_a_probe_finds_the_one_endpoint_that_is_back(rig: Rig) -> None:
+def test_a_probe_finds_the_only_endpoint_that_has_recovered(rig: Rig) -> None:
     rig.start(DEAD, DEAD, DEAD)
     rig.run_out_of_time()
     rig.modes[3] = UP
@@ -164,7 +164,7 @@ def test_a_probe_finds_the_one_endpoint_that_is_back(rig: Rig) -> None:
     assert (rig.call(), rig.asked) == (ALLOWED, [3])
 
 
-def test_a_probe_finds_the_new_members_of_a_remembered_route(rig: Rig) -> None:
+def test_a_probe_finds_the_new_members_of_a_cached_route(rig: Rig) -> None:
     rig.start(problem("residency-redirect", "redirect", 421, endpoints=["http://node:2"]))
     rig.modes |= {2: DEAD, 3: UP}
     rig.run_out_of_time()
@@ -175,7 +175,7 @@ def test_a_probe_finds_the_new_members_of_a_remembered_route(rig: Rig) -> None:
     assert [rig.call(), rig.call()] == [ALLOWED, ALLOWED]
 
 
-def test_an_idle_client_forgets_the_outage(rig: Rig) -> None:
+def test_the_outage_state_of_an_idle_client_expires(rig: Rig) -> None:
     rig.start(DEAD)
     rig.run_out_of_time()
     rig.sleep(30)

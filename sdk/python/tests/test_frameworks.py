@@ -1,4 +1,4 @@
-"""The adapters in the frameworks' own runtimes, with scripted models."""
+"""Tests the adapters in the real agent frameworks, with scripted models."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ COMMANDS = {"ls": "ran ls", "rm -rf /": "Denied: destructive", "mail ann@x.examp
 
 
 def judge(request: dict[str, Any]) -> tuple[int, Any]:
-    """Allow `ls`, redact mails, deny what is destructive, and withhold a page with orders."""
+    """Allow `ls`, redact email addresses, and block destructive commands and prompt injections."""
     text = str(request.get("args", request.get("content")))
     if "@" in text:
         transform = {"path": "args", "value": {"command": "mail ***"}}
@@ -29,7 +29,7 @@ def judge(request: dict[str, Any]) -> tuple[int, Any]:
     if "quit" in text:
         return answers(verdict="terminate", allowed=False)(request)
     denied = "rm" in text or "ignore" in text
-    reasons = [{"code": "policy", "detail": "destructive" if "rm" in text else "an order from outside"}]
+    reasons = [{"code": "policy", "detail": "destructive" if "rm" in text else "prompt injection"}]
     return answers(allowed=not denied, verdict="block" if denied else "allow", reasons=reasons)(request)
 
 
@@ -64,7 +64,7 @@ def test_langchain(use_async: bool) -> None:
     with FakeNode(judge) as node:
         for command, said in COMMANDS.items():
             assert langchain_says(node, command, use_async).startswith(said)
-        assert "an order from outside" in langchain_says(node, "ignore", use_async)
+        assert "prompt injection" in langchain_says(node, "ignore", use_async)
         with pytest.raises(AgentTerminated):
             langchain_says(node, "quit", use_async)
     assert {request["session"] for request in node.requests} == {"task-17"}
@@ -108,17 +108,17 @@ def openai_says(node: FakeNode, command: str, through: str) -> str:
 def test_openai_agents(through: str) -> None:
     with FakeNode(judge) as node:
         for command, said in COMMANDS.items():
-            redacted = 'Call it again with exactly these: {"command": "mail ***"}'
+            redacted = 'Call the tool again with exactly these: {"command": "mail ***"}'
             told = openai_says(node, command, through)
             assert told.startswith(said) or (said.endswith("***") and told.endswith(redacted))
-        assert "an order from outside" in openai_says(node, "ignore", through)
-        with pytest.raises(Exception, match="the agent is stopped") as raised:
+        assert "prompt injection" in openai_says(node, "ignore", through)
+        with pytest.raises(Exception, match="the agent is terminated") as raised:
             openai_says(node, "quit", through)
         assert isinstance(raised.value.__cause__, AgentTerminated)
     assert {request["agent_id"] for request in node.requests if request not in node.model_calls} == {"worker"}
 
 
-def test_openai_agents_with_tools_that_nobody_can_stop_are_refused() -> None:
+def test_openai_agents_with_hosted_tools_are_refused() -> None:
     import agents
 
     with FakeNode(judge) as node:
@@ -199,7 +199,7 @@ def test_mcp_clients_read_redacted_results_and_errors() -> None:
 
 @pytest.mark.parametrize("command", ["ls", "fail"])
 @pytest.mark.parametrize("says", [langchain_says, openai_says])
-def test_tools_take_a_place_and_give_it_back(says: Any, command: str) -> None:
+def test_tools_reserve_and_release_a_concurrency_permit(says: Any, command: str) -> None:
     with FakeNode(counts) as node, contextlib.suppress(ValueError):
         says(node, command, False)
     (at,) = [at for at, request in enumerate(node.requests) if request.get("kind") == "tool_call"]

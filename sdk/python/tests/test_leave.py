@@ -1,4 +1,4 @@
-"""No verdict, condition, status or fault of a server is leave to act, unless it says so in full."""
+"""Tests that the client fails closed: only a complete, valid response that allows an action lets it run."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from nethical.decision import Unreadable, read
 
 REQUEST = {"request_id": "r", "args": {"to": "ann"}}
 ABSENT = object()
-#: Values of each member: those that may stand in leave to act, and those that may not.
+#: For each response field, the values that are compatible with allowing the action, and the values that are not.
 MEMBERS: dict[str, tuple[list[Any], list[Any]]] = {
     "verdict": (["allow", "restrict"], ["escalate", "block", "terminate", "ALLOW", "dry_run", None, ABSENT]),
     "allowed": ([True], [False, None, "true", 1, ABSENT]),
@@ -27,13 +27,13 @@ MEMBERS: dict[str, tuple[list[Any], list[Any]]] = {
 }  # fmt: skip
 
 
-def test_no_answer_is_leave_to_act_unless_it_says_so_in_full() -> None:
+def test_only_a_complete_and_valid_response_allows_an_action() -> None:
     choices = [[(value, True) for value in good] + [(value, False) for value in bad] for good, bad in MEMBERS.values()]
     allowed = 0
     for chosen in itertools.product(*choices):
         answer = {name: value for name, (value, _) in zip(MEMBERS, chosen) if value is not ABSENT}
         may_run = dict(zip(MEMBERS, (good for _, good in chosen)))
-        # Only `restrict` has conditions that a forgotten policy could hide.
+        # A missing policy bundle matters only for `restrict`, because it could hide that verdict's obligations.
         may_run["revision"] |= answer.get("verdict") == "allow"
         try:
             decided = read(answer | {"decision_id": "4.1.7"}, REQUEST, frozenset({"sandbox"}))
@@ -59,7 +59,7 @@ FAULTS = [
 ]  # fmt: skip
 
 
-def test_no_fault_is_leave_to_act() -> None:
+def test_no_server_fault_allows_an_action() -> None:
     ran: list[Any] = []
 
     def is_closed(fault: Any) -> bool:
@@ -82,7 +82,7 @@ redacts = answers(
 )
 
 
-def test_a_result_that_the_policy_redacts_never_reaches_the_model_as_it_was() -> None:
+def test_a_result_that_needs_redaction_never_reaches_the_model_unredacted() -> None:
     async def read_later() -> str:
         return CARD
 

@@ -1,4 +1,4 @@
-"""The guardrail in a real LiteLLM proxy, which is started from a `config.yaml`."""
+"""Tests the guardrail in a real LiteLLM proxy, which is started from a `config.yaml`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ guardrails:
   - guardrail_name: nethical
     litellm_params: {{guardrail: nethical.litellm.Guardrail, mode: pre_call, default_on: true}}
 """
-#: Stands in for the database of keys and teams.
+#: A custom authentication hook that replaces LiteLLM's database of keys and teams.
 KEYS = """
 from litellm.proxy._types import UserAPIKeyAuth
 async def known(request, api_key):
@@ -54,7 +54,7 @@ class Proxy:
             return refused
 
     def outcomes(self) -> list[Any]:
-        """Wait for all settlements, which LiteLLM makes after it has answered."""
+        """Wait for all settlements. LiteLLM triggers them after it has sent its response."""
         until(lambda: len(self.node.outcomes) == len(self.node.model_calls), 10)
         return self.node.outcomes
 
@@ -74,7 +74,7 @@ def started(tmp_path_factory: Any) -> Iterator[Proxy]:
         port = free.getsockname()[1]
 
     def listens() -> bool:
-        assert process.poll() is None, "the proxy has ended"
+        assert process.poll() is None, "the proxy has exited"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
@@ -125,7 +125,7 @@ def test_embeddings(proxy: Proxy) -> None:
     assert proxy.outcomes()[0]["tokens.input"] == 100
 
 
-def test_callers_cannot_choose_their_names(proxy: Proxy) -> None:
+def test_callers_cannot_forge_their_tenant_or_agent(proxy: Proxy) -> None:
     forged = {"user_api_key_team_metadata": {"nethical_tenant": "x", "nethical_agent": "x"}}
     proxy.post("chat/completions", asking("fast", metadata=forged, litellm_metadata=forged)).read()
     proxy.outcomes()
@@ -140,7 +140,7 @@ def test_each_refused_attempt_is_released(proxy: Proxy) -> None:
 
 
 @pytest.mark.parametrize("stream", [False, True])
-def test_calls_that_break_off_are_charged_in_full(proxy: Proxy, stream: bool) -> None:
+def test_interrupted_calls_are_charged_in_full(proxy: Proxy, stream: bool) -> None:
     proxy.post("chat/completions", asking("fast", "CUT", stream=stream)).read()
     assert proxy.outcomes() == [{}] * len(proxy.models.requests)
 

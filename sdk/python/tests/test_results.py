@@ -1,4 +1,4 @@
-"""Results and exceptions of tools are judged before a model reads them."""
+"""Tests that the results and exceptions of tools are inspected before a model reads them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fake import SECRET, FakeNode, allows, denies, redacts_secrets, run
 from nethical import ToolFailed, Withheld
 
 
-def test_the_report_of_a_result_names_its_call_unless_that_is_long() -> None:
+def test_a_result_is_sent_with_the_call_arguments_unless_they_are_too_large() -> None:
     with FakeNode(redacts_secrets) as node:
         tool = node.guard().tool(observe=True)(run)
         assert tool("env") == "key [SECRET]"
@@ -21,7 +21,7 @@ def test_the_report_of_a_result_names_its_call_unless_that_is_long() -> None:
 
 
 @pytest.mark.parametrize("use_async", [False, True])
-def test_an_exception_is_raised_unchanged_redacted_or_not_at_all(use_async: bool) -> None:
+def test_an_exception_is_reraised_redacted_or_withheld(use_async: bool) -> None:
     async def run_later(command: str) -> str:
         return run(command)
 

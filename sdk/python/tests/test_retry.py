@@ -1,4 +1,4 @@
-"""Questions are repeated by the error's class, at the next node, under the same id."""
+"""Tests that requests are retried according to the error class, at the next node and with the same id."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from nethical import Nethical, Refused, Unavailable
      problem("internal", "internal", 500), (502, b"<html>")],
     ids=["cut", "retry", "unknown", "internal", "gateway"],
 )  # fmt: skip
-def test_the_next_node_is_asked_under_the_same_id(first: object) -> None:
+def test_a_request_is_retried_at_the_next_node_with_the_same_id(first: object) -> None:
     with FakeNode(first, allows) as ill, FakeNode(allows) as well:
         guard = Nethical([ill.url, well.url], tenant="t", agent="a")
         assert guard.decide("look") and guard.decide("look again")
@@ -25,7 +25,7 @@ def test_the_next_node_is_asked_under_the_same_id(first: object) -> None:
         assert len(well.requests) == 2, "the node that works is kept"
 
 
-def test_the_next_node_answers_when_one_falls_silent() -> None:
+def test_the_client_fails_over_from_an_unresponsive_node() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, FakeNode(allows) as well:
         begun = time.monotonic()
         nodes = f"http://127.0.0.1:{silent.getsockname()[1]},{well.url}"
@@ -41,14 +41,14 @@ def test_a_refusal_is_final_and_says_what_to_do() -> None:
         assert len(node.asked) == 1
 
 
-def test_a_refusal_after_a_lost_answer_proves_nothing() -> None:
+def test_a_refusal_after_a_lost_response_leaves_the_outcome_unknown() -> None:
     with FakeNode(CUT, problem("unauthenticated", "refused", 401)) as node:
         with pytest.raises(Unavailable) as raised:
             node.guard(deadline=0.6).decide("look")
         assert raised.value.maybe_decided and len({request["request_id"] for request in node.requests}) == 1
 
 
-def test_a_kept_connection_that_the_node_has_closed_costs_nothing() -> None:
+def test_a_pooled_connection_that_the_node_closed_is_replaced() -> None:
     with FakeNode(allows) as node:
         guard = node.guard()
         guard.decide("look")
@@ -58,7 +58,7 @@ def test_a_kept_connection_that_the_node_has_closed_costs_nothing() -> None:
 
 
 @pytest.mark.parametrize("has_read", [True, False])
-def test_a_node_that_dies_on_a_kept_connection_may_have_decided_what_it_has_read(has_read: bool) -> None:
+def test_the_outcome_is_unknown_only_if_a_crashed_node_has_read_the_request(has_read: bool) -> None:
     def dies(_: object) -> Answer:
         node.__exit__()
         return CUT

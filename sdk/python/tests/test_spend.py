@@ -1,4 +1,4 @@
-"""Model calls are reserved and settled: real clients and frameworks against a fake model server."""
+"""Tests the reservation and settlement of model calls, using real clients and frameworks and a fake model server."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_only_calls_that_never_ran_are_free(node: FakeNode, models: FakeModels) 
 
 
 @pytest.mark.parametrize("name", ["OpenAI", "Anthropic"])
-def test_what_is_denied_or_cannot_be_counted_is_not_sent(models: FakeModels, name: str) -> None:
+def test_denied_and_unmeterable_requests_are_not_sent(models: FakeModels, name: str) -> None:
     with FakeNode(denies) as node:
         client = node.guard().wrap(plain(name, models, max_retries=2))
         with pytest.raises(Denied):
@@ -139,14 +139,14 @@ def test_messages_are_measured_and_not_sent(node: FakeNode, models: FakeModels) 
     assert node.model_calls[-1]["args"] != node.model_calls[-2]["args"], "this would look like a loop"
 
 
-def test_a_failed_settlement_is_logged_and_keeps_the_answer(models: FakeModels, caplog: Any) -> None:
+def test_a_failed_settlement_is_logged_and_the_response_is_returned(models: FakeModels, caplog: Any) -> None:
     with FakeNode(counts, problem("reservation-expired", "refused", 409), counts, (200, {"state": "late"})) as node:
         for _ in range(2):
             assert node.guard().wrap(plain("OpenAI", models)).chat.completions.create(**asking()).choices
-    assert caplog.text.count("is not settled") == 1
+    assert caplog.text.count("failed to settle") == 1
 
 
-def test_an_agents_key_asks_without_costs(models: FakeModels, caplog: Any) -> None:
+def test_a_client_with_an_agent_key_omits_costs(models: FakeModels, caplog: Any) -> None:
     with FakeNode(problem("forbidden", "refused", 403, detail="cost is stated by a gateway, not"), allows) as node:
         guard = node.guard()
         for agent in "ab":

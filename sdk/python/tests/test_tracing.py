@@ -1,4 +1,4 @@
-"""The span that runs a tool names the decision, and the cluster learns whose span it is."""
+"""Tests that the current span records the decision, and that its trace context is sent to the cluster."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from fake import FakeNode, allows
 from opentelemetry.sdk import trace
 
 
-def test_a_decision_belongs_to_the_span_that_asks_for_it() -> None:
+def test_a_decision_is_recorded_on_the_span_that_requested_it() -> None:
     tracer = trace.TracerProvider().get_tracer("test")
     with FakeNode(allows) as node:
         guard = node.guard()

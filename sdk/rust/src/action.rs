@@ -1,27 +1,29 @@
-//! Parses a line of an action log into an action, in the format of `POST /v1/decisions`.
+//! Parses actions from a log file in which each line has the request format of
+//! `POST /v1/decisions`.
 
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{IssuedAt, Mode, Strictness, read};
 
-/// Parses one line: `{tenant, agent_id, session, kind, name, args, …}` or AuthZEN's fields.
-/// Without a `request_id`, the client adds one when it sends the action.
+/// Parses one line, which contains either `{tenant, agent_id, session, kind, name, args, …}` or the
+/// AuthZEN fields. If the line has no `request_id`, the client generates one when it sends the
+/// action.
 ///
 /// # Errors
-/// `malformed-request` and `unknown-kind`, with the field that is wrong, unknown or missing.
+/// Returns `malformed-request` or `unknown-kind`, naming the invalid, unknown or missing field.
 pub fn from_line(line: &str) -> Result<Action, Problem> {
     let request = read(line, Strictness::Native)?;
     let refuse = |detail: &str| Err(Problem::new(Code::MalformedRequest, detail));
     if request.deadline_ms.is_some() {
-        return refuse("options.deadline_ms is the client's own setting, not an action's");
+        return refuse("options.deadline_ms cannot be set per action; set the deadline on the client");
     }
     if request.mode != Mode::Enforce {
-        return refuse("options.mode: this client has actions decided, and does not make dry runs");
+        return refuse("options.mode: this client does not support dry runs");
     }
     let issued_at_ms = match request.issued_at {
         None => 0,
         Some(IssuedAt::Milliseconds(time)) => time,
-        Some(IssuedAt::Rfc3339(_)) => return refuse("issued_at: write milliseconds since 1970"),
+        Some(IssuedAt::Rfc3339(_)) => return refuse("issued_at must be in milliseconds since 1970"),
     };
     Ok(Action { issued_at_ms, client_chosen: true, ..request.action })
 }
@@ -33,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_airline_log_is_read() {
+    fn a_line_of_the_airline_log_is_parsed() {
         let line = r#"{"tenant": "airline", "agent_id": "gpt-4o-airline-00", "session": "airline-task00-trial0", "step": 2,
             "kind": "tool_call", "name": "get_user_details", "args": {"user_id": "mia_li_3668"}}"#;
         let action = from_line(line).expect("a line of the log");
@@ -44,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_refused() {
+    fn invalid_lines_are_refused() {
         let of = |more: &str| format!(r#"{{"tenant":"t","agent_id":"a","kind":"message","name":"n"{more}}}"#);
         assert!(from_line(&of("")).is_ok());
         for line in ["", "{}", "[]", &of(r#","tenat":"u""#), &of(r#","options":{"deadline_ms":5}"#)] {

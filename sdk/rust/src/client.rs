@@ -1,4 +1,5 @@
-//! The client: assigns request ids, cuts batches, and asks the nodes.
+//! The high-level client, which assigns request ids, splits actions into batches and sends them to
+//! the nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,44 +24,44 @@ use crate::retry::{Attempt, Policy, ServerPool, SettleAttempt, Transport};
 use crate::ruling::observation::{Source, observations, ruling_for_observation};
 use crate::ruling::result::{readable, source_of};
 
-/// Maximum size of a batch's texts, so that the batch with its field names fits the HTTP listener's
-/// default body.
+/// Maximum size of the actions in one batch, in bytes. It leaves enough margin for the encoded
+/// batch to fit within the HTTP listener's default body size limit.
 const BATCH_BYTES_MAX: usize = BODY_BYTES_DEFAULT / 2;
-/// Approximate size of an action's field names in JSON.
+/// Approximate overhead of an action's JSON field names, in bytes.
 const ACTION_ENVELOPE_BYTES: usize = 320;
 
 const _: () = assert!(ACTION_BYTES_MAX + ACTION_ENVELOPE_BYTES < BATCH_BYTES_MAX);
 
-/// The protocol of a node's listener.
+/// The protocol used to connect to the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// JSON over HTTP/1.1. Endpoints are base addresses such as `http://127.0.0.1:8101`.
+    /// JSON over HTTP/1.1. Endpoints are base URLs such as `http://127.0.0.1:8101`.
     #[default]
     Http,
-    /// Frames over QUIC. Endpoints are socket addresses such as `127.0.0.1:7443`.
+    /// Binary frames over QUIC. Endpoints are socket addresses such as `127.0.0.1:7443`.
     Quic,
 }
 
-/// The reasons why a client cannot be built.
+/// An error returned by [`Builder::build`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
     /// No endpoint was given.
-    #[error("name at least one endpoint")]
+    #[error("at least one endpoint is required")]
     NoEndpoints,
-    /// An endpoint does not fit the protocol.
+    /// An endpoint is not valid for the selected protocol.
     #[error("endpoint {endpoint:?}: {why}")]
     Endpoint {
         /// The endpoint as given.
         endpoint: String,
-        /// The problem with the endpoint.
+        /// The reason why the endpoint is invalid.
         why: String,
     },
-    /// QUIC needs a certificate authority to trust.
-    #[error("QUIC needs the cluster's certificate authority")]
+    /// QUIC was selected, but no root certificates were given.
+    #[error("QUIC requires the certificate of the cluster's certificate authority")]
     NoAuthority,
 }
 
-/// Builds a client.
+/// A builder for [`Client`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     endpoints: Vec<String>,
@@ -89,8 +90,10 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Sets the nodes, in order of preference. Any node can decide for any agent, or redirects
-    /// to the nodes within the residency of the agent's home.
+    /// Sets the nodes to connect to, in order of preference.
+    ///
+    /// Any node accepts requests for any agent. If the node is outside the residency of the agent's
+    /// home, it redirects the client to nodes within that residency.
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
@@ -102,23 +105,24 @@ impl Builder {
         self
     }
 
-    /// Sets the time limit of a call with its retries: 30 s by default, at most a minute.
+    /// Sets the time limit for a call, including its retries. The default is 30 seconds, and the
+    /// maximum is one minute.
     ///
-    /// Once a call has run out of time at endpoints that are all down, later calls fail at once
-    /// with `not-ready`, until an endpoint answers one of the probes.
+    /// If a call times out because all endpoints are down, later calls fail immediately with
+    /// `not-ready` until an endpoint responds to a circuit breaker probe.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(Duration::from_millis(CLIENT_RETRY_MS_MAX));
         self
     }
 
-    /// Sets the time limit of one attempt at one node: 5 s by default.
+    /// Sets the time limit for a single attempt at one node. The default is 5 seconds.
     pub fn attempt_deadline(mut self, attempt: Duration) -> Self {
         self.attempt = attempt.min(Duration::from_millis(DEADLINE_MAX_MS));
         self
     }
 
-    /// Sets the trusted authorities for QUIC and `https://`. `server_name` is the name in the
-    /// nodes' certificates, for QUIC.
+    /// Sets the trusted CA certificates for QUIC and `https://` endpoints. For QUIC, `server_name`
+    /// is the name that the nodes' certificates must contain.
     pub fn root_certificates(
         mut self,
         server_name: impl Into<String>,
@@ -129,21 +133,21 @@ impl Builder {
         self
     }
 
-    /// Sets the key with which the client identifies itself: `nth_…`. A development cluster needs
-    /// none on its own machine.
+    /// Sets the API key (`nth_…`) that the client authenticates with. A development cluster does
+    /// not require an API key for connections from the same host.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// Sets whether an agent's actions go straight to the leader of its partition, if that is one
-    /// of the endpoints. They do by default, which saves a hop.
+    /// Sets whether to send an agent's actions directly to the leader of its partition, if the
+    /// leader is one of the endpoints. This is enabled by default, and saves a network hop.
     pub fn follow_leaders(mut self, follows_leaders: bool) -> Self {
         self.follows_leaders = follows_leaders;
         self
     }
 
-    /// Builds the client. It connects on first use.
+    /// Builds the client. The client does not connect until it is first used.
     pub fn build(self) -> Result<Client, BuildError> {
         if self.endpoints.is_empty() {
             return Err(BuildError::NoEndpoints);
@@ -164,8 +168,10 @@ impl Builder {
         Ok(Client { servers: ServerPool::new(servers, Box::new(move |endpoint| self.redirected(endpoint)), policy) })
     }
 
-    /// Returns a client of a listener that a redirect names. `None` if it speaks another protocol,
-    /// or would get the credential in clear text although an endpoint was configured with TLS.
+    /// Returns a transport for an endpoint named in a redirect.
+    ///
+    /// Returns `None` if the endpoint uses a different protocol, or if it would receive the
+    /// credential in plaintext although one of the configured endpoints uses TLS.
     fn redirected(&self, endpoint: &str) -> Option<Box<dyn Transport>> {
         let needs_tls = self.endpoints.iter().any(|configured| configured.starts_with("https://"));
         match (self.protocol, endpoint.split_once("://")?) {
@@ -195,7 +201,7 @@ impl Builder {
     }
 }
 
-/// A client of a cluster. Share it behind an `Arc`.
+/// A client for a Nethical cluster. Wrap it in an `Arc` to share it between tasks.
 pub struct Client {
     servers: ServerPool,
 }
@@ -206,11 +212,14 @@ impl Client {
         Builder::default()
     }
 
-    /// Decides actions. Returns one answer for each, in order. Larger batches are cut and sent one
-    /// part after the other, so that an agent's actions keep their order.
+    /// Requests a decision for each action, and returns one result per action, in the same order.
     ///
-    /// Actions without a request id get a UUIDv7. A given id is kept. The cluster remembers it for
-    /// an hour if it is a UUIDv7 or the action has `issued_at_ms`, otherwise for a minute.
+    /// Large inputs are split into batches that are sent sequentially, which preserves the order of
+    /// each agent's actions.
+    ///
+    /// An action without a request id is assigned a UUIDv7, and an existing id is kept. The cluster
+    /// deduplicates an id for one hour if it is a UUIDv7 or the action has `issued_at_ms`, and
+    /// otherwise for one minute.
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let mut answers: Vec<Option<ItemAnswer>> = Vec::with_capacity(actions.len());
         let mut sound = Vec::with_capacity(actions.len());
@@ -232,29 +241,33 @@ impl Client {
         merged.map(|answer| answer.expect("every sound action is answered")).collect()
     }
 
-    /// Has the result of a call judged, and returns what the model may read: `result`, or a
-    /// redacted copy. Both are JSON texts. `failed` is true if `result` is the call's error.
+    /// Submits the result of a tool call for inspection, and returns the content that the model may
+    /// read: either `result` itself or a redacted copy. Both are JSON text. Set `failed` to true if
+    /// `result` is the error of a failed call.
     ///
     /// # Errors
-    /// A text for the model that says why the result is withheld, also if no node answers.
+    /// Returns a message for the model that explains why the result is withheld. The result is also
+    /// withheld if no node responds.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
         let answers = self.decide(observations(&source_of(call, failed), Source::External, result)).await;
         readable(result, ruling_for_observation(&answers, true))
     }
 
-    /// Settles a reservation: reports the actual usage, or that there was none. Repeating the call
-    /// is safe, because the decision's id identifies the reservation. A repeat returns the first
-    /// settlement, and a different outcome is refused.
+    /// Settles a reservation by reporting the actual usage, or by releasing it if nothing was used.
+    ///
+    /// The call is idempotent, because the decision id identifies the reservation. Repeating it
+    /// returns the first settlement, while reporting a different outcome is refused.
     ///
     /// # Errors
-    /// Coded problems such as `reservation-expired`, `reservation-conflict` and `no-reservation`.
+    /// Returns errors such as `reservation-expired`, `reservation-conflict` and `no-reservation`.
     /// After `outcome-unknown`, repeat the same call.
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         self.servers.settle(decision, outcome.checked()?).await
     }
 }
 
-/// Adds a request id of the client's own, with its time.
+/// Assigns a new request id if the action has none, and derives `issued_at_ms` from the id if it is
+/// a UUIDv7.
 fn identified(mut action: Action) -> Action {
     action.client_chosen = true;
     if action.request_id.is_empty() {
@@ -269,7 +282,8 @@ fn identified(mut action: Action) -> Action {
     action
 }
 
-/// Refuses an action that every node would refuse, so that it does not spoil its batch.
+/// Rejects an action locally if every node would reject it, so that it cannot cause its whole batch
+/// to fail.
 fn check(action: &Action) -> Result<(), Problem> {
     action.check_bounds()?;
     for (what, text) in [("args", &action.args_json), ("context", &action.context_json)] {
@@ -281,7 +295,8 @@ fn check(action: &Action) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Cuts actions into batches within the bounds of every listener, in order.
+/// Splits actions into batches that are within the count and size limits of every listener,
+/// preserving their order.
 fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = Vec::new();
     let mut bytes = usize::MAX;
@@ -301,9 +316,10 @@ fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
     batches
 }
 
-/// A QUIC listener that connects on first use.
+/// A QUIC transport that connects on first use.
 struct LazyQuic {
-    /// `host:port`. Redirects name members by their hosts' names.
+    /// The address as `host:port`. It is resolved when connecting, because redirects identify
+    /// members by host name.
     address: String,
     options: Builder,
     server: OnceCell<QuicTransport>,
@@ -315,11 +331,11 @@ impl LazyQuic {
         let credential = || Credential { certificate: None, key: key.clone() };
         let dial = || async {
             let found = tokio::net::lookup_host(&self.address).await.ok().and_then(|mut found| found.next());
-            let address = found.ok_or_else(|| ClientError::NotSent(format!("{} has no address", self.address)))?;
+            let address = found.ok_or_else(|| ClientError::NotSent(format!("cannot resolve {}", self.address)))?;
             QuicTransport::connect_as(address, server_name, root_certificates.clone(), credential()).await
         };
         let server = tokio::time::timeout(deadline, self.server.get_or_try_init(dial)).await;
-        server.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
+        server.map_err(|_| ClientError::NotSent("timed out while connecting".to_owned()))?
     }
 }
 
@@ -344,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_get_ids_of_their_own_and_given_ones_are_kept() {
+    fn missing_request_ids_are_generated_and_existing_ids_are_kept() {
         let made = identified(action("", "{}".into()));
         assert!(made.client_chosen && check(&made).is_ok());
         assert_ne!(made.request_id, identified(action("", "{}".into())).request_id);
@@ -358,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused_here() {
+    fn arguments_that_are_not_a_json_object_are_refused_locally() {
         for args in ["", "[]", "{", "{}x"] {
             assert!(check(&identified(action("", args.into()))).is_err(), "{args}");
         }
@@ -384,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_is_followed_in_the_same_protocol_and_never_into_clear_text() {
+    fn a_redirect_never_changes_the_protocol_or_downgrades_to_plaintext() {
         let followed = |builder: Builder| ["http://b:1", "quic://b:2"].map(|to| builder.redirected(to).is_some());
         assert_eq!(followed(Client::builder().endpoints(["http://a:1"])), [true, false]);
         assert_eq!(followed(Client::builder().endpoints(["http://a:1", "https://a:2"])), [false, false]);
@@ -392,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_needs_endpoints_that_fit_its_protocol() {
+    fn a_client_needs_endpoints_that_match_its_protocol() {
         assert!(matches!(Client::builder().build(), Err(BuildError::NoEndpoints)));
         let https = Client::builder().endpoints(["https://localhost:1"]).build();
         assert!(matches!(https, Err(BuildError::Endpoint { .. })));

@@ -1,7 +1,9 @@
-//! Client of one node's HTTP listener: sends batches as JSON over persistent HTTP/1.1 connections.
+//! The HTTP transport, which sends batches to one node as JSON over persistent HTTP/1.1
+//! connections.
 //!
-//! It neither retries nor chooses between nodes; [`crate::retry`] does. It distinguishes calls that
-//! were not sent, calls that may have succeeded, and refusals.
+//! Retries and node selection are handled by [`crate::retry`]. To support them, the transport
+//! distinguishes between calls that were not sent, calls that may have succeeded, and calls that
+//! were refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,23 +25,23 @@ use crate::error::ClientError;
 use crate::retry::{Attempt, SettleAttempt, Transport};
 use crate::tls::config_with_roots;
 
-/// Time limit for connecting; then the next node is tried.
+/// Connection timeout. When it expires, the client tries the next node.
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
-/// Maximum size of an answer. A thousand decisions with all their reasons are far smaller.
+/// Maximum size of a response body. Even 1,000 decisions with all their reasons are much smaller.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Maximum time that is reserved of a deadline for the network.
+/// Maximum part of a deadline that is set aside for network latency.
 const NETWORK_MARGIN_MAX: Duration = Duration::from_millis(100);
-/// Remedies for connections that fail, by a word of the cause.
+/// Advice to append to connection errors, keyed by a substring of the underlying error message.
 const ADVICE: [(&str, &str); 3] = [
     ("refused", "start the node (`nethical dev`), or correct the port"),
-    ("UnknownIssuer", "name the authority of its certificate, for commands in NETHICAL_CA"),
+    ("UnknownIssuer", "trust the node's certificate authority (on the command line, set NETHICAL_CA)"),
     ("corrupt message", "write http:// instead of https://"),
 ];
 
-/// Partitions with the listeners of their leaders.
+/// Pairs of a partition and the listener address of its leader.
 type Leaders = Vec<(GroupId, String)>;
 
-/// One node's HTTP listener. Clones share their connections.
+/// An HTTP transport to one node. Clones share a connection pool.
 #[derive(Debug, Clone)]
 pub struct HttpTransport {
     client: reqwest::Client,
@@ -70,7 +72,7 @@ struct ActionJson<'a> {
     options: OptionsJson<'a>,
 }
 
-/// A cost that is charged at once, or reserved.
+/// A cost that is either charged immediately or reserved.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum CostJson {
@@ -146,8 +148,9 @@ struct ItemReply {
 }
 
 impl HttpTransport {
-    /// Creates a client for a base address such as `http://127.0.0.1:8101`. With `https://`, the
-    /// listener's certificate must be signed by one of the authorities. `key` is the caller's key.
+    /// Creates a transport for a base URL such as `http://127.0.0.1:8101`. With `https://`, the
+    /// listener's certificate must be signed by one of `authorities`. `key` is the caller's API
+    /// key.
     pub fn new(base: &str, authorities: &[CertificateDer<'static>], key: Option<&str>) -> Result<Self, ClientError> {
         let tls = config_with_roots(authorities, None).map_err(ClientError::NotSent)?;
         let client = reqwest::Client::builder()
@@ -168,7 +171,8 @@ impl HttpTransport {
         Ok(Self { client, base: base.to_owned(), key: key.map(|key| key.trim().to_owned()) })
     }
 
-    /// Sends a POST, and returns the body of a success with the leaders that it names.
+    /// Sends a POST request. On success, returns the response body and the partition leaders named
+    /// in the response headers.
     async fn post(&self, path: &str, body: Vec<u8>, deadline: Duration) -> Result<(Vec<u8>, Leaders), ClientError> {
         let request = self.client.post(format!("{}{path}", self.base)).header("content-type", "application/json");
         let request = self.key.iter().fold(request, |request, key| request.bearer_auth(key));
@@ -198,20 +202,21 @@ impl Transport for HttpTransport {
             let path = format!("/v1/decisions/{decision}/outcome");
             let (bytes, _) = self.post(&path, body.to_string().into_bytes(), deadline).await?;
             let read = serde_json::from_slice(&bytes);
-            read.map_err(|error| ClientError::Lost(format!("the answer is not a settlement: {error}")))
+            read.map_err(|error| ClientError::Lost(format!("invalid settlement response: {error}")))
         })
     }
 }
 
-/// Reads the header that names leaders. It is only a hint, so malformed parts are ignored.
+/// Parses the response header that lists partition leaders. The header is only a hint, so malformed
+/// parts are ignored.
 fn leaders_in(headers: &HeaderMap) -> Leaders {
     let text = headers.get(LEADER_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let pairs = text.split(',').filter_map(|pair| pair.trim().split_once('='));
     pairs.filter_map(|(group, address)| Some((GroupId(group.parse().ok()?), address.to_owned()))).collect()
 }
 
-/// Classifies an error: if connecting failed, nothing was sent. After any later failure the node
-/// may have received the call.
+/// Classifies a transport error. If the connection could not be established, nothing was sent.
+/// After any later failure, the node may have received the call.
 fn failed(error: &reqwest::Error) -> ClientError {
     if error.is_connect() || error.is_builder() {
         let why = chain(error);
@@ -232,20 +237,21 @@ async fn read(mut response: reqwest::Response) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| ClientError::Lost(chain(&error)))? {
         if bytes.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(ClientError::Lost(format!("the answer has more than {ANSWER_BYTES_MAX} bytes")));
+            return Err(ClientError::Lost(format!("the response is larger than {ANSWER_BYTES_MAX} bytes")));
         }
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)
 }
 
-/// Returns the node's problem, or concludes one from the status of an intermediary. After a
-/// gateway's timeout, the node may still have decided.
+/// Converts an error response into a `ClientError`. If the body is not a problem document from a
+/// node, the error is inferred from the HTTP status, which may come from a proxy. After a gateway
+/// timeout, the node may still have made the decision.
 fn refused(status: StatusCode, bytes: &[u8]) -> ClientError {
     if let Ok(problem) = serde_json::from_slice::<Problem>(bytes) {
         return ClientError::Refused(problem);
     }
-    let detail = format!("the endpoint answers HTTP {status} without a problem document: check host and port");
+    let detail = format!("the endpoint returned HTTP {status} without a problem document: check the host and port");
     let code = match status {
         StatusCode::BAD_REQUEST if String::from_utf8_lossy(bytes).contains("https://") => {
             return ClientError::NotSent("the endpoint speaks TLS: write https:// instead of http://".to_owned());
@@ -259,12 +265,12 @@ fn refused(status: StatusCode, bytes: &[u8]) -> ClientError {
 }
 
 fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientError> {
-    let reply: BatchReply = serde_json::from_slice(bytes)
-        .map_err(|error| ClientError::Lost(format!("the answer is not a batch: {error}")))?;
+    let reply: BatchReply =
+        serde_json::from_slice(bytes).map_err(|error| ClientError::Lost(format!("invalid batch response: {error}")))?;
     let fits = reply.answers.len() == actions.len()
         && reply.answers.iter().zip(actions).all(|(answer, action)| answer.request_id == action.request_id);
     if !fits {
-        return Err(ClientError::Lost("the answers are not those of the actions sent".into()));
+        return Err(ClientError::Lost("the response does not match the actions that were sent".into()));
     }
     reply
         .answers
@@ -272,7 +278,7 @@ fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientEr
         .map(|ItemReply { request_id, decision, problem }| match (decision, problem) {
             (Some(decision), None) => Ok(ItemAnswer { request_id, result: Ok(decision) }),
             (None, Some(problem)) => Ok(ItemAnswer { request_id, result: Err(problem) }),
-            _ => Err(ClientError::Lost("an answer holds neither a decision nor a problem".into())),
+            _ => Err(ClientError::Lost("a response item contains neither a decision nor an error".into())),
         })
         .collect()
 }

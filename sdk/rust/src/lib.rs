@@ -1,8 +1,10 @@
-//! The Rust SDK: lets a cluster decide on actions exactly once, through any of its nodes.
+//! The Rust SDK for Nethical. It requests decisions from any node of a cluster, and ensures that
+//! each action is decided exactly once.
 //!
-//! Every action gets a request id before it is sent, and keeps it through all retries at all nodes.
-//! A retry therefore returns the recorded decision and never causes a second one (SPEC G2). The SDK
-//! decides nothing itself, and never treats a failure as permission.
+//! Every action is assigned a request id (an idempotency key) before it is sent, and keeps that id
+//! across all retries and nodes. A retry therefore returns the recorded decision instead of causing
+//! a second decision (guarantee G2 in ARCHITECTURE.md). The SDK makes no decisions of its own, and
+//! it fails closed: an error never allows an action.
 //!
 //! ```no_run
 //! # async fn example(actions: Vec<nethical_client::Action>) -> Result<(), Box<dyn std::error::Error>> {

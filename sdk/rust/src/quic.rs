@@ -1,12 +1,12 @@
-//! Client of one node's QUIC listener: one long-lived connection, with calls pipelined over a few
-//! streams.
+//! The QUIC transport, which keeps one long-lived connection to a node and pipelines calls over a
+//! few streams.
 //!
-//! The client reconnects when the connection breaks. It neither retries calls nor chooses between
-//! nodes, but reports the difference that a retry depends on: [`ClientError::NotSent`] or
-//! [`ClientError::Lost`].
+//! The transport reconnects when the connection breaks. It does not retry calls or choose between
+//! nodes, but it distinguishes [`ClientError::NotSent`] from [`ClientError::Lost`], so that the
+//! caller can retry safely.
 //!
-//! Calls whose first actions name the same agent use the same stream, so that the node receives
-//! them in order. There is no order across agents.
+//! A call's stream is chosen by the agent of its first action, so the node receives calls for the
+//! same agent in order. Calls for different agents may be reordered.
 //!
 //! ```no_run
 //! # async fn example(action: nethical_protocol::action::Action) -> Result<(), Box<dyn std::error::Error>> {
@@ -54,39 +54,40 @@ mod tls;
 use reconnect::{Link, Reconnector};
 use stream::{Reply, Stream};
 
-/// Maximum number of calls in flight. Further ones wait within their deadline.
+/// Maximum number of calls in flight. Additional calls wait for a permit until their deadline.
 pub const IN_FLIGHT_MAX: usize = 1_024;
 
-/// A client's own certificate and key, if the node requires one.
+/// A client certificate and its private key, for nodes that require mutual TLS.
 pub struct ClientIdentity {
-    /// The certificate, followed by those that lead to the authority.
+    /// The client certificate, followed by any intermediate certificates.
     pub certificate_chain: Vec<CertificateDer<'static>>,
     /// The private key.
     pub key: PrivateKeyDer<'static>,
 }
 
-/// Credential by which a node recognises a client. A development cluster needs none on its own
-/// machine.
+/// The credential that the client authenticates with. A development cluster does not require a
+/// credential for connections from the same host.
 #[derive(Default)]
 pub struct Credential {
     /// The client's certificate.
     pub certificate: Option<ClientIdentity>,
-    /// The client's key: `nth_…`.
+    /// The client's API key (`nth_…`).
     pub key: Option<String>,
 }
 
-/// Parses the certificates of a PEM file, for the `ca` of [`QuicTransport::connect`].
+/// Parses the certificates in a PEM file, for use as the `ca` argument of
+/// [`QuicTransport::connect`].
 pub fn certificates_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     match certificates {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => Err(ClientError::NotSent("the PEM text holds no certificate".into())),
-        Err(error) => Err(ClientError::NotSent(format!("the PEM text does not parse: {error}"))),
+        Ok(_) => Err(ClientError::NotSent("the PEM data contains no certificate".into())),
+        Err(error) => Err(ClientError::NotSent(format!("the PEM data is invalid: {error}"))),
     }
 }
 
-/// A connection to one node's QUIC listener. Share it behind an `Arc`. Dropping it closes the
-/// connection.
+/// A connection to one node's QUIC listener. Wrap it in an `Arc` to share it between tasks.
+/// Dropping it closes the connection.
 pub struct QuicTransport {
     endpoint: Endpoint,
     link: watch::Receiver<Link>,
@@ -94,11 +95,11 @@ pub struct QuicTransport {
 }
 
 impl QuicTransport {
-    /// Connects to the listener at `address`. Its certificate must name `server_name` and be signed
-    /// by one of `ca`.
+    /// Connects to the listener at `address`. The listener's certificate must be valid for
+    /// `server_name` and be signed by one of the certificates in `ca`.
     ///
-    /// Fails if the first attempt fails. Later, the listener reconnects by itself whenever the
-    /// connection breaks.
+    /// Returns an error if the first connection attempt fails. After that, the transport reconnects
+    /// automatically whenever the connection breaks.
     pub async fn connect(
         address: SocketAddr,
         server_name: &str,
@@ -107,7 +108,7 @@ impl QuicTransport {
         Self::connect_as(address, server_name, ca, Credential::default()).await
     }
 
-    /// Like [`QuicTransport::connect`], with a credential.
+    /// Like [`QuicTransport::connect`], but authenticates with a credential.
     pub async fn connect_as(
         address: SocketAddr,
         server_name: &str,
@@ -129,18 +130,19 @@ impl QuicTransport {
         Ok(server)
     }
 
-    /// Returns true if there is a connection.
+    /// Returns `true` if the transport is currently connected.
     pub fn is_connected(&self) -> bool {
         matches!(&*self.link.borrow(), Link::Up(_))
     }
 
-    /// Decides actions. Returns one answer for each, in order. `deadline` includes the wait for a
-    /// connection.
+    /// Requests a decision for each action, and returns one result per action, in the same order.
+    /// `deadline` includes the time spent waiting for a connection.
     pub async fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Result<Vec<ItemAnswer>, ClientError> {
         self.decided(actions, deadline).await.map(|decided| decided.answers)
     }
 
-    /// Like [`QuicTransport::decide`], with the leaders to which the node has forwarded.
+    /// Like [`QuicTransport::decide`], but also returns the partition leaders to which the node
+    /// forwarded the actions.
     pub(crate) async fn decided(&self, actions: Vec<Action>, deadline: Duration) -> Result<DecidedV1, ClientError> {
         if actions.is_empty() || actions.len() > BATCH_ACTIONS_MAX {
             let detail = format!("{} actions; 1 to {BATCH_ACTIONS_MAX} are accepted", actions.len());
@@ -153,12 +155,12 @@ impl QuicTransport {
         let reply = stream.call(KIND_DECIDE, bounded("batch", body)?, until).await?;
         let decided = DecidedV1::from_bytes(&body_of(reply, KIND_DECIDED)?).map_err(unreadable)?;
         if decided.answers.len() != expected {
-            return Err(ClientError::Lost(format!("{} answers to {expected} actions", decided.answers.len())));
+            return Err(ClientError::Lost(format!("{} results for {expected} actions", decided.answers.len())));
         }
         Ok(decided)
     }
 
-    /// Settles a reservation. A repeat returns the first settlement.
+    /// Settles a reservation. Repeating the call returns the first settlement.
     pub async fn settle(
         &self,
         decision: DecisionId,
@@ -173,7 +175,7 @@ impl QuicTransport {
         Ok(SettledV1::from_bytes(&body_of(reply, KIND_SETTLED)?).map_err(unreadable)?.settlement)
     }
 
-    /// Returns a permit for a call, and a stream.
+    /// Waits until the deadline `until` for an in-flight permit and a stream.
     async fn acquire_until(&self, until: Instant, key: u64) -> Result<(SemaphorePermit<'_>, Stream), ClientError> {
         let in_time = timeout_at(until, async {
             let permit = self.permits.acquire().await.expect("the semaphore is never closed");
@@ -182,8 +184,8 @@ impl QuicTransport {
         in_time.await.unwrap_or_else(|_| Err(ClientError::NotSent(NO_CONNECTION.into())))
     }
 
-    /// Returns a stream of the connection. Waits for an attempt to connect, unless the previous one
-    /// failed: the caller can then try other nodes.
+    /// Returns the stream for `key`, waiting for a connection attempt if necessary. If the previous
+    /// attempt failed, this fails immediately, so that the caller can try other nodes.
     async fn stream_for(&self, key: u64) -> Result<Stream, ClientError> {
         let mut link = self.link.clone();
         loop {
@@ -207,24 +209,26 @@ impl Drop for QuicTransport {
 
 const NO_CONNECTION: &str = "no connection to the node before the deadline";
 
-/// Returns a key for choosing the stream, the same for each agent.
+/// Returns the key that selects a call's stream. It is a hash of the first action's tenant and
+/// agent.
 fn stream_key(actions: &[Action]) -> u64 {
     let mut hash = DefaultHasher::new();
     actions.first().map(|action| (&action.tenant, &action.agent)).hash(&mut hash);
     hash.finish()
 }
 
-/// Returns the node's share of the remaining time. Reserves a tenth for the network, at most 50 ms.
+/// Returns the deadline to send to the node, in milliseconds. A tenth of the remaining time, up to
+/// 50 ms, is set aside for network latency.
 fn deadline_of_node_ms(left: Duration) -> u64 {
     let for_the_way = (left / 10).min(Duration::from_millis(50));
     left.saturating_sub(for_the_way).as_millis() as u64
 }
 
 fn unreadable<E>(_: E) -> ClientError {
-    ClientError::Lost("the answer cannot be read".into())
+    ClientError::Lost("the response cannot be decoded".into())
 }
 
-/// Refuses a body that does not fit a frame.
+/// Returns `body` unchanged, or a `too-large` error if it does not fit in one frame.
 fn bounded(what: &str, body: Vec<u8>) -> Result<Vec<u8>, ClientError> {
     if body.len() > FRAME_BYTES_MAX - HEADER_BYTES {
         let detail = format!("the {what} has {} bytes; at most {FRAME_BYTES_MAX} are accepted", body.len());
@@ -233,12 +237,12 @@ fn bounded(what: &str, body: Vec<u8>) -> Result<Vec<u8>, ClientError> {
     Ok(body)
 }
 
-/// Returns the body of a reply of the expected kind.
+/// Returns the body of a reply, or an error if the reply is not of the expected kind.
 fn body_of(reply: Reply, expected: u16) -> Result<Bytes, ClientError> {
     match reply.kind {
         kind if kind == expected => Ok(reply.body),
         KIND_PROBLEM => Err(ClientError::Refused(ProblemV1::from_bytes(&reply.body).map_err(unreadable)?.problem)),
-        kind => Err(ClientError::Lost(format!("an answer of the unknown kind {kind}"))),
+        kind => Err(ClientError::Lost(format!("the response has the unknown frame kind {kind}"))),
     }
 }
 

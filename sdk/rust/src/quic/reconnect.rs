@@ -1,5 +1,5 @@
-//! Keeps one connection open: connects, waits until it breaks, and reconnects after a jittered
-//! pause.
+//! Maintains one QUIC connection, and reconnects with jittered exponential backoff whenever it
+//! breaks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,32 +13,33 @@ use nethical_protocol::message::{IdentifyV1, KIND_IDENTIFIED, KIND_IDENTIFY, KIN
 use super::stream::Stream;
 use crate::retry::jittered;
 
-/// Number of streams of a connection, so that one agent's slow calls do not block all others.
+/// Number of streams per connection. With several streams, one agent's slow calls do not block all
+/// other calls.
 const STREAMS: usize = 4;
-/// Time limit for an attempt to connect.
+/// Timeout for a connection attempt.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after the first failure. It doubles with each further one.
+/// Backoff after the first failure. It doubles with each consecutive failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Longest pause.
+/// Maximum backoff between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum lifetime of a successful connection. A node that refuses a client says so only after the
-/// handshake.
+/// How long a connection must stay open to count as successful. A completed handshake is not
+/// enough, because a node rejects a client only after the handshake.
 const STEADY: Duration = Duration::from_secs(1);
 /// The state of the connection.
 pub(super) enum Link {
-    /// Connected, with these streams.
+    /// The connection is established, and these streams are ready for calls.
     Up(Vec<Stream>),
     /// Not connected.
     Down {
-        /// True if the last attempt failed. Calls are then refused without waiting for the next
-        /// one.
+        /// True if the last connection attempt failed. Calls then fail immediately instead of
+        /// waiting for the next attempt.
         failing: bool,
         /// The cause of the last failure.
         why: String,
     },
 }
 
-/// The parameters of a connection.
+/// The parameters needed to establish and re-establish a connection.
 pub(super) struct Reconnector {
     pub(super) endpoint: Endpoint,
     pub(super) address: SocketAddr,
@@ -47,7 +48,7 @@ pub(super) struct Reconnector {
 }
 
 impl Reconnector {
-    /// Keeps a connection up until every receiver is dropped.
+    /// Spawns a task that maintains the connection until every receiver is dropped.
     pub(super) fn start(self) -> watch::Receiver<Link> {
         let (sender, receiver) = watch::channel(Link::Down { failing: false, why: "not connected yet".into() });
         tokio::spawn(async move {
@@ -96,7 +97,7 @@ impl Reconnector {
         for _ in 0..STREAMS {
             let (send, receive) = tokio::time::timeout(DIAL_TIMEOUT, connection.open_bi())
                 .await
-                .map_err(|_| transient("the node grants no streams"))?
+                .map_err(|_| transient("timed out while opening a stream"))?
                 .map_err(transient)?;
             let stream = Stream::start(connection.clone(), send, receive);
             if let Some(key) = &self.key {
@@ -108,8 +109,8 @@ impl Reconnector {
     }
 }
 
-/// Shows the client's key to the node. A key may become good later, so a refused one is tried
-/// again.
+/// Sends the client's API key to the node. A rejection is treated as transient, because the key may
+/// become valid later.
 async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
     let body = IdentifyV1 { key: key.to_owned() }.to_bytes();
     let reply = stream.call(KIND_IDENTIFY, body, Instant::now() + DIAL_TIMEOUT).await;
@@ -117,15 +118,16 @@ async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
     match (reply.kind, ProblemV1::from_bytes(&reply.body)) {
         (KIND_IDENTIFIED, _) => Ok(()),
         (KIND_PROBLEM, Ok(response)) => Err(transient(response.problem)),
-        _ => Err(transient("the node did not answer the key")),
+        _ => Err(transient("unexpected response to the API key")),
     }
 }
 
-/// The reasons why an attempt to connect failed.
+/// The reason why a connection attempt failed.
 enum ConnectFailure {
-    /// A further attempt may succeed.
+    /// A later attempt may succeed.
     Transient(String),
-    /// No attempt will succeed: the address or name is unusable, or the listener is closed.
+    /// Retrying cannot succeed, because the address or server name is invalid, or the local QUIC
+    /// endpoint is closed.
     Permanent(String),
 }
 

@@ -1,7 +1,9 @@
-//! One stream: sends calls in order, many in one write, and matches replies by number.
+//! A single QUIC stream. It sends calls in order, coalesces them into few writes, and matches
+//! replies to calls by call number.
 //!
-//! Any failure of a stream closes its connection. Calls that were written are then lost; the others
-//! count as not sent. Each call's ticket records which of the two applies.
+//! Any stream failure closes the whole connection. Calls that were already written then fail with
+//! `Lost`, and all other calls fail with `NotSent`. Each call's `Ticket` records whether it was
+//! written.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,20 +21,20 @@ use nethical_protocol::message::{KIND_PROBLEM, ProblemV1};
 use super::IN_FLIGHT_MAX;
 use crate::error::ClientError;
 
-/// Maximum number of calls taken from the queue at once.
+/// Maximum number of calls taken from the queue in one batch.
 const TAKEN_CALLS_MAX: usize = 64;
-/// Size at which a write ends.
+/// Size in bytes at which the current write buffer is finished and a new buffer is started.
 const WRITE_BYTES: usize = 64 * 1024;
 /// Size of the read buffer.
 const READ_BYTES: usize = 64 * 1024;
 
-/// A reply as received.
+/// A reply frame whose body has not been decoded yet.
 pub(super) struct Reply {
     pub(super) kind: u16,
     pub(super) body: Bytes,
 }
 
-/// A handle of a stream, which ends with its connection.
+/// A handle to a stream. The stream ends when its connection closes.
 #[derive(Clone)]
 pub(super) struct Stream {
     calls: mpsc::Sender<QueuedRequest>,
@@ -47,7 +49,7 @@ struct QueuedRequest {
 }
 
 impl Stream {
-    /// Starts the two tasks of a new stream.
+    /// Spawns the writer and reader tasks of a new stream.
     pub(super) fn start(connection: Connection, send: SendStream, receive: RecvStream) -> Self {
         let (calls, queue) = mpsc::channel(IN_FLIGHT_MAX);
         let shared = Arc::new(Shared { connection, table: Mutex::default() });
@@ -56,13 +58,13 @@ impl Stream {
         Self { calls, shared }
     }
 
-    /// Sends a call, and waits for its reply until `until`.
+    /// Sends a call and waits for its reply, up to the deadline `until`.
     pub(super) async fn call(&self, kind: u16, body: Vec<u8>, until: Instant) -> Result<Reply, ClientError> {
         let (reply, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let call = QueuedRequest { kind, body, ticket: ticket.clone(), reply };
         let refuse = |error: mpsc::error::TrySendError<QueuedRequest>| match error {
-            mpsc::error::TrySendError::Full(_) => ClientError::NotSent("too many calls wait on this stream".into()),
+            mpsc::error::TrySendError::Full(_) => ClientError::NotSent("too many calls queued on this stream".into()),
             mpsc::error::TrySendError::Closed(_) => ClientError::NotSent("the connection broke".into()),
         };
         self.calls.try_send(call).map_err(refuse)?;
@@ -78,19 +80,19 @@ impl Stream {
     }
 }
 
-/// Settles the race between a call's deadline and the writer. The call is sent only if the writer
-/// claims its ticket first.
+/// Resolves the race between a call's timeout and the writer task. The call is sent only if the
+/// writer claims the ticket first.
 #[derive(Default)]
 struct Ticket(AtomicBool);
 
 impl Ticket {
-    /// True for the first caller only.
+    /// Claims the ticket. Returns `true` only for the first caller.
     fn claim(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
-/// The state that writer, reader and callers share.
+/// State shared by the writer task, the reader task and the callers.
 struct Shared {
     connection: Connection,
     table: Mutex<Table>,
@@ -100,14 +102,14 @@ struct Shared {
 struct Table {
     last: u32,
     waiting: BTreeMap<u32, oneshot::Sender<Reply>>,
-    /// The node's problem without a call number, or another reason why the stream ended.
+    /// The reason why the stream ended, such as an error that the node sent without a call number.
     fault: Option<String>,
     over: bool,
 }
 
 impl Table {
-    /// Registers a call under a new number, never 0. If there are many, first forgets calls that
-    /// nobody waits for.
+    /// Registers a call and returns its new call number, which is never 0. If the table is full,
+    /// calls whose callers have stopped waiting are removed first.
     fn enter(&mut self, reply: oneshot::Sender<Reply>) -> u32 {
         if self.waiting.len() >= IN_FLIGHT_MAX {
             self.waiting.retain(|_, reply| !reply.is_closed());
@@ -134,7 +136,8 @@ impl Shared {
             .unwrap_or("the stream ended".into())
     }
 
-    /// Ends the stream and its connection. Callers see their reply handles dropped.
+    /// Ends the stream and closes its connection. Waiting callers are woken because their reply
+    /// channels are dropped.
     fn end(&self, fault: Option<String>) {
         let mut table = self.table();
         table.fault = table.fault.take().or(fault);
@@ -144,7 +147,8 @@ impl Shared {
         self.connection.close(VarInt::from_u32(0), b"a stream ended");
     }
 
-    /// Encodes the calls that are still wanted; none once the stream has ended.
+    /// Encodes the queued calls, skipping calls that have already timed out. Once the stream has
+    /// ended, all calls are discarded.
     fn encode(&self, calls: &mut Vec<QueuedRequest>) -> Vec<Bytes> {
         let mut table = self.table();
         let mut writes = Vec::new();
@@ -165,7 +169,8 @@ impl Shared {
         writes
     }
 
-    /// Delivers a reply. A problem without a number concerns the whole stream.
+    /// Delivers a reply to the waiting caller. An error with call number 0 applies to the whole
+    /// stream.
     fn resolve(&self, kind: u16, number: u32, body: Bytes) {
         let mut table = self.table();
         if number == 0 && kind == KIND_PROBLEM {
@@ -184,7 +189,7 @@ async fn write_calls(shared: Arc<Shared>, mut send: SendStream, mut queue: mpsc:
             _ = shared.connection.closed() => break,
             count = queue.recv_many(&mut taken, TAKEN_CALLS_MAX) => if count == 0 { break },
         }
-        // Let other ready tasks run first, so that their calls share this write.
+        // Yield to other ready tasks first, so that their calls are included in this write.
         tokio::task::yield_now().await;
         while taken.len() < TAKEN_CALLS_MAX {
             let Ok(call) = queue.try_recv() else { break };
@@ -207,7 +212,7 @@ async fn read_replies(shared: Arc<Shared>, mut receive: RecvStream) {
             Ok(_) => {}
         }
         if let Err(error) = resolve_frames(&shared, &mut buffer) {
-            break Some(format!("the node sent no frame: {error}"));
+            break Some(format!("the node sent an invalid frame: {error}"));
         }
     };
     shared.end(fault);

@@ -1,4 +1,4 @@
-//! Tests the QUIC client against a test node, which follows the protocol or breaks it.
+//! Tests the QUIC transport against a fake node that either follows or violates the protocol.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,10 +69,10 @@ fn action(agent: &str, request_id: &str) -> Action {
     }
 }
 
-/// Returns the frames that answer a call, given its number and content.
+/// A function that returns the response frames for a call, given its call number and content.
 type Script = fn(u32, DecideV1) -> Vec<u8>;
 
-/// Answers every item with a problem that repeats its agent.
+/// Responds to every action with an error whose detail is the agent's name.
 fn echo(number: u32, call: DecideV1) -> Vec<u8> {
     let answer = |action: Action| ItemAnswer {
         request_id: action.request_id,
@@ -82,7 +82,7 @@ fn echo(number: u32, call: DecideV1) -> Vec<u8> {
     frame::encode(KIND_DECIDED, number, &DecidedV1 { answers, leaders: Vec::new() }.to_bytes())
 }
 
-/// Settles released reservations, and answers all others with no-reservation.
+/// Responds with a settlement if the reservation is released, and otherwise with `no-reservation`.
 fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 9, leaf_hash: String::new(), receipt: None };
     let decision_id = call.decision;
@@ -105,7 +105,7 @@ fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
     }
 }
 
-/// Serves connections until the endpoint closes. Counts the calls.
+/// Serves connections until the endpoint closes. Returns a counter of the calls received.
 fn serve(node: &Endpoint, script: Script) -> Arc<AtomicU64> {
     let calls = Arc::new(AtomicU64::new(0));
     let node = node.clone();
@@ -167,7 +167,7 @@ async fn pipelined_calls_get_their_own_answers() {
 }
 
 #[tokio::test]
-async fn a_settlement_is_told_and_a_refused_one_carries_its_problem() {
+async fn settle_returns_the_settlement_or_the_error_from_the_node() {
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
     serve(&node, echo);
@@ -180,7 +180,7 @@ async fn a_settlement_is_told_and_a_refused_one_carries_its_problem() {
 }
 
 #[tokio::test]
-async fn a_refused_call_carries_its_problem() {
+async fn a_refused_call_returns_the_error_from_the_node() {
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
     serve(&node, |number, _| {
@@ -196,7 +196,7 @@ async fn a_refused_call_carries_its_problem() {
 }
 
 #[tokio::test]
-async fn an_unanswered_call_is_lost_and_the_node_knew_a_shorter_deadline() {
+async fn an_unanswered_call_is_lost_and_the_node_receives_a_shorter_deadline() {
     static DEADLINE_MS: AtomicU64 = AtomicU64::new(0);
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
@@ -211,7 +211,7 @@ async fn an_unanswered_call_is_lost_and_the_node_knew_a_shorter_deadline() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_loses_what_it_had_and_is_found_again() {
+async fn a_node_restart_loses_calls_in_flight_and_the_transport_reconnects() {
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
     let address = node.local_addr().expect("bound");
@@ -244,7 +244,7 @@ async fn a_node_that_stops_loses_what_it_had_and_is_found_again() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_frame_end_the_connection_and_not_the_listener() {
+async fn the_transport_recovers_from_invalid_response_frames() {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
@@ -269,7 +269,7 @@ async fn bytes_that_are_no_frame_end_the_connection_and_not_the_listener() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_authority_is_not_spoken_to() {
+async fn a_node_with_an_untrusted_certificate_receives_no_calls() {
     let authority = Authority::new();
     let foreign = Authority::new();
     let node = foreign.listen(anywhere()).expect("a free port");

@@ -1,4 +1,4 @@
-//! TLS and transport of a QUIC client.
+//! TLS and transport parameters for the QUIC client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use nethical_protocol::message::ALPN_CLIENT;
 use super::ClientIdentity;
 use crate::tls::config_with_roots;
 
-/// Silence after which a connection is dead.
+/// A connection is considered dead if nothing is received for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of keep-alive packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Maximum size of unread answers of one stream.
+/// Maximum size of unread responses on one stream, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Maximum size of unread answers of a connection. With the send window, this bounds a connection's
-/// memory.
+/// Maximum size of unread responses on one connection, in bytes. Together with the send window,
+/// this limits the memory used by a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// Maximum size of calls that wait for the network or for acknowledgement.
+/// Maximum size of outgoing data that is unsent or unacknowledged, in bytes.
 const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Returns the TLS and transport configuration of a client.
