@@ -1,4 +1,5 @@
-//! Decodes JSON requests into actions with a request id and its time, for `submit`.
+//! Decodes JSON requests into actions that are ready for `submit`, each with a request id and its
+//! timestamp.
 
 use serde_json::value::RawValue;
 
@@ -16,33 +17,33 @@ pub mod refusal;
 
 pub use refusal::{Item, Refusal, check, refuse};
 
-/// A decoded request, or its refusal.
+/// The result of decoding a request.
 pub struct Decoded {
-    /// The action, or the refusal.
+    /// The action, or the reason why the request was refused.
     pub item: Item,
-    /// Request id of the answer.
+    /// The request id to return in the response.
     pub request_id: String,
     /// Requested deadline, in milliseconds.
     pub deadline_ms: Option<u64>,
 }
 
-/// Decodes one request for a decision.
+/// Decodes a single decision request.
 pub fn decode(text: &str, dialect: Strictness) -> Decoded {
     decode_for(text, dialect, None)
 }
 
-/// Decodes one request of a caller for a decision. `own` is the tenant that the caller means if it
-/// names none.
+/// Decodes a single decision request, and refuses dry runs. `own` is the caller's tenant, which is
+/// used if the request names no tenant.
 pub fn decode_for(text: &str, dialect: Strictness, own: Option<&str>) -> Decoded {
-    let only = "this request is only decided: send a dry run to /v1/decisions or /v1/decisions:batch";
+    let only = "dry runs are not supported here: send them to /v1/decisions or /v1/decisions:batch";
     match decode_any(text, dialect, own) {
         (decoded, Mode::Enforce) => decoded,
         (decoded, Mode::DryRun) => refused(Some(decoded.request_id), Problem::new(Code::MalformedRequest, only)),
     }
 }
 
-/// Like [`decode_for`], for a decision or for a dry run. The mode of a refused request is
-/// `Enforce`.
+/// Like [`decode_for`], but also accepts dry runs and returns the request's mode. If the request is
+/// refused, the returned mode is `Enforce`.
 pub fn decode_any(text: &str, dialect: Strictness, own: Option<&str>) -> (Decoded, Mode) {
     match action(text, dialect, own) {
         Ok((action, deadline_ms, mode)) => {
@@ -67,8 +68,8 @@ fn action(text: &str, dialect: Strictness, own: Option<&str>) -> Result<(Action,
     Ok((action, request.deadline_ms, request.mode))
 }
 
-/// Splits a batch, `{"actions": […]}` or a bare array, into its items. Also returns the batch's own
-/// deadline.
+/// Splits a batch into its items, and also returns the batch's deadline in milliseconds, if any.
+/// The batch is either `{"actions": […]}` or a bare array.
 pub fn split_batch(text: &str) -> Result<(Vec<&RawValue>, Option<u64>), Problem> {
     let (actions, deadline_ms) = if text.trim_start().starts_with('[') {
         (serde_json::from_str::<Vec<&RawValue>>(text).map_err(|error| malformed(&error))?, None)
@@ -87,7 +88,8 @@ pub fn split_batch(text: &str) -> Result<(Vec<&RawValue>, Option<u64>), Problem>
     Ok((actions, deadline_ms))
 }
 
-/// Returns the refusal of a request, under the client's id or a new one.
+/// Creates the result for a refused request. It uses the client's request id if there is one, and
+/// otherwise generates an id.
 pub fn refused(given: Option<String>, problem: Problem) -> Decoded {
     let request_id = match given.filter(|id| !id.is_empty()) {
         Some(id) => id::shortened(&id).to_owned(),
@@ -96,7 +98,7 @@ pub fn refused(given: Option<String>, problem: Problem) -> Decoded {
     Decoded { item: Err(refuse(request_id.as_str(), problem)), request_id, deadline_ms: None }
 }
 
-/// Parses the time of an id: RFC 3339 or milliseconds since 1970.
+/// Converts `issued_at`, given as an RFC 3339 timestamp or a number, to milliseconds since 1970.
 fn issued_at_ms(issued_at: Option<IssuedAt>) -> Result<Option<u64>, Problem> {
     let refuse = |detail: String| Problem::new(Code::MalformedRequest, format!("issued_at: {detail}"));
     match issued_at {
@@ -109,7 +111,8 @@ fn issued_at_ms(issued_at: Option<IssuedAt>) -> Result<Option<u64>, Problem> {
     }
 }
 
-/// Returns the request id in a text that is not a valid request, if it is an object with an id.
+/// Extracts the request id from an invalid request, provided that the text is a JSON object with a
+/// `request_id`.
 pub fn id_in(text: &str) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct IdOnly {
@@ -135,7 +138,7 @@ mod tests {
     const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
 
     #[test]
-    fn reserved_costs_are_read_and_must_agree_on_their_time() {
+    fn reserved_costs_are_parsed_and_must_share_one_ttl() {
         let cost = |cost: &str| format!(r#"{{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{cost}}}"#);
         let action = accepted(&cost(r#"{"tokens":{"reserve":9,"ttl_s":60},"usd":5}"#), Strictness::Native);
         assert_eq!(
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_native_form_is_read_in_full() {
+    fn every_field_of_the_native_form_is_parsed() {
         let text = r#"{"request_id":"017f22e2-79b0-7cc3-98c4-dc0c0c07398f",
             "subject":{"type":"agent","id":"a\"1","properties":{"tenant":"t","session":"s","cohort":"c","region":"r"}},
             "action":{"name":"refund","kind":"tool_call","properties":{"args":{"amount":1}}},
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flat_form_is_read_and_gets_an_id() {
+    fn the_flat_form_is_parsed_and_gets_an_id() {
         let text = r#"{"tenant":"airline","agent_id":"a","session":"s","step":3,"kind":"message","name":"reply","args":{"text":"é"}}"#;
         let action = accepted(text, Strictness::Native);
         assert!(!action.client_chosen && request::time_in(&action.request_id).is_some());
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_a_tenant_is_refused_and_null_is_no_tenant() {
+    fn a_request_with_a_missing_or_null_tenant_is_refused() {
         let text = |tenant: &str| format!(r#"{{{tenant}"agent_id":"a","kind":"message","name":"n","args":null}}"#);
         assert_eq!(accepted(&text(r#""tenant":"t","#), Strictness::Native).args_json, "{}");
         for text in [text(""), text(r#""tenant":null,"#)] {
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_or_honoured_is_refused() {
+    fn malformed_and_unsupported_requests_are_refused() {
         for text in [
             "",
             "null",
@@ -254,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn only_callers_that_support_dry_runs_read_one() {
+    fn only_decode_any_accepts_dry_runs() {
         let text = r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","options":{"mode":"dry_run"}}"#;
         let (decoded, mode) = decode_any(text, Strictness::Native, None);
         assert!(decoded.item.is_ok() && mode == Mode::DryRun);

@@ -1,13 +1,14 @@
-//! Retries failed calls at the other nodes, after suitable pauses. The request ids never change, so
-//! retries are safe.
+//! Retries failed calls at other nodes, with backoff. Retries are safe because request ids never
+//! change.
 //!
-//! A *refused* item is final. Items with *retry* or *outcome unknown* are sent to the next node. If
-//! the time is up and any attempt may have been decided, the answer is `outcome-unknown`, whatever
-//! the last attempt returned. Redirected items go on at the nodes that the redirect names, and so
-//! do later ones of the same agent or tenant.
+//! The error class determines what happens to each action. An error of class *refused* is final,
+//! while *retry* and *outcome unknown* cause the action to be sent to the next node. If the
+//! deadline passes and any attempt may have been decided, the result is `outcome-unknown`,
+//! regardless of what the last attempt returned. A redirected action is sent to the nodes named in
+//! the redirect, and so are later actions of the same agent or tenant.
 //!
-//! Each endpoint has a circuit breaker. Breakers refuse a call only before its first attempt, so
-//! their `not-ready` never hides an unknown outcome.
+//! Each endpoint has a circuit breaker. Breakers reject a call only before its first attempt, so
+//! the `not-ready` error that they produce never hides an unknown outcome.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -32,71 +33,74 @@ mod settle;
 use breaker::Failure;
 use routes::{Key, Route, Routes, Walk};
 
-/// The result of one attempt at one node.
+/// The future for one attempt to get decisions from one node.
 pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<DecidedV1, ClientError>> + Send + 'a>>;
 
-/// The result of one attempt to settle.
+/// The future for one attempt to settle a reservation.
 pub type SettleAttempt<'a> = Pin<Box<dyn Future<Output = Result<Settlement, ClientError>> + Send + 'a>>;
 
-/// Makes the client of an endpoint that a redirect names. `None` if it must not be used.
+/// Creates a transport for an endpoint named in a redirect. Returns `None` if the endpoint must not
+/// be used.
 pub type Connect = Box<dyn Fn(&str) -> Option<Box<dyn Transport>> + Send + Sync>;
 
-/// One node's listener, with either protocol.
+/// A connection to one node's listener, over either HTTP or QUIC.
 pub trait Transport: Send + Sync {
-    /// Asks once. Returns one answer for each action, in order.
+    /// Requests decisions, without retrying. Returns one result per action, in the same order.
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_>;
 
-    /// Settles once.
+    /// Settles a reservation, without retrying.
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_>;
 }
 
-/// The time limits and pauses of retries.
+/// The timeouts and backoff settings for retries.
 #[derive(Debug, Clone)]
 pub struct Policy {
-    /// Time limit of a call, from the first attempt to the last.
+    /// Time limit for a call, including all of its attempts.
     pub overall: Duration,
-    /// Time limit of one attempt.
+    /// Time limit for a single attempt.
     pub attempt: Duration,
-    /// Pause after all nodes have failed once. It doubles up to `pause_max`.
+    /// Backoff after every node has failed once. It doubles with each further round, up to
+    /// `pause_max`.
     pub pause: Duration,
-    /// Maximum pause, unless a node asks for a longer one.
+    /// Maximum backoff, unless a node requests a longer delay.
     pub pause_max: Duration,
-    /// Time between the probes of an open circuit breaker, and shortest time for which calls do not
-    /// begin at a node that has failed.
+    /// Interval between probes of an open circuit breaker. It is also the minimum cooldown, during
+    /// which new calls avoid a node that has failed.
     pub rest: Duration,
-    /// True if an agent's actions go to the leader that has decided its last one.
+    /// If true, an agent's actions are sent directly to the leader that decided its previous
+    /// action.
     pub follows_leaders: bool,
 }
 
-/// Maximum retry budget: 100 retries at once, plus one for every ten answers. Without a budget,
-/// retries would multiply the load in an outage.
+/// Maximum size of the retry budget, which allows a burst of 100 retries and earns one more retry
+/// for every ten responses. Without a budget, retries would multiply the load during an outage.
 const BUDGET_MAX: i64 = 100 * BUDGET_PER_RETRY;
-/// Cost of a retry. Each answered attempt earns one.
+/// Cost of one retry, in budget units. Each attempt that gets a final response earns one unit.
 const BUDGET_PER_RETRY: i64 = 10;
 
-/// The listeners of a cluster, tried in turn.
+/// The listeners of a cluster. Each call tries them in turn until it gets a final result.
 pub struct ServerPool {
     routes: Routes,
     policy: Policy,
     budget: AtomicI64,
 }
 
-/// An item without a final answer.
+/// An action that has no final result yet.
 struct Open {
     index: usize,
     action: Action,
     failures: Failures,
 }
 
-/// Items of a call that take the same route.
+/// The actions of one call that share a route.
 struct Part {
     open: Vec<Open>,
     walk: Walk,
-    /// Earliest time of its next attempt.
+    /// Earliest time for the next attempt.
     due: Instant,
 }
 
-/// The failed attempts of one action or settlement.
+/// A summary of the failed attempts for one action or settlement.
 struct Failures {
     /// True if an attempt may have taken effect.
     maybe_done: bool,
@@ -104,21 +108,26 @@ struct Failures {
 }
 
 impl ServerPool {
-    /// Creates the set of listeners, each with its endpoint. It must not be empty.
+    /// Creates a pool from pairs of an endpoint and its transport.
+    ///
+    /// # Panics
+    /// Panics if `servers` is empty.
     pub fn new(servers: Vec<(String, Box<dyn Transport>)>, connect: Connect, policy: Policy) -> Self {
         assert!(!servers.is_empty(), "the builder refuses a client without endpoints");
         let routes = Routes::new(servers, connect, policy.attempt, policy.rest);
         Self { routes, policy, budget: AtomicI64::new(BUDGET_MAX) }
     }
 
-    /// Asks until every item has a final answer or the time is up. Returns one answer for each, in
-    /// order. Parts with different routes take turns.
+    /// Retries until every action has a final result or the deadline passes. Returns one result per
+    /// action, in the same order. If the actions need different routes, attempts alternate between
+    /// the routes.
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let until = now() + self.policy.overall;
         let mut answers: Vec<Option<ItemAnswer>> = actions.iter().map(|_| None).collect();
         let mut parts = self.split(actions, &mut answers);
         while let Some(mut part) = parts.pop_front() {
-            // An attempt without time would only hide why the others failed.
+            // Skip an attempt that has almost no time left, because its timeout would hide the
+            // errors of earlier attempts.
             let has_time = part.due.max(now()) + self.policy.overall / 100 < until;
             if has_time {
                 sleep(part.due.saturating_duration_since(now())).await;
@@ -152,8 +161,8 @@ impl ServerPool {
         answers.into_iter().map(|answer| answer.expect("every item is final or given up")).collect()
     }
 
-    /// Groups actions by their routes. Those of one agent stay together, and in order. Those that
-    /// the circuit breakers refuse get their `answers` at once.
+    /// Groups actions by route, keeping each agent's actions together and in order. If the circuit
+    /// breakers reject a route, the errors for its actions are written to `answers` immediately.
     fn split(&self, actions: Vec<Action>, answers: &mut [Option<ItemAnswer>]) -> VecDeque<Part> {
         let mut routed: Vec<(Route, Vec<Open>)> = Vec::new();
         for (index, action) in actions.into_iter().enumerate() {
@@ -179,8 +188,9 @@ impl ServerPool {
         parts
     }
 
-    /// Takes the results of an attempt. Items to be repeated stay in their part, and redirected
-    /// ones form new `parts`. Returns the longest pause that a node asked for.
+    /// Processes the results of an attempt. Actions that need a retry stay in `part`, and
+    /// redirected actions are added to `parts` as new entries. Returns the longest retry delay that
+    /// the node requested.
     fn take(
         &self,
         outcome: Result<DecidedV1, ClientError>,
@@ -192,7 +202,7 @@ impl ServerPool {
             Ok(DecidedV1 { answers, leaders }) if answers.len() == part.open.len() => {
                 (answers.into_iter().map(|answer| answer.result).collect(), leaders)
             }
-            Ok(_) => (vec![Err(Problem::new(Code::OutcomeUnknown, "answers are missing")); part.open.len()], vec![]),
+            Ok(_) => (vec![Err(Problem::new(Code::OutcomeUnknown, "incomplete response")); part.open.len()], vec![]),
             Err(error) => (vec![Err(problem_of(error)); part.open.len()], vec![]),
         };
         let mut wait_ms = None;
@@ -219,7 +229,8 @@ impl ServerPool {
         wait_ms.map(Duration::from_millis)
     }
 
-    /// Remembers where an agent's next actions and the settlement of this one should go.
+    /// Caches the routes to use for the agent's next actions and for settling this action's
+    /// reservation.
     fn learn(&self, walk: &Walk, action: &Action, decision: &Decision, leaders: &[(GroupId, String)]) {
         let group = decision.decision_id.log.group;
         if decision.reservation.is_some() {
@@ -231,8 +242,8 @@ impl ServerPool {
         }
     }
 
-    /// Returns the part of `redirected` in which an action goes on, and remembers its route. `None`
-    /// if the redirect cannot be followed.
+    /// Returns the entry in `redirected` that a redirected action should join, creating it if
+    /// necessary, and caches the new route. Returns `None` if the redirect cannot be followed.
     fn redirect<'a>(
         &self,
         walk: &Walk,
@@ -252,8 +263,9 @@ impl ServerPool {
         Some(part)
     }
 
-    /// Returns the pause before the next attempt. A node's request takes precedence. Otherwise the
-    /// other nodes are tried at once, and pauses begin after all have failed.
+    /// Returns the delay before the next attempt. A delay requested by a node takes precedence.
+    /// Otherwise, the remaining nodes are tried immediately, and backoff starts only after all of
+    /// them have failed.
     fn pause(&self, walk: &Walk, asked: Option<Duration>) -> Duration {
         if walk.is_probe {
             return Duration::ZERO;
@@ -262,8 +274,8 @@ impl ServerPool {
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };
-        // Jitter only lengthens a pause that a node asked for, because an earlier attempt would be
-        // refused again.
+        // Jitter is only added to a delay that a node requested, never subtracted, because an
+        // earlier attempt would be refused again.
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 
@@ -273,8 +285,8 @@ impl ServerPool {
         }
     }
 
-    /// Spends one retry of the budget. Returns false if it is exhausted; retries then continue at
-    /// the slowest pace.
+    /// Charges one retry to the budget. Returns `false` if the budget is exhausted, in which case
+    /// retries continue with the maximum backoff.
     fn spend(&self) -> bool {
         let spent = |budget: i64| (budget >= BUDGET_PER_RETRY).then(|| budget - BUDGET_PER_RETRY);
         self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
@@ -283,31 +295,34 @@ impl ServerPool {
 
 impl Failures {
     fn new() -> Self {
-        let last = Problem::new(Code::DeadlineBeforeProposal, "there was no time for an attempt");
+        let last = Problem::new(Code::DeadlineBeforeProposal, "the deadline passed before any attempt");
         Self { maybe_done: false, last }
     }
 
-    /// Records the problem of an attempt. Returns false if a retry would not change it.
+    /// Records the error of an attempt. Returns `false` if the error is final and should not be
+    /// retried.
     fn allow_retry(&mut self, problem: &Problem) -> bool {
         match problem.code {
             Code::OutcomeUnknown => self.maybe_done = true,
-            // The node or its replica is broken; other nodes still work.
+            // This node or its replica has failed, but other nodes may still work.
             Code::PartitionStopped | Code::Internal => {}
             code if code.class() == Class::Retry => {}
             code if self.maybe_done && is_transient_node_error(code) => {}
-            // This includes `request-too-old`: the id was looked up, and stays too old.
+            // This includes `request-too-old`, because the node has already looked up the id, and
+            // it will still be too old on a retry.
             _ => return false,
         }
         self.last = problem.clone();
         true
     }
 
-    /// Returns the answer when the time is up. `effect` says what an attempt may have done.
+    /// Returns the error to report when the deadline has passed. `effect` describes what an earlier
+    /// attempt may have done, for use in the message.
     fn give_up(self, effect: &str) -> Problem {
         if !self.maybe_done || self.last.code == Code::OutcomeUnknown {
             return self.last;
         }
-        Problem::new(Code::OutcomeUnknown, format!("an attempt may have {effect}; the last one: {}", self.last))
+        Problem::new(Code::OutcomeUnknown, format!("an attempt may have {effect}; last error: {}", self.last))
     }
 }
 
@@ -332,8 +347,8 @@ fn problem_of(error: ClientError) -> Problem {
     }
 }
 
-/// Returns true for temporary refusals by a single node, which prove nothing about an earlier
-/// attempt.
+/// Returns `true` for temporary refusals that are specific to one node. They do not show whether an
+/// earlier attempt took effect.
 fn is_transient_node_error(code: Code) -> bool {
     use Code::*;
     matches!(
@@ -349,8 +364,8 @@ fn is_transient_node_error(code: Code) -> bool {
     )
 }
 
-/// Returns a random duration between half and all of `whole`, so that clients that failed together
-/// do not return together.
+/// Returns a random duration between 50% and 100% of `whole`, so that clients that failed at the
+/// same time do not retry at the same time.
 pub(crate) fn jittered(whole: Duration) -> Duration {
     let rng = (uuid::Uuid::now_v7().as_u128() & 0xffff) as u32;
     whole / 2 + whole.mul_f64(f64::from(rng) / f64::from(0x1_0000)) / 2

@@ -1,7 +1,8 @@
-//! Turns an answer of the cluster into what a caller has to do, according to what it can do.
+//! Converts a decision into a [`Ruling`], which tells an enforcement point what to do given its
+//! capabilities.
 //!
-//! This is the only place where a verdict meets an enforcement point. It understands every answer
-//! or refuses: a condition that nobody fulfils is a denial, and a problem is never leave to act.
+//! All enforcement points interpret verdicts through this module. It fails closed: an obligation
+//! that cannot be fulfilled results in a denial, and an error never allows an action.
 
 use nethical_protocol::decision::{AgentStatus, ApprovalRef, Decision, ItemAnswer, Obligation, Transform, Verdict};
 use nethical_protocol::error::{Class, Code, Problem};
@@ -15,51 +16,52 @@ mod waiting;
 
 pub use waiting::PendingApprovals;
 
-/// Obligations that the cluster fulfils itself, by its record.
+/// Obligations that the cluster fulfils itself when it records the decision.
 pub const FULFILLED: [&str; 3] = ["log-full", "notify", "redact-logs"];
-/// Maximum number of dangers, and of other reasons, that a text repeats.
+/// Maximum number of dangers included in a message. The same limit applies separately to all other
+/// reasons.
 const REASONS_SHOWN_MAX: usize = 3;
 
-/// The abilities of an enforcement point. By default it can only let an action pass or stop it.
+/// The capabilities of an enforcement point. By default, it can only allow or deny an action.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Obligations that it fulfils, such as `sandbox`.
+    /// The obligations that the enforcement point can fulfil, such as `sandbox`.
     pub obligations: Vec<String>,
-    /// True if it can replace the action's arguments.
+    /// True if the enforcement point can replace the action's arguments.
     pub transform: bool,
-    /// True if it can hold an action back until a person has decided.
+    /// True if the enforcement point can pause an action until an approver has answered.
     pub wait: bool,
 }
 
 /// An instruction to an enforcement point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ruling {
-    /// Let the action pass.
+    /// Allow the action.
     Go,
-    /// Let the action pass with these arguments instead of its own: one JSON object.
+    /// Allow the action, but replace its arguments with this JSON object.
     GoWith(String),
-    /// Hold the action back until a person has answered this approval.
+    /// Pause the action until an approver has answered this approval.
     Wait(ApprovalRef),
-    /// Stop the action. It may pass after this time, if there is one.
+    /// Deny the action.
     No {
-        /// Milliseconds.
+        /// If set, the action may be allowed when it is retried after this many milliseconds.
         retry_after_ms: Option<u64>,
     },
-    /// Stop the action and the agent.
+    /// Deny the action and terminate the agent.
     Stop,
-    /// Stop the action, because nobody has decided about it.
+    /// Deny the action, because an error prevented a decision.
     Fault(Problem),
 }
 
 impl Ruling {
-    /// True if the action may pass.
+    /// Returns `true` if the action may run.
     pub fn allows(&self) -> bool {
         matches!(self, Self::Go | Self::GoWith(_))
     }
 }
 
-/// Returns the ruling on an answer, and a text about it for a model or a person. The text has the
-/// decision's id.
+/// Returns the ruling for a decision or error, together with an explanation for a model or a
+/// person. The explanation includes the decision id, or the request id if there is no decision.
 pub fn ruling_for(answer: &ItemAnswer, can: &Capabilities) -> (Ruling, String) {
     match &answer.result {
         Ok(decision) => decided(decision, can),
@@ -78,7 +80,8 @@ fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
             Ok(ruling) => (ruling, format!("Allowed with redacted arguments{why} (decision {id}).")),
             Err(lack) => (refusal, unable(&lack, &why, id)),
         },
-        // A yes lifts no condition. Nobody is asked for one that cannot help this caller.
+        // Approval does not waive obligations, so do not wait for an approver if this caller could
+        // not fulfil them anyway.
         (Verdict::Escalate, Some(approval)) => match (unmet_obligations(decision, can), can.wait) {
             (Some(lack), _) => (refusal, unable(&lack, &why, id)),
             (None, true) => {
@@ -88,22 +91,24 @@ fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
             (None, false) => (refusal, format!("Denied until a person approves it{why} (approval {}).", approval.id)),
         },
         (verdict, _) if verdict == Verdict::Terminate || is_over => {
-            (Ruling::Stop, format!("Denied, and the agent is stopped{why} (decision {id})."))
+            (Ruling::Stop, format!("Denied, and the agent is terminated{why} (decision {id})."))
         }
         _ => (refusal, format!("Denied{why}{} (decision {id}).", wait(decision.retry_after_ms))),
     }
 }
 
-/// Returns the approval that a decision waits for.
+/// Returns the pending approval of a decision, if any.
 fn waiting(decision: &Decision) -> Option<&ApprovalRef> {
     decision.approval.as_ref().filter(|approval| approval.state == "pending")
 }
 
-/// Returns the way in which an allowed action passes, or the condition that the caller cannot meet.
+/// Returns the ruling for an allowed action, or a description of the requirement that the caller
+/// cannot meet.
 fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
-    // A node that does not have the rules any more cannot name their obligations.
+    // The node no longer has the policy bundle that made this decision, so it cannot report the
+    // obligations.
     if decision.verdict == Verdict::Restrict && decision.revision.bundle.is_empty() {
-        return Err("the conditions of this decision are not known any more".to_owned());
+        return Err("the obligations of this decision are no longer known".to_owned());
     }
     match unmet_obligations(decision, can) {
         Some(lack) => Err(lack),
@@ -111,16 +116,20 @@ fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
     }
 }
 
-/// Returns the obligations that nobody fulfils, in words.
+/// Returns a message that lists the obligations that neither the cluster nor the caller can fulfil,
+/// if there are any.
 fn unmet_obligations(decision: &Decision, can: &Capabilities) -> Option<String> {
     let ids = decision.obligations.iter().map(|duty| duty.id.as_str());
     let unmet_obligations: Vec<&str> = ids.filter(|id| !redacts(id) && !is_met(id, can)).collect();
     (!unmet_obligations.is_empty())
-        .then(|| format!("this needs {}, which this caller does not do", unmet_obligations.join(" and ")))
+        .then(|| format!("this caller cannot fulfil the obligation {}", unmet_obligations.join(" and ")))
 }
 
-/// True if an enforcement point with these abilities fulfils all obligations. This is for dry runs
-/// and escalations, which have no `transform` yet: a redaction then needs [`Capabilities::transform`].
+/// Returns `true` if an enforcement point with these capabilities can fulfil all of the
+/// obligations.
+///
+/// Use this for dry runs and escalations, which do not include a `transform` yet. A redaction
+/// obligation therefore requires [`Capabilities::transform`].
 pub fn fulfils(obligations: &[Obligation], can: &Capabilities) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,
@@ -128,7 +137,7 @@ pub fn fulfils(obligations: &[Obligation], can: &Capabilities) -> bool {
     })
 }
 
-/// True if the cluster or the enforcement point fulfils this obligation.
+/// Returns `true` if the cluster or the enforcement point fulfils this obligation.
 fn is_met(id: &str, can: &Capabilities) -> bool {
     FULFILLED.contains(&id) || can.obligations.iter().any(|own| own == id)
 }
@@ -137,7 +146,8 @@ fn unable(lack: &str, why: &str, id: DecisionId) -> String {
     format!("Denied: {lack}{} (decision {id}).", why.replacen(':', ";", 1))
 }
 
-/// True for obligations that the answer's `transform` fulfils. Without one, nothing was cut.
+/// Returns `true` for redaction obligations, which are fulfilled by applying the decision's
+/// `transform`. If the decision has no `transform`, there was nothing to redact.
 fn redacts(id: &str) -> bool {
     id == "redact" || id.starts_with("redact:")
 }
@@ -146,7 +156,7 @@ fn replaced(transform: &Transform, can: &Capabilities) -> Result<Ruling, String>
     let is_known = transform.path == "args" && check_object("args", &transform.value).is_ok();
     match can.transform && is_known {
         true => Ok(Ruling::GoWith(transform.value.clone())),
-        false => Err("this needs other arguments, and this caller does not replace them".to_owned()),
+        false => Err("the arguments must be replaced, but this caller cannot replace them".to_owned()),
     }
 }
 
@@ -157,16 +167,17 @@ fn undecided(problem: &Problem, request_id: &str) -> (Ruling, String) {
         let text = format!("Denied again: {detail}{} ({of}).", wait(*retry_after_ms));
         return (Ruling::No { retry_after_ms: *retry_after_ms }, text);
     }
-    // Whoever made the mistake reads this.
+    // A refusal is the caller's mistake, so include advice on how to fix it.
     let advice = if code.class() == Class::Refused { format!(". {}", code.advice()) } else { String::new() };
     let advice = advice.trim_end_matches('.');
     (
         Ruling::Fault(problem.clone()),
-        format!("Denied, because nobody has decided: {detail}{advice} ({code}, request {request_id})."),
+        format!("Denied, because no decision was made: {detail}{advice} ({code}, request {request_id})."),
     )
 }
 
-/// Returns the first reasons, after a colon. What the action does comes before the rules about it.
+/// Formats the first few reasons, preceded by a colon. Dangers, which describe what the action
+/// does, come before the rules that matched.
 fn reasons(decision: &Decision) -> String {
     let first = |is_danger: bool| {
         decision.reasons.iter().filter(move |reason| (reason.code == "danger") == is_danger).take(REASONS_SHOWN_MAX)
@@ -178,7 +189,7 @@ fn reasons(decision: &Decision) -> String {
 }
 
 fn wait(retry_after_ms: Option<u64>) -> String {
-    retry_after_ms.map_or_else(String::new, |ms| format!("; ask again in {} s", ms.div_ceil(1_000)))
+    retry_after_ms.map_or_else(String::new, |ms| format!("; retry in {} s", ms.div_ceil(1_000)))
 }
 
 #[cfg(test)]

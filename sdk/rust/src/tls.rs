@@ -1,4 +1,4 @@
-//! TLS 1.3 of the client. The crypto provider is always ring.
+//! TLS 1.3 configuration for the client. It always uses the `ring` crypto provider.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -6,20 +6,20 @@ use std::sync::Arc;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Returns the configuration of a client that trusts these authorities and nobody else. `own` is
-/// the certificate that it shows, with its key.
+/// Returns a client configuration that trusts only the given certificate authorities. `own` is an
+/// optional client certificate chain with its private key.
 ///
 /// # Errors
-/// Returns the reason why a certificate or key cannot be used.
+/// Returns the reason why a certificate or private key cannot be used.
 pub fn config_with_roots(
     authorities: &[CertificateDer<'static>],
     own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 ) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
-    // Machines may trust old authorities that rustls does not read.
+    // A host's trust store may contain old CA certificates that rustls cannot parse, so skip those.
     let (read, _) = roots.add_parsable_certificates(authorities.iter().cloned());
     if read == 0 && !authorities.is_empty() {
-        return Err("none of the authorities' certificates can be read".to_owned());
+        return Err("none of the CA certificates can be parsed".to_owned());
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])

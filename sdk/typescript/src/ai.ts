@@ -1,21 +1,21 @@
-/** Tools and models of the Vercel AI SDK: every call is decided before it runs. */
+/** Wrappers for the Vercel AI SDK that authorize every tool call and model call before it runs. */
 
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
 import { member, ModelCall, overridden, tokens } from "./spend.js";
 
-/** A tool as `tool()` of the AI SDK makes it. */
+/** A tool, as created by the AI SDK's `tool()`. */
 interface AiTool {
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   execute?: ((input: any, options: any) => any) | undefined;
 }
 
 /**
- * Governs a set of tools: `generateText({ tools: governTools(guard, { refund }) })`.
+ * Adds authorization to a set of tools: `generateText({ tools: governTools(guard, { refund }) })`.
  *
- * The model is told why a call is denied. Refuses tools that run elsewhere, unless `ungoverned`
- * names them.
+ * Denials are returned to the model. Throws `Misconfigured` for a tool without an `execute` function, which
+ * runs outside this process, unless it is listed in `ungoverned`.
  */
 export function governTools<T extends Record<string, AiTool>>(
   guard: Nethical,
@@ -26,7 +26,7 @@ export function governTools<T extends Record<string, AiTool>>(
     const execute = tool.execute;
     if (!execute) {
       if (ungoverned.includes(name)) return [name, tool];
-      throw new Misconfigured(`tool ${name} runs where nobody can stop it: remove it, or say ungoverned: ["${name}"]`);
+      throw new Misconfigured(`tool ${name} cannot be intercepted: remove it, or pass ungoverned: ["${name}"]`);
     }
     const call = async (input: object, options: unknown): Promise<unknown> => {
       try {
@@ -41,7 +41,7 @@ export function governTools<T extends Record<string, AiTool>>(
   return Object.fromEntries(governed) as T;
 }
 
-/** A language model or an embedding model. Each has only some of the methods. */
+/** A language model or an embedding model. Each kind implements only some of these methods. */
 interface AiModel {
   doGenerate(options: Json): PromiseLike<Json>;
   doStream(options: Json): PromiseLike<{ stream: ReadableStream<Json> }>;
@@ -49,16 +49,17 @@ interface AiModel {
 }
 
 /**
- * Governs a language model or an embedding model:
- * `generateText({ model: governModel(guard, openai("gpt-4o")) })`. A denial ends the run.
+ * Adds authorization and metering to a language model or an embedding model. A denial ends the run.
+ *
+ * Usage: `generateText({ model: governModel(guard, openai("gpt-4o")) })`.
  */
 export function governModel<M extends { modelId: string }>(guard: Nethical, model: M): M {
   guard.name();
-  if (!isObject(model)) throw new Misconfigured(`pass a model and not its name: gateway("${String(model)}")`);
+  if (!isObject(model)) throw new Misconfigured(`expected a model object, not a name: use gateway("${String(model)}")`);
   const own = model as unknown as AiModel;
   const begin = ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions }: Json) => {
     const stored = ["previousResponseId", "conversation"].map((name) => member(providerOptions, "openai", name));
-    // Anthropic's provider adds this budget to the limit.
+    // The Anthropic provider adds the thinking budget to the output token limit.
     const thinking = Number(member(providerOptions, "anthropic", "thinking", "budgetTokens") ?? 0);
     const limit = Number(maxOutputTokens) + thinking;
     const request = { messages: prompt, tools, responseFormat, max_tokens: limit, conversation: stored.find(Boolean) };

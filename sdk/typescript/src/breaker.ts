@@ -1,37 +1,39 @@
 /**
- * The circuit breaker of one endpoint (Nygard, "Release It!").
+ * The circuit breaker for one endpoint (Nygard, "Release It!").
  *
- * - Closed: attempts pass. After a failed one the endpoint rests: calls prefer to begin elsewhere.
- * - Open, after three consecutive failures: calls skip the endpoint.
- * - Half-open, a second after the last failure: one call probes the endpoint. An answer closes the
+ * - Closed: attempts are allowed. After a failed attempt, the endpoint enters a cooldown (called a "rest"
+ *   in the code), during which new calls prefer other endpoints.
+ * - Open: after three consecutive failures, calls skip the endpoint.
+ * - Half-open: one second after the last failure, a single call probes the endpoint. A response closes the
  *   breaker, and a failure opens it again.
  *
- * It departs from the pattern in one point. While all breakers are open, calls still retry until
- * one of them has given up, and only then fail fast. Concurrent calls open a breaker within
- * milliseconds, so every restart of a client's only node would otherwise fail requests.
+ * This implementation differs from the standard pattern in one way. When all breakers are open, calls keep
+ * retrying until one call has given up, and only then start to fail fast. Concurrent calls can open a
+ * breaker within milliseconds, so requests would otherwise fail every time that a client's only node
+ * restarts.
  */
 
 const FAILURES_TO_OPEN = 3;
-/** Time between probes, and the shortest rest. */
+/** The interval between probes, which is also the minimum cooldown. */
 const INTERVAL_MS = 1_000;
 const REST_MS_MAX = 30_000;
-/** An endpoint that gave no answer rests this many times as long as the attempt took. */
+/** The cooldown of an unresponsive endpoint is this multiple of the failed attempt's duration. */
 const REST_FACTOR = 10;
 /**
- * Time for which calls fail fast after the last one has given up. Older knowledge must not refuse
- * the concurrent calls of a client that has been idle.
+ * How long new calls fail fast after a call has given up. The state expires so that a client that has been
+ * idle does not reject concurrent calls because of an outage that may be over.
  */
 const FAIL_FAST_MS = 30_000;
 
 /**
- * How an attempt has failed. After any other `problem`, such as `no-quorum`, the endpoint itself
- * works, so that closes the breaker.
+ * The way in which an attempt failed. `problem` is any other error response, such as `no-quorum`. It shows
+ * that the endpoint itself works, so it closes the breaker.
  */
 export type Failure = "absent" | "lost" | "not-ready" | "problem";
 
-/** The state of a breaker. Times are those of `performance.now()`. */
+/** The state of a circuit breaker. Times are in milliseconds, as returned by `performance.now()`. */
 export class Breaker {
-  /** The last failure, in words. */
+  /** A description of the most recent failure. */
   why = "";
   #failures = 0;
   #restsUntil = 0;
@@ -41,7 +43,7 @@ export class Breaker {
 
   constructor(readonly attemptMs: number) {}
 
-  /** Orders endpoints that all rest: closed ones first, then by the end of their rest. */
+  /** Compares endpoints that are all in cooldown: closed breakers first, then the earliest end of cooldown. */
   static compare(one: Breaker, other: Breaker): number {
     return Number(other.#isClosed) - Number(one.#isClosed) || one.#restsUntil - other.#restsUntil;
   }
@@ -50,12 +52,12 @@ export class Breaker {
     return this.#failures < FAILURES_TO_OPEN;
   }
 
-  /** True if calls should not wait for this endpoint. */
+  /** True if calls should fail fast instead of waiting for this endpoint. */
   get isInOutage(): boolean {
     return this.#failsFastUntil > performance.now();
   }
 
-  /** Says if an attempt may pass. If it is the probe, no other passes until it has ended. */
+  /** Returns whether an attempt is allowed. While a probe is in flight, no other attempt is allowed. */
   admit(): boolean {
     if (this.#isClosed) return true;
     const now = performance.now();
@@ -64,7 +66,7 @@ export class Breaker {
     return true;
   }
 
-  /** Like `admit`, but false during a rest. After a rest, one call goes first. */
+  /** Like `admit`, but returns false during a cooldown. After a cooldown, a single call tries the endpoint first. */
   admitRested(): boolean {
     const now = performance.now();
     if (this.#restsUntil > now || !this.admit()) return false;
@@ -72,23 +74,23 @@ export class Breaker {
     return true;
   }
 
-  /** Records an answer. */
+  /** Records a response from the endpoint, which closes the breaker. */
   close(): void {
     this.#failures = this.#restsUntil = this.#probedAt = this.#openUntil = this.#failsFastUntil = 0;
   }
 
-  /** Records an attempt that has failed. */
+  /** Records a failed attempt that started at the time `begun`. */
   fail(failure: Failure, why: string, begun: number): void {
     const now = performance.now();
     const silenceMs = failure === "absent" || failure === "lost" ? now - begun : 0;
     if (failure === "problem") this.close();
     else [this.#failures, this.why] = [this.#failures + 1, why];
     this.#restsUntil = now + Math.min(Math.max(INTERVAL_MS, silenceMs * REST_FACTOR), REST_MS_MAX);
-    // The end of an older attempt does not end the probe.
+    // The failure of an earlier attempt must not allow a second concurrent probe.
     if (this.#probedAt <= begun) this.#openUntil = now + INTERVAL_MS;
   }
 
-  /** Records that a call has ended without an answer. */
+  /** Records that a call gave up without a response. If the breaker is open, new calls now fail fast. */
   giveUp(): void {
     if (!this.#isClosed) this.#failsFastUntil = performance.now() + FAIL_FAST_MS;
   }

@@ -1,4 +1,4 @@
-/** The used part of Node's modules, so that the package compiles without `@types/node`. */
+/** Declares the Node.js APIs that this package uses, so that it compiles without `@types/node`. */
 
 declare module "node:async_hooks" {
   export class AsyncLocalStorage<T> {

@@ -1,4 +1,4 @@
-/** The client: asks a cluster before an agent acts. */
+/** The client, which requests a decision from the cluster before an agent performs an action. */
 
 import { Cluster, sleep } from "./cluster.js";
 import { checked, Denied, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
@@ -8,34 +8,34 @@ import type { Call, Options } from "./request.js";
 
 declare const process: { env: Record<string, string | undefined> };
 
-/** Milliseconds between two questions whether a person has answered. */
+/** Initial interval between polls for an approval. */
 const POLL_MS = 1_000;
 const POLL_MS_MAX = 15_000;
 const SETTLED = ["committed", "released", "late"];
 
-/** Settings of a client. What is left out is read from `NETHICAL_*` variables. */
+/** Client settings. The endpoints, tenant, agent and API key default to `NETHICAL_*` environment variables. */
 export interface Settings {
-  /** The nodes, in order of preference; `NETHICAL_ENDPOINT`, separated by commas. */
+  /** Node URLs, in order of preference. Defaults to `NETHICAL_ENDPOINT`, a comma-separated list. */
   endpoints?: string | string[] | undefined;
-  /** `NETHICAL_TENANT`. */
+  /** The tenant. Defaults to `NETHICAL_TENANT`. */
   tenant?: string | undefined;
-  /** `NETHICAL_AGENT`. */
+  /** The agent's name. Defaults to `NETHICAL_AGENT`. */
   agent?: string | undefined;
-  /** The task or conversation. */
+  /** The id of the agent's task or conversation. */
   session?: string | undefined;
-  /** `NETHICAL_TOKEN`. */
+  /** The API key. Defaults to `NETHICAL_TOKEN`. */
   key?: string | undefined;
-  /** Obligations of policies that your program meets, such as `sandbox`. */
+  /** The policy obligations that your program fulfils, such as `sandbox`. */
   supportedObligations?: string[] | undefined;
-  /** Time for which tools wait for a person to approve; 0 if nothing is said. */
+  /** How long tools wait for a person to approve an action. Defaults to 0. */
   approvalWaitMs?: number | undefined;
-  /** Longest time for a decision; 15 s if nothing is said. */
+  /** Maximum time to obtain a decision, including retries. Defaults to 15 s. */
   deadlineMs?: number | undefined;
-  /** Time after which another node is asked; 2.5 s if nothing is said. */
+  /** Timeout of a single attempt, after which the client tries another node. Defaults to 2.5 s. */
   attemptMs?: number | undefined;
-  /** First pause between two questions whether a person has answered; 1 s if nothing is said. */
+  /** Initial interval between polls for an approval. Defaults to 1 s. */
   pollMs?: number | undefined;
-  /** Lifetime of the reservation of a model call or a tool; 600 s if nothing is said. */
+  /** Lifetime of the reservation for a model call or tool call. Defaults to 600 s. */
   ttlSeconds?: number | undefined;
 }
 
@@ -53,23 +53,23 @@ const SETTINGS: (keyof Settings)[] = [
   "ttlSeconds",
 ];
 
-/** Leave to run one piece of code. */
+/** Permission to run one action, which `Nethical.run` passes to its callback. */
 export interface Permit<A extends object> {
-  /** The arguments to run with. They differ from what was asked if the policy redacts. */
+  /** The arguments to run the action with. They differ from the requested ones if the policy redacts them. */
   readonly args: A;
   readonly decision: Decision;
-  /** Says what was used of the reserved costs. Units left out count as used in full. */
+  /** Reports the actual usage of the reserved costs. Omitted units are charged the full reserved amount. */
   used(amounts: Record<string, number>): void;
-  /** Says that nothing was used, so that all reserved costs are given back. */
+  /** Reports that nothing was used, which releases all reserved costs. */
   unused(): void;
 }
 
-/** A client of a cluster. Every method that returns has allowed; everything else throws. */
+/** A client for a Nethical cluster. Its methods return only if the action is allowed, and throw otherwise. */
 export class Nethical {
   readonly agent: string | undefined;
   readonly session: string | undefined;
   readonly ttlSeconds: number;
-  /** What this client and those from `forAgent` have learnt about their key. */
+  /** What is known about the API key's permissions. It is shared with the copies that `forAgent` returns. */
   shared = { areCostsRefused: false };
   readonly #tenant: string | undefined;
   readonly #cluster: Cluster;
@@ -84,31 +84,35 @@ export class Nethical {
     const key = settings.key ?? env.NETHICAL_TOKEN;
     this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs);
     this.#tenant = settings.tenant ?? env.NETHICAL_TENANT;
-    // A key has its tenant.
-    if (!this.#tenant && !key) throw new Misconfigured('name the tenant: tenant: "airline", or NETHICAL_TENANT');
+    // The tenant can be omitted if there is an API key, because the key identifies its tenant.
+    if (!this.#tenant && !key) throw new Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT");
     this.agent = settings.agent ?? env.NETHICAL_AGENT;
     this.session = settings.session;
     this.ttlSeconds = settings.ttlSeconds ?? 600;
     this.#settings = settings;
   }
 
-  /** Returns this client for another agent or session. Both share their nodes. */
+  /** Returns a copy of this client for another agent or session. The copy shares this client's nodes. */
   forAgent(agent: string, session: string | undefined = this.session): Nethical {
     return Object.assign(new Nethical({ ...this.#settings, agent, session }, this.#cluster), { shared: this.shared });
   }
 
-  /** Returns the agent's name. Throws `Misconfigured` if there is none. */
+  /** Returns the agent's name. Throws `Misconfigured` if no agent is configured. */
   name(): string {
-    if (!this.agent) throw new Misconfigured('name the agent: agent: "booking-bot", or NETHICAL_AGENT');
+    if (!this.agent) throw new Misconfigured("no agent name: pass `agent` or set NETHICAL_AGENT");
     return this.agent;
   }
 
-  /** Returns the decision that allows an action, or throws `Denied`. */
+  /**
+   * Requests a decision, and returns it if the action is allowed. Throws `Denied` otherwise.
+   *
+   * If the action requires approval, waits up to `approvalWaitMs` for a person to approve it.
+   */
   async authorize(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
     const own = { agent: this.agent, session: this.session };
     const given = Object.entries(options).filter(([, value]) => value !== undefined);
     const request = action(this.#tenant, name, args, { ...own, ...Object.fromEntries(given) });
-    // A node answers before this client turns to another one.
+    // The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
     request.options = { deadline_ms: Math.max(1, Math.floor(this.#cluster.attemptMs * 0.9)) };
     const decision = await this.#decided("/v1/decisions", request);
     const waitMs = this.#settings.approvalWaitMs ?? 0;
@@ -116,8 +120,10 @@ export class Nethical {
   }
 
   /**
-   * Waits until a person has approved an action, and returns the decision that allows it. Throws
-   * `Denied` if the answer is no, and `NeedsApproval` if there is none in time.
+   * Waits for a person to approve an action, and returns the decision that allows it.
+   *
+   * Throws `Denied` if the approver denies the action, and `NeedsApproval` if the approval is still pending
+   * after `timeoutMs`.
    */
   async waitForApproval(decision: Decision, timeoutMs = 3_600_000): Promise<Decision> {
     const until = performance.now() + timeoutMs;
@@ -131,7 +137,7 @@ export class Nethical {
     return checked(decision);
   }
 
-  /** Asks what a decision would be. This leaves no record, and its answer is not permission to act. */
+  /** Checks whether an approval is still pending, using a dry run, which records nothing and permits no action. */
   async #stillWaits(request: Json): Promise<boolean> {
     const options = { ...(request.options as Json), mode: "dry_run" };
     const dryRun: Json = { ...request, request_id: newId(), options };
@@ -139,12 +145,12 @@ export class Nethical {
       const answer = await this.#cluster.ask("/v1/decisions", dryRun, String(dryRun.request_id), ({ body }) => body);
       return answer.verdict === "escalate";
     } catch (error) {
-      if (error instanceof Refused) return false; // This node does not make dry runs.
+      if (error instanceof Refused) return false; // This node does not support dry runs.
       throw error;
     }
   }
 
-  /** Runs code only if the action is allowed, and settles reserved costs when it ends. */
+  /** Runs `code` only if the action is allowed, and settles the reserved costs afterwards. */
   async run<A extends object, R>(
     name: string,
     args: A,
@@ -165,7 +171,7 @@ export class Nethical {
     }
   }
 
-  /** As `authorize`, and takes a place under concurrency limits, which `finish` gives back. */
+  /** Like `authorize`, but also counts the action against concurrency limits until `finish` is called. */
   async start(name: string, args: object, options: Options = {}): Promise<Decision> {
     // All reserved costs of an action expire together.
     const given = Object.values(options.cost ?? {}).find((amount) => typeof amount === "object");
@@ -173,16 +179,16 @@ export class Nethical {
     return this.authorize(name, args, { ...options, cost });
   }
 
-  /** Settles what is reserved. The action has run, so a failure is logged and not thrown. */
+  /** Settles the reservation, if any. The action has already run, so a failure is logged instead of thrown. */
   async finish(decision: Decision, used: Record<string, number> | undefined): Promise<void> {
     if (!decision.isReserved) return;
     await this.settle(decision, used).catch((error: unknown) => {
       const outcome = JSON.stringify(used ?? "nothing");
-      console.error(`nethical: decision ${decision.decisionId} is not settled with ${outcome}: ${String(error)}`);
+      console.error(`nethical: failed to settle decision ${decision.decisionId} with ${outcome}: ${String(error)}`);
     });
   }
 
-  /** Wraps a function of one object, so that it runs only if each call is allowed. */
+  /** Wraps a function that takes one object argument, so that each call runs only if the cluster allows it. */
   tool<A extends object, R>(
     name: string,
     code: (args: A) => R | Promise<R>,
@@ -203,7 +209,10 @@ export class Nethical {
     };
   }
 
-  /** Tells what the agent is about to read. Throws `Denied` unless it may read it unchanged. */
+  /**
+   * Submits content for inspection before the agent reads it. Throws `Denied` unless the agent may read it
+   * unchanged.
+   */
   async observe(
     source: string,
     content: unknown,
@@ -212,7 +221,7 @@ export class Nethical {
     await this.#observed(source, content, { user, session, canReplace: false });
   }
 
-  /** Returns the content, or its redacted copy if the caller can use one. Throws `Denied`. */
+  /** Inspects content, and returns it or, if `canReplace` is set, its redacted copy. Throws `Denied` otherwise. */
   async #observed(
     source: string,
     content: unknown,
@@ -226,13 +235,13 @@ export class Nethical {
       const decision = checked(await this.#decided("/v1/observations", request));
       if (decision.answer.transform === undefined) continue;
       if (canReplace && all.length === 1 && isData(content) && "content" in decision.args) return decision.args.content;
-      const text = `Denied: it must be redacted, and cannot be replaced here (decision ${decision.decisionId}).`;
+      const text = `Denied: the content must be redacted but cannot be replaced (decision ${decision.decisionId}).`;
       throw new Denied({ ...decision, allowed: false, text });
     }
     return content;
   }
 
-  /** Has a tool's result judged. Throws `Withheld` unless the agent may read it unchanged. */
+  /** Submits a tool's result for inspection. Throws `Withheld` unless the agent may read it unchanged. */
   async checkResult(tool: string, result: unknown, session = this.session, call: Call = {}): Promise<void> {
     try {
       await this.#observed(tool, result, { user: false, session, canReplace: false, context: resultContext(call) });
@@ -242,9 +251,10 @@ export class Nethical {
   }
 
   /**
-   * Returns what the agent may read of a tool's result: the result, or a redacted copy. Throws
-   * `Withheld` if it may read nothing, or if a result that is not plain JSON data or is too long
-   * for one observation would have to be redacted.
+   * Submits a tool's result for inspection, and returns either the result or a redacted copy.
+   *
+   * Throws `Withheld` if the agent may not read the result. It also does so if the result needs redaction
+   * but cannot be replaced, because it is not plain JSON data or is too long for one observation.
    */
   async filterResult<R>(tool: string, result: R, session = this.session, call: Call = {}): Promise<R> {
     try {
@@ -256,8 +266,10 @@ export class Nethical {
   }
 
   /**
-   * Has the text of a tool's error judged, because frameworks show it to the model. Returns if the
-   * error may be thrown again. Throws `ToolFailed` with a redacted text, or `Withheld`.
+   * Submits the message of a tool's error for inspection, because frameworks show it to the model.
+   *
+   * Returns normally if the caller may rethrow the original. Throws `ToolFailed` if the message had to be
+   * redacted, and `Withheld` if the agent may not read it.
    */
   async checkError(tool: string, error: unknown, session = this.session, { args }: Call = {}): Promise<void> {
     if (error instanceof NethicalError) return;
@@ -266,11 +278,11 @@ export class Nethical {
     if (shown !== text) throw new ToolFailed(shown);
   }
 
-  /** Says what an action with reserved costs has used. Without amounts it used nothing. */
+  /** Reports the actual usage of an action with reserved costs. Omitting `used` releases the whole reservation. */
   async settle(decision: Decision, used?: Record<string, number>): Promise<void> {
     const path = `/v1/decisions/${decision.decisionId}/outcome`;
     const check = ({ body }: { body: Json }) => {
-      if (!SETTLED.includes(String(body.state))) throw new Unreadable("the answer is not a settlement");
+      if (!SETTLED.includes(String(body.state))) throw new Unreadable("the response is not a settlement");
     };
     await this.#cluster.ask(path, used ? { used } : { release: true }, decision.requestId, check, decision.request);
   }

@@ -1,9 +1,9 @@
 /**
- * The nodes of a cluster: asks one after the other until there is an answer.
+ * Retries and failover: sends a request to one node after another until it gets a final response.
  *
- * A request keeps its id at all nodes and through all repeats, so the cluster decides it once. Only
- * what did not happen, or is asked under the same id, is repeated. Circuit breakers refuse a call
- * only before its first attempt, so they never hide that it may have been decided.
+ * A request keeps its id across all nodes and retries, so the cluster decides it only once. A request is
+ * retried only if it had no effect or if it is resent with the same id. Circuit breakers can reject a call
+ * only before its first attempt, so they never hide the fact that a request may have been decided.
  */
 
 import type { Failure } from "./breaker.js";
@@ -14,7 +14,7 @@ import { Outage, Routes, type Walk } from "./routes.js";
 
 const PAUSE_MS = 50;
 const PAUSE_MS_MAX = 1_000;
-/** Refusals by one node, which prove nothing about an earlier attempt. */
+/** Error codes for refusals by a single node. They do not prove that an earlier attempt was not decided. */
 const SAYS_NOTHING = new Set([
   "unauthenticated",
   "forbidden",
@@ -25,7 +25,7 @@ const SAYS_NOTHING = new Set([
   "denial-repeated",
 ]);
 
-/** One attempt without a final answer. */
+/** The result of an attempt that did not produce a final response. */
 interface Trouble {
   readonly failure: Failure;
   readonly why: string;
@@ -35,7 +35,7 @@ interface Trouble {
 
 export const sleep = (ms: number): Promise<void> => new Promise((done) => setTimeout(done, ms));
 
-/** All nodes that a program knows. */
+/** Sends requests to the known nodes of a cluster, with retries. */
 export class Cluster {
   readonly #routes: Routes;
   #wasReached = false;
@@ -46,18 +46,21 @@ export class Cluster {
     readonly deadlineMs: number,
     readonly attemptMs: number,
   ) {
-    if (endpoints.length === 0) throw new Misconfigured('name the nodes: endpoints: ["http://127.0.0.1:8001"]');
+    if (endpoints.length === 0) throw new Misconfigured('no endpoints: pass endpoints: ["http://127.0.0.1:8001"]');
     this.#routes = new Routes(endpoints, key, attemptMs);
   }
 
   /**
-   * Asks until `read` returns. Throws `Refused`, or `Unavailable` when the time is up or in an
-   * outage. `about` is the request with the tenant and agent, if this one names none.
+   * Sends a request, and retries until `read` accepts a response.
+   *
+   * Throws `Refused` if the cluster rejects the request, and `Unavailable` if the deadline passes or all
+   * circuit breakers are open. If the request does not contain a tenant and agent, as with a settlement,
+   * `about` supplies them for routing.
    */
   async ask<T>(path: string, request: Json, requestId: string, read: (reply: Reply) => T, about = request): Promise<T> {
     const body = JSON.stringify(request);
     const until = performance.now() + this.deadlineMs;
-    let [walk, maybeDecided, why] = [this.#begin(about, requestId), false, "there was no time"];
+    let [walk, maybeDecided, why] = [this.#begin(about, requestId), false, "the deadline has passed"];
     for (let left = this.deadlineMs; left > 0; left = until - performance.now()) {
       const begun = performance.now();
       let trouble: Trouble;
@@ -83,7 +86,7 @@ export class Cluster {
       why = trouble.why;
       maybeDecided ||= trouble.maybeDecided ?? false;
       walk = this.#routes.failed(walk, trouble.failure, why, begun);
-      // Who has never reached a node has most likely written a wrong address.
+      // If the client has never reached any node, the address is probably wrong, so give up early.
       if (!this.#wasReached && walk.absences === walk.failures && walk.failures >= 2 * walk.route.length) break;
       const pause = walk.isProbe ? 0 : Math.max(pauseOf(walk), trouble.waitMs ?? 0);
       if (pause >= until - performance.now()) break;
@@ -105,14 +108,14 @@ export class Cluster {
   }
 }
 
-/** Other nodes are tried at once. Pauses begin after all have failed, and grow. */
+/** Returns the delay before a retry: zero until every node has failed, then exponential backoff with jitter. */
 function pauseOf({ steps, route }: Walk): number {
   const rounds = Math.floor(steps / route.length);
   const longest = Math.min(PAUSE_MS * 2 ** (rounds - 1), PAUSE_MS_MAX);
   return rounds === 0 ? 0 : longest * (0.5 + Math.random() / 2);
 }
 
-/** Returns the trouble of an attempt without a readable answer. Throws all other errors again. */
+/** Classifies an attempt that produced no valid response. Rethrows all other errors. */
 function troubleOf(error: unknown): Trouble {
   if (error instanceof Absent) return { failure: "absent", why: error.message };
   if (error instanceof Lost || error instanceof Unreadable) {
@@ -121,11 +124,11 @@ function troubleOf(error: unknown): Trouble {
   throw error;
 }
 
-/** Judges a problem by its class: `refused` is final and thrown, everything else is asked again. */
+/** Classifies an error response. The class `refused` is final and is thrown; other errors are retried. */
 function judged({ status, body }: Reply, node: Node, maybeDecided: boolean): Trouble {
   const { class: kind, code = "", detail = `HTTP ${status}`, advice = "", request_id: id = "" } = body;
   const why = `${node.url}: ${String(detail)} (${String(code) || "no code"})`;
-  // An answer without a code is that of a proxy whose node is away.
+  // A response without an error code comes from a proxy that cannot reach its node.
   const failure = code === "not-ready" ? code : code ? "problem" : "lost";
   if (kind === "retry") return { failure, why, waitMs: Number(body.retry_after_ms) || 0 };
   const isFinal = kind === "refused" || kind === "redirect";

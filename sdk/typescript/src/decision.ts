@@ -1,8 +1,8 @@
 /**
- * Decisions as the cluster answers them, and what they mean for this program.
+ * Parses the cluster's decisions and determines whether this program may run the action.
  *
- * This is the only place that turns an answer into leave to act. What it does not understand is not
- * permission.
+ * This is the only module that turns a response into permission to act. It fails closed: a response that it
+ * does not understand never allows an action.
  */
 
 import { NethicalError } from "./errors.js";
@@ -10,32 +10,32 @@ import { NethicalError } from "./errors.js";
 /** A JSON object. */
 export type Json = Record<string, unknown>;
 
-/** A decision of the cluster about one action. */
+/** The cluster's decision about one action. */
 export interface Decision {
   readonly requestId: string;
-  /** Names the record in the audit trail. */
+  /** Identifies the decision's record in the audit trail. */
   readonly decisionId: string;
   /** `allow`, `restrict`, `escalate`, `block` or `terminate`. */
   readonly verdict: string;
-  /** True if the action may run, with `args`. */
+  /** True if the action may run with the arguments in `args`. */
   readonly allowed: boolean;
-  /** The arguments to run with. They differ from what was asked if the policy redacts. */
+  /** The arguments to run the action with. They differ from the requested ones if the policy redacts them. */
   readonly args: Json;
-  /** Why, for a model or a person. */
+  /** An explanation of the decision, for a model or a person to read. */
   readonly text: string;
-  /** Id of the approval that a person must give first. */
+  /** The id of the pending approval, if a person must approve the action first. */
   readonly approval?: string | undefined;
-  /** Milliseconds after which the same action may pass. */
+  /** If set, the same action may be allowed when it is retried after this many milliseconds. */
   readonly retryAfterMs?: number | undefined;
-  /** True if costs are reserved until they are settled. */
+  /** True if the decision reserved costs, which must be settled after the action has run. */
   readonly isReserved: boolean;
-  /** The whole answer, as the HTTP reference describes it. */
+  /** The complete response body, as described in the HTTP API reference. */
   readonly answer: Json;
   /** The request that was decided. */
   readonly request: Json;
 }
 
-/** The cluster has denied the action. The message says why, for a model or a person. */
+/** The cluster denied the action. The message explains why, for a model or a person to read. */
 export class Denied extends NethicalError {
   constructor(
     readonly decision: Decision,
@@ -48,17 +48,17 @@ export class Denied extends NethicalError {
 /** A person must approve the action first. `decision.approval` is the approval's id. */
 export class NeedsApproval extends Denied {}
 
-/** The agent itself is stopped. None of its actions will be allowed again. */
+/** The agent has been terminated. None of its actions will be allowed again. */
 export class AgentTerminated extends Denied {
   constructor(decision: Decision) {
     super(decision, true);
   }
 }
 
-/** An answer that is not a decision about the request. */
+/** The response is not a valid decision for the request that was sent. */
 export class Unreadable extends Error {}
 
-/** Obligations that the cluster meets itself, by its record. */
+/** Obligations that the cluster fulfils itself when it records the decision. */
 const MET_BY_CLUSTER = new Set(["log-full", "notify", "redact-logs"]);
 const REASONS_SHOWN_MAX = 3;
 
@@ -73,17 +73,17 @@ export function checked(decision: Decision): Decision {
   throw isOver(decision.answer) ? new AgentTerminated(decision) : new Denied(decision);
 }
 
-/** Reads the answer to a request. `supported` has the obligations that this program meets. */
+/** Parses the response to `request`. `supported` contains the obligations that this program fulfils. */
 export function read(answer: Json, request: Json, supported: ReadonlySet<string>): Decision {
   const { decision_id: decisionId, verdict } = answer;
   if (typeof decisionId !== "string" || typeof verdict !== "string")
-    throw new Unreadable("the answer is not a decision");
-  if (answer.request_id !== request.request_id) throw new Unreadable("the answer is that of another request");
+    throw new Unreadable("the response is not a decision");
+  if (answer.request_id !== request.request_id) throw new Unreadable("the response is for a different request");
   const isGranted = (verdict === "allow" || verdict === "restrict") && answer.allowed === true;
   const sent = isObject(request.args) ? request.args : {};
   const opened = verdict === "escalate" ? pending(answer, request) : undefined;
   const { lack, args } = isGranted || opened ? conditions(answer, sent, supported) : { lack: undefined, args: sent };
-  // A person's yes lifts no condition. Nobody is asked for one that cannot help this program.
+  // Approval does not waive obligations, so do not wait for an approver if this program cannot fulfil them.
   const approval = lack ? undefined : opened;
   return {
     requestId: String(request.request_id),
@@ -100,7 +100,7 @@ export function read(answer: Json, request: Json, supported: ReadonlySet<string>
   };
 }
 
-/** Returns the denial that a node repeats from memory (`denial-repeated`). */
+/** Converts a `denial-repeated` error, which a node serves from its cache of recent denials, to a decision. */
 export function repeated(problem: Json, request: Json): Decision {
   const decisionId = String(problem.repeat_of ?? "unknown");
   return {
@@ -117,27 +117,31 @@ export function repeated(problem: Json, request: Json): Decision {
   };
 }
 
-/** Returns the condition that cannot be met, if there is one, and the arguments to run with. */
+/** Returns a description of the requirement that this program cannot meet, if any, and the arguments to use. */
 function conditions(answer: Json, args: Json, supported: ReadonlySet<string>): { lack?: string; args: Json } {
   const { revision, obligations, transform } = answer;
   if (answer.verdict === "restrict" && !(isObject(revision) && revision.bundle)) {
-    return { lack: "the conditions of this decision are not known any more", args };
+    return { lack: "the obligations of this decision are no longer known", args };
   }
-  if (!Array.isArray(obligations)) return { lack: "the answer does not say its conditions", args };
+  if (!Array.isArray(obligations)) return { lack: "the response does not list its obligations", args };
   const names = obligations.map((duty) => (isObject(duty) ? String(duty.id) : "?"));
   const lacking = names.filter((name) => !(MET_BY_CLUSTER.has(name) || supported.has(name) || redacts(name)));
   if (lacking.length > 0) {
     return {
-      lack: `this needs ${lacking.join(" and ")}: if your program does that, say supportedObligations: ["${lacking[0]}"]`,
+      lack: `unmet obligation ${lacking.join(" and ")}: if you fulfil it, pass supportedObligations: ["${lacking[0]}"]`,
       args,
     };
   }
   if (transform === undefined) return { args };
   if (isObject(transform) && transform.path === "args" && isObject(transform.value)) return { args: transform.value };
-  return { lack: "this needs other arguments, which the answer does not give", args };
+  return { lack: "the arguments must be replaced, but the response has no valid replacement", args };
 }
 
-/** True for obligations that the answer's `transform` meets. Without one, nothing was cut. */
+/**
+ * Returns true for redaction obligations, which are fulfilled by applying the response's `transform`.
+ *
+ * If the response has no `transform`, there was nothing to redact.
+ */
 function redacts(duty: string): boolean {
   return duty === "redact" || duty.startsWith("redact:");
 }
@@ -148,7 +152,7 @@ function text(answer: Json, isGranted: boolean, lack: string | undefined, approv
   if (lack) return `Denied: ${lack}${why.replace(":", ";")} ${where}.`;
   if (isGranted) return `Allowed${why} ${where}.`;
   if (approval) return `Denied until a person approves it${why} (approval ${approval}).`;
-  if (isOver(answer)) return `Denied, and the agent is stopped${why} ${where}.`;
+  if (isOver(answer)) return `Denied, and the agent is terminated${why} ${where}.`;
   return `Denied${why}${later(answer)} ${where}.`;
 }
 
@@ -159,7 +163,7 @@ function reasons(answer: Json): string {
   return shown.length > 0 ? `: ${shown.join("; ")}` : "";
 }
 
-/** Returns the answer's reasons. */
+/** Returns the reasons listed in the response. */
 function given(answer: Json): Json[] {
   return Array.isArray(answer.reasons) ? answer.reasons.filter(isObject) : [];
 }
@@ -168,7 +172,7 @@ function isOver(answer: Json): boolean {
   return answer.verdict === "terminate" || (isObject(answer.agent) && answer.agent.state === "terminated");
 }
 
-/** Returns the id of the approval that the action waits for: a new one, or the one it names. */
+/** Returns the id of the action's pending approval: either a new one, or the one given in the request. */
 function pending(answer: Json, request: Json): string | undefined {
   const { approval } = answer;
   const isNamed = given(answer).some((reason) => reason.code === "approval-pending");
@@ -183,5 +187,5 @@ function wait(answer: Json): number | undefined {
 
 function later(answer: Json): string {
   const ms = wait(answer);
-  return ms === undefined ? "" : `; ask again in ${Math.ceil(ms / 1000)} s`;
+  return ms === undefined ? "" : `; retry in ${Math.ceil(ms / 1000)} s`;
 }

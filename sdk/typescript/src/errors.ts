@@ -1,10 +1,14 @@
-/** Errors. An action whose decision throws any of them must not run. `Denied` is in decision.ts. */
+/**
+ * The SDK's errors. If requesting a decision throws any of them, the action must not run.
+ *
+ * `Denied` and its subclasses contain a decision, and are defined in `decision.ts`.
+ */
 
-/** Any reason why an action may not run. */
+/** The base class of all errors that prevent an action from running. */
 export class NethicalError extends Error {
   constructor(
     message: string,
-    /** True if a model cannot go on after it: the agent is stopped, or a person must fix something. */
+    /** True if the agent's run cannot continue, because the agent is terminated or a person must fix a problem. */
     readonly endsRun = false,
   ) {
     super(message);
@@ -12,14 +16,14 @@ export class NethicalError extends Error {
   }
 }
 
-/** The program asks in a way that no node can answer. Nothing was sent. */
+/** The client's settings or the arguments of a call are invalid. No request was sent. */
 export class Misconfigured extends NethicalError {
   constructor(message: string) {
     super(message, true);
   }
 }
 
-/** A node refuses the request itself, so nothing was decided. Asking again does not help. */
+/** A node rejected the request itself, so no decision was made. Retrying will not help. */
 export class Refused extends NethicalError {
   constructor(
     readonly code: string,
@@ -31,28 +35,28 @@ export class Refused extends NethicalError {
   }
 }
 
-/** No node has decided in time. */
+/** No node returned a decision before the deadline. */
 export class Unavailable extends NethicalError {
   constructor(
     why: string,
     readonly requestId: string,
-    /** True if the cluster may have decided. The same request id then gets that decision. */
+    /** True if the cluster may have made a decision. A retry with the same request id returns that decision. */
     readonly maybeDecided: boolean,
   ) {
-    const unclear = maybeDecided ? "; it may have been decided" : "";
-    super(`Not allowed, because no node has decided${unclear}: ${why} (request ${requestId})`);
+    const unclear = maybeDecided ? " (the cluster may have made one)" : "";
+    super(`Denied, because no decision was received${unclear}: ${why} (request ${requestId})`);
   }
 }
 
-/** The action has run, and its result must be kept from the model. Do not run it again. */
+/** The action has already run, but its result must not be shown to the model. Do not run the action again. */
 export class Withheld extends NethicalError {
   constructor(why: NethicalError) {
-    super(`This has run, and must not run again. Its result is withheld. ${why.message}`, why.endsRun);
+    super(`The action has run and must not run again. Its result is withheld. ${why.message}`, why.endsRun);
     this.cause = why;
   }
 }
 
-/** Takes the place of a tool's error whose message had to be redacted. */
+/** Replaces a tool's error when its message had to be redacted. */
 export class ToolFailed extends Error {
   override readonly name = "ToolFailed";
 }

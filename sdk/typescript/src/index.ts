@@ -1,4 +1,4 @@
-/** Ask a Nethical cluster before an agent acts. */
+/** Client library for Nethical, which authorizes the actions of AI agents before they run. */
 
 export { governModel, governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";

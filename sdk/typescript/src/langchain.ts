@@ -1,4 +1,4 @@
-/** Middleware for LangChain 1: every tool call and model call is decided first. */
+/** Middleware for LangChain 1 that authorizes every tool call and model call before it runs. */
 
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
@@ -32,10 +32,11 @@ interface ModelRequest {
 }
 
 /**
- * Returns what `createMiddleware` takes: `createMiddleware(langchainMiddleware(guard, ToolMessage))`.
+ * Returns the options for `createMiddleware`: `createMiddleware(langchainMiddleware(guard, ToolMessage))`.
  *
- * `ToolMessage` is LangChain's class, because a message of another copy of the library would not be
- * one. The model is told why a call is denied. What a model cannot fix ends the run.
+ * Pass your program's own `ToolMessage` class, because LangChain does not recognize messages from another
+ * copy of the library. Denials are returned to the model as tool errors. Errors that the model cannot
+ * recover from end the run.
  */
 export function langchainMiddleware<M>(
   guard: Nethical,
@@ -45,7 +46,7 @@ export function langchainMiddleware<M>(
   const agent = guard.name();
   return {
     name: "nethical",
-    // LangChain's own types of requests depend on the agent's state.
+    // `any` is needed because LangChain's request types depend on the type of the agent's state.
     // eslint-disable-next-line @typescript-eslint/no-explicit-any
     wrapToolCall: async (request: any, handler: (request: any) => any): Promise<any> => {
       const { toolCall: call, runtime } = request as Request;
@@ -57,7 +58,7 @@ export function langchainMiddleware<M>(
         try {
           result = await handler({ ...request, toolCall: { ...call, args } });
         } catch (error) {
-          // LangGraph interrupts a run by such an error.
+          // LangGraph throws such errors to interrupt a run, so they are not tool failures.
           const isInterrupt = isObject(error) && error.is_bubble_up === true;
           if (observe && !isInterrupt) await client.checkError(call.name, error, undefined, { args });
           throw error;
@@ -82,7 +83,7 @@ export function langchainMiddleware<M>(
       const client = guard.forAgent(agent, session(request.runtime) ?? guard.session);
       const call = await modelCall(client, request as ModelRequest);
       const response: unknown = await call.attempt(() => handler(request));
-      // A structured response comes with its messages.
+      // For structured output, the usage is in the response's `messages`.
       const reported = [response, member(response, "messages")].flat().map((one) => member(one, "usage_metadata"));
       await call.end(tokens(reported.find(isObject)));
       return response;
@@ -91,10 +92,10 @@ export function langchainMiddleware<M>(
 }
 
 async function modelCall(client: Nethical, request: ModelRequest): Promise<ModelCall> {
-  // `initChatModel` makes the model only when it is used.
+  // `initChatModel` creates the model lazily, on first use.
   const made = (await request.model._getModelInstance?.()) ?? request.model;
   const model = made.bound ?? made;
-  // Every integration names its model and its limit differently, except in its traces.
+  // Integrations use different attributes for the model name and token limit, but their tracing parameters are uniform.
   const traced = model.getLsParams?.(request.modelSettings ?? {}) ?? {};
   const messages = [request.systemMessage, ...request.messages];
   return ModelCall.begin(client, String(traced.ls_model_name ?? model.model ?? UNNAMED + model.constructor.name), {
@@ -107,31 +108,31 @@ async function modelCall(client: Nethical, request: ModelRequest): Promise<Model
   });
 }
 
-/** Returns JSON Schema for a Standard Schema, such as Zod's, whose own JSON has no descriptions. */
+/** Converts a Standard Schema, such as Zod's, to JSON Schema. Serializing it directly would omit descriptions. */
 function schema(given: unknown): unknown {
   const convert = member(given, "~standard", "jsonSchema", "input");
   return typeof convert === "function" ? convert({ target: "draft-07" }) : given;
 }
 
-/** Returns LangGraph's thread. */
+/** Returns LangGraph's thread id, which is used as the session. */
 function session(runtime: unknown): string | undefined {
   const config = isObject(runtime) ? (runtime.configurable ?? (runtime.config as Json | undefined)?.configurable) : {};
   const thread = isObject(config) ? config.thread_id : undefined;
   return thread === undefined ? undefined : String(thread);
 }
 
-/** Returns what the model will read of a result: a message, or messages inside a command. */
+/** Returns the content that the model will read from a tool result, which is a message or a command with messages. */
 function shown(result: unknown): unknown {
   if (!isObject(result)) return result;
   return "content" in result ? result.content : messages(result).map((message) => message.content);
 }
 
-/** Puts what the model may read in the place of what `shown` has returned. */
+/** Writes the allowed, possibly redacted content back to where `shown` read it from. */
 function replaced(result: unknown, allowed: unknown): unknown {
   if (!isObject(result)) return allowed;
   const put = (message: Json, content: unknown): void => {
     message.content = content;
-    // A message is saved from the fields with which it was made.
+    // LangChain serializes a message from its constructor arguments, so update those too.
     if (isObject(message.lc_kwargs)) message.lc_kwargs.content = content;
   };
   if ("content" in result) put(result, allowed);
@@ -139,7 +140,7 @@ function replaced(result: unknown, allowed: unknown): unknown {
   return result;
 }
 
-/** Returns the messages inside a command. */
+/** Returns the messages in a LangGraph command. */
 function messages(command: Json): Json[] {
   return (isObject(command.update) ? [command.update.messages].flat() : []).filter(isObject);
 }

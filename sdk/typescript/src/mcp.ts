@@ -1,4 +1,4 @@
-/** Servers of the official MCP SDK: every `tools/call` is decided first. */
+/** Authorizes every `tools/call` request to a server that is built with the official MCP SDK. */
 
 import type { Nethical } from "./client.js";
 import type { Json } from "./decision.js";
@@ -11,16 +11,16 @@ interface Request {
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 type Handler = (request: any, context: any) => any;
 
-/** The used part of `McpServer`, in both packages: `@modelcontextprotocol/server` and `…/sdk`. */
+/** The part of `McpServer` that is used here. It is the same in `@modelcontextprotocol/server` and `…/sdk`. */
 interface McpServer {
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   server: any;
 }
 
 /**
- * Governs a server: `governServer(guard, "travel", new McpServer(…))`, before it has tools.
+ * Adds authorization to an MCP server: `governServer(guard, "travel", new McpServer(…))`.
  *
- * A denied call is answered with an error that the model can read.
+ * Call this before registering any tools. A denied call returns an error that the model can read.
  */
 export function governServer<S extends McpServer>(
   guard: Nethical,
@@ -43,14 +43,14 @@ export function governServer<S extends McpServer>(
         await guard.finish(decision, {});
       }
       if (!observe) return result;
-      // The client gets JSON, whatever objects the tool has returned.
+      // Inspect the JSON that the client will receive, not the objects that the tool returned.
       const { content, structuredContent } = result;
       const sent = JSON.parse(JSON.stringify({ content, structuredContent })) as Json;
       const call = { args: decision.args, failed: result.isError === true };
       return { ...result, ...(await guard.filterResult(tool, sent, undefined, call)) };
     } catch (error) {
       if (!(error instanceof NethicalError)) throw error;
-      if (error.endsRun) console.error(`nethical: ${tool} is refused: ${error.message}`);
+      if (error.endsRun) console.error(`nethical: the call to ${tool} was rejected: ${error.message}`);
       return { content: [{ type: "text", text: error.message }], isError: true };
     }
   };
@@ -63,7 +63,7 @@ export function governServer<S extends McpServer>(
   return server;
 }
 
-/** Version 1 has no middleware, so the handler is wrapped when it is registered. */
+/** Wraps the `tools/call` handler when it is registered, because version 1 of the MCP SDK has no middleware. */
 function wrapRegistration(
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   protocol: any,
@@ -72,7 +72,7 @@ function wrapRegistration(
   try {
     protocol.assertCanSetRequestHandler("tools/call");
   } catch {
-    throw new Misconfigured("the server has tools already: govern it first, then register them");
+    throw new Misconfigured("the server already has tools: call governServer before registering them");
   }
   const register = protocol.setRequestHandler.bind(protocol) as (schema: unknown, handler: Handler) => void;
   protocol.setRequestHandler = (schema: unknown, handler: Handler): void =>

@@ -1,55 +1,55 @@
-/** One node's HTTP listener: sends a request once, by the platform's `fetch`. */
+/** The HTTP transport for one node. It sends each request once, using the platform's `fetch`. */
 
 import { Breaker } from "./breaker.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";
 
-/** No node can be reached at the address, so nothing happened. The message says what to do. */
+/** No node is reachable at the address, so the request had no effect. The message suggests a fix. */
 export class Absent extends Error {}
 
-/** The request was sent and not answered. It may have been decided. */
+/** The request was sent, but no response arrived. The cluster may have decided it. */
 export class Lost extends Error {}
 
-/** An answer: its status and its JSON object. */
+/** An HTTP response, with its status code and parsed JSON body. */
 export interface Reply {
   readonly status: number;
   readonly body: Json;
-  /** The leader to which the node has forwarded the action, as `host:port`. */
+  /** The `host:port` of the leader, if the node forwarded the action to it. */
   readonly leader: string | undefined;
 }
 
-/** Advice on addresses that cannot be reached, by the platform's code. */
+/** Explanations for connection failures, keyed by the platform's error code. */
 const ABSENCES: [RegExp, string][] = [
-  [/ECONNREFUSED/, "refuses connections: start the node (`nethical dev`), or correct the port"],
-  [/ENOTFOUND|EAI_AGAIN/, "has a name that nobody knows: check its address"],
-  [/WRONG_VERSION_NUMBER|PACKET_LENGTH|RECORD_LAYER/, "does not speak TLS: write http:// instead of https://"],
-  [/CERT|VERIFY/, "has a certificate that is not trusted: name your authority in NODE_EXTRA_CA_CERTS"],
-  [/HPE_/, "does not speak HTTP: is this its HTTP port, and is it https://?"],
+  [/ECONNREFUSED/, "refused the connection: start the node (`nethical dev`), or correct the port"],
+  [/ENOTFOUND|EAI_AGAIN/, "has a host name that cannot be resolved: check its address"],
+  [/WRONG_VERSION_NUMBER|PACKET_LENGTH|RECORD_LAYER/, "does not use TLS: use http:// instead of https://"],
+  [/CERT|VERIFY/, "has an untrusted certificate: set NODE_EXTRA_CA_CERTS to your CA certificate"],
+  [/HPE_/, "did not respond with HTTP: check the port, and whether it requires https://"],
   [/CONNECT_TIMEOUT|EHOSTUNREACH|ENETUNREACH|ETIMEDOUT/, "cannot be reached: check its address and the network"],
-  [/bad port/, "has a port that the platform forbids: correct it"],
+  [/bad port/, "uses a port that `fetch` blocks: use a different port"],
 ];
 
-/** A node by its address. */
+/** An HTTP client for one node. */
 export class Node {
   readonly url: string;
-  /** `host:port`. */
+  /** The node's address as `host:port`. */
   readonly address: string;
   readonly breaker: Breaker;
   readonly #headers: Record<string, string>;
 
   constructor(address: string, key: string | undefined, attemptMs: number) {
-    const example = "write it like http://127.0.0.1:8001";
+    const example = "expected a URL such as http://127.0.0.1:8001";
     const url = URL.canParse(address) ? new URL(address) : undefined;
     if (!url || !/^https?:$/.test(url.protocol) || !url.host) {
-      throw new Misconfigured(`endpoint ${JSON.stringify(address)} is not an address: ${example}`);
+      throw new Misconfigured(`endpoint ${JSON.stringify(address)} is not a valid URL: ${example}`);
     }
     if (url.pathname !== "/" || url.search) {
-      throw new Misconfigured(`endpoint ${JSON.stringify(address)} has a path: write only ${url.origin}`);
+      throw new Misconfigured(`endpoint ${JSON.stringify(address)} must not contain a path: use ${url.origin}`);
     }
     key = key?.trim();
-    // The platform's error would show the key to the model.
+    // Validate the API key here, because the platform's error would reveal the key to the model.
     if (key && /[^ -~]/.test(key)) {
-      throw new Misconfigured("the key has characters that no key has: copy only its line, nth_…");
+      throw new Misconfigured("the API key contains invalid characters: copy only the line starting with nth_");
     }
     this.url = url.origin;
     this.address = `${url.hostname}:${url.port || (url.protocol === "https:" ? 443 : 80)}`;
@@ -57,7 +57,7 @@ export class Node {
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 
-  /** Sends a request once, and returns the answer that comes within a time. */
+  /** Sends a request once, and waits up to `waitMs` for the response. */
   async ask(path: string, body: string, waitMs: number): Promise<Reply> {
     const signal = AbortSignal.timeout(Math.max(1, Math.ceil(waitMs)));
     try {
@@ -71,7 +71,7 @@ export class Node {
   }
 
   #failure(error: unknown, isLate: boolean): Error {
-    if (isLate) return new Lost(`${this.url} does not answer in time`);
+    if (isLate) return new Lost(`${this.url} did not respond in time`);
     const cause = error instanceof Error && isObject(error.cause) ? (error.cause as Json) : {};
     const code = `${String(cause.code ?? "")} ${String(cause.message ?? error)}`;
     const absence = ABSENCES.find(([pattern]) => pattern.test(code));
@@ -87,9 +87,9 @@ export class Node {
     }
     if (isObject(body)) return body;
     if (data.includes("https://") && this.url.startsWith("http://")) {
-      throw new Absent(`${this.url} speaks TLS: write https:// instead of http://`);
+      throw new Absent(`${this.url} requires TLS: use https:// instead of http://`);
     }
-    if (status >= 500) throw new Lost(`${this.url} answers HTTP ${status} without saying why`);
-    throw new Absent(`${this.url} is not a Nethical node: it answers HTTP ${status} without JSON; check host and port`);
+    if (status >= 500) throw new Lost(`${this.url} returned HTTP ${status} without error details`);
+    throw new Absent(`${this.url} is not a Nethical node: got HTTP ${status} without JSON; check the host and port`);
   }
 }

@@ -1,4 +1,4 @@
-/** Guardrails for the OpenAI Agents SDK: every tool call and model call is decided first. */
+/** Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs. */
 
 import type { Nethical } from "./client.js";
 import { isObject, type Decision, type Json } from "./decision.js";
@@ -6,14 +6,17 @@ import { Misconfigured, NethicalError } from "./errors.js";
 import { plain } from "./request.js";
 import { member, ModelCall, overridden, tokens, UNNAMED } from "./spend.js";
 
-/** Begins the result that the SDK makes of a tool's error. Guardrails get no other sign of it. */
+/**
+ * The prefix of the result that the Agents SDK generates when a tool fails. It is the only way for a
+ * guardrail to detect the failure.
+ */
 const FAILURE = "An error occurred while running the tool";
 
-/** The decisions of tool calls that run, from one guardrail to the other. */
+/** The decisions of running tool calls, passed from the input guardrail to the output guardrail. */
 const running = new WeakMap<object, Decision>();
-/** The model inside each governed one, so that a model that is governed again counts once. */
+/** Maps each wrapper to its original model, so that a model that is wrapped twice is metered only once. */
 const originals = new WeakMap<object, Model>();
-/** True once models that are given by name are governed, or a warning has been printed. */
+/** True once `governProvider` has been called, or the warning about models specified by name has been printed. */
 let areNamesHandled = false;
 
 interface Outcome {
@@ -45,11 +48,12 @@ interface Agent {
 }
 
 /**
- * Governs an agent, its MCP servers, and the agents that it hands over to.
+ * Adds authorization to an agent, its MCP servers, and all agents that it can hand off to.
  *
- * The model is told why a call is denied. Refuses tools that run where no guardrail sees them,
- * unless `ungoverned` names them. An agent that is a tool of another one is governed by itself.
- * A model that is given by name is chosen by the runner, and needs `governProvider`.
+ * Denials are returned to the model. Throws `Misconfigured` for a tool that guardrails cannot intercept,
+ * such as a hosted tool, unless it is listed in `ungoverned`. An agent that is used as a tool of another
+ * agent needs its own call to this function. A model that is specified by name is resolved by the runner,
+ * and needs `governProvider`.
  */
 export function governAgent<A extends Agent>(
   guard: Nethical,
@@ -71,8 +75,8 @@ export function governAgent<A extends Agent>(
         tool.inputGuardrails = added([before], tool.inputGuardrails);
         tool.outputGuardrails = added([after], tool.outputGuardrails);
       } else if (!ungoverned.includes(tool.name)) {
-        const way = `remove it, or say ungoverned: ["${tool.name}"]`;
-        throw new Misconfigured(`tool ${tool.name} runs where nobody can stop it: ${way}`);
+        const way = `remove it, or pass ungoverned: ["${tool.name}"]`;
+        throw new Misconfigured(`tool ${tool.name} cannot be intercepted: ${way}`);
       }
     }
     for (const server of one.mcpServers) {
@@ -92,13 +96,13 @@ async function asked(guard: Nethical, { agent, toolCall }: Call): Promise<Outcom
     running.set(toolCall, decision);
     if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;
     await leave(guard, toolCall);
-    // A guardrail cannot replace arguments, but the model can.
+    // A guardrail cannot replace arguments, so ask the model to repeat the call with the allowed ones.
     const allowed = JSON.stringify(decision.args);
-    return `Not allowed with these arguments. Call it again with exactly these: ${allowed}`;
+    return `Not allowed with these arguments. Call the tool again with exactly these: ${allowed}`;
   });
 }
 
-/** Gives back the place that a tool call has under concurrency limits. */
+/** Releases the tool call's reservation under concurrency limits. */
 async function leave(guard: Nethical, toolCall: object): Promise<void> {
   const decision = running.get(toolCall);
   running.delete(toolCall);
@@ -113,7 +117,7 @@ async function read(guard: Nethical, { agent, toolCall, output }: Call, observe:
     const [client, sent] = [guard.forAgent(guard.agent ?? agent.name), plain(output, "output")];
     const shown = await client.filterResult(toolCall.name, sent, undefined, call);
     if (shown === sent) return undefined;
-    // The model reads the message of a rejection in the place of the result.
+    // Deliver the redacted result as a rejection, whose message the model reads instead of the result.
     return typeof shown === "string" ? shown : JSON.stringify(shown);
   });
 }
@@ -124,7 +128,7 @@ function argumentsOf(toolCall: Call["toolCall"]): Json {
   return isObject(given) ? given : { input: given };
 }
 
-/** Turns a refusal into what the model reads. What a model cannot fix ends the run. */
+/** Converts a denial to a rejection that the model reads. Errors that the model cannot recover from end the run. */
 async function outcome(judge: () => Promise<string | undefined>): Promise<Outcome> {
   try {
     const message = await judge();
@@ -137,8 +141,9 @@ async function outcome(judge: () => Promise<string | undefined>): Promise<Outcom
 }
 
 /**
- * Governs the models that agents give by name:
- * `setDefaultModelProvider(governProvider(guard, new OpenAIProvider()))`. A denial ends the run.
+ * Adds authorization to the models that agents specify by name. A denial ends the run.
+ *
+ * Usage: `setDefaultModelProvider(governProvider(guard, new OpenAIProvider()))`.
  */
 export function governProvider<P extends { getModel(name?: string): unknown }>(guard: Nethical, provider: P): P {
   guard.name();
@@ -149,8 +154,8 @@ export function governProvider<P extends { getModel(name?: string): unknown }>(g
 
 function warnOfName(agent: Agent): void {
   areNamesHandled = true;
-  const way = "first say setDefaultModelProvider(governProvider(guard, new OpenAIProvider()))";
-  console.warn(`nethical: model calls of ${agent.name} are not governed, because its model is only a name: ${way}`);
+  const way = "first call setDefaultModelProvider(governProvider(guard, new OpenAIProvider()))";
+  console.warn(`nethical: ${agent.name} specifies its model by name, so model calls are not governed: ${way}`);
 }
 
 function governed(guard: Nethical, given: object, name?: string): Model {

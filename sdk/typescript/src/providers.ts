@@ -1,8 +1,8 @@
 /**
- * Plain clients of OpenAI and Anthropic: every request to a model is decided and counted.
+ * Wraps the official OpenAI and Anthropic clients so that every model request is authorized and metered.
  *
- * The wrapper sits at the client's `fetch`. So it sees every method, helper and retry, and a method
- * that it does not know is refused instead of passing uncounted.
+ * The wrapper intercepts requests at the client's `fetch` function, so it covers every method, helper and
+ * retry. It rejects API calls that it does not recognize instead of letting them through unmetered.
  */
 
 import type { Nethical } from "./client.js";
@@ -13,21 +13,21 @@ import { afterStatus, member, ModelCall, tokens } from "./spend.js";
 type Fetch = (url: string | URL | Request, init?: RequestInit) => Promise<Response>;
 
 const COUNTED = /\/(completions|responses|responses\/compact|embeddings|messages)$/;
-/** Paths that take a POST and run no model that is paid by the token. */
+/** POST endpoints that do not run a model that is billed per token. */
 const FREE =
   /\/(count_tokens|input_tokens|moderations|cancel|token)$|\/(files|uploads|conversations|vector_stores)(\/|$)/;
 const EVENT_END = /(?<=\n\r?\n)/;
 
-/** The `fetch` inside each governed one, so that a client that is wrapped again counts once. */
+/** Maps each governed `fetch` to the original, so that a client that is wrapped twice is metered only once. */
 const originals = new WeakMap<Fetch, Fetch>();
-/** The errors behind the responses that `refusal` makes, by their headers. */
+/** Maps the headers of each response that `refusal` created to the error that caused it. */
 const refusals = new WeakMap<object, NethicalError>();
 
 /**
- * Returns a copy of a client whose model calls are decided and counted:
+ * Returns a copy of a client whose model calls are authorized and metered:
  * `governClient(guard, new OpenAI())`.
  *
- * It refuses requests whose cost it cannot count, unless `ungoverned` names their path.
+ * The copy rejects requests whose cost it cannot meter, unless their path is listed in `ungoverned`.
  */
 export function governClient<C extends { withOptions(options: object): unknown }>(
   guard: Nethical,
@@ -36,14 +36,14 @@ export function governClient<C extends { withOptions(options: object): unknown }
 ): C {
   guard.name();
   const own = member(client, "fetch") as Fetch | undefined;
-  if (!own || !client.withOptions) throw new Misconfigured("this is not a client of OpenAI or Anthropic");
+  if (!own || !client.withOptions) throw new Misconfigured("this is not an OpenAI or Anthropic client");
   const send = originals.get(own) ?? own;
   const fetch: Fetch = (url, init = {}) => governed(guard, send, ungoverned, url, init).catch(refusal);
   originals.set(fetch, send);
-  // A subclass passes to the copies that `withOptions` makes.
+  // Override the method in a subclass, so that copies made by `withOptions` inherit it.
   const Base = client.constructor as new () => { makeStatusError(...parts: unknown[]): unknown };
   class Governed extends Base {
-    // The parts are the status, the body, a message and the headers.
+    // The arguments are the status, the body, a message and the headers.
     override makeStatusError(...parts: unknown[]): unknown {
       return refusals.get(parts[3] as object) ?? super.makeStatusError(...parts);
     }
@@ -51,7 +51,7 @@ export function governClient<C extends { withOptions(options: object): unknown }
   return Object.setPrototypeOf(client.withOptions({ fetch }), Governed.prototype) as C;
 }
 
-/** Turns our errors into a response, because clients retry after an error of `fetch`. */
+/** Converts a `NethicalError` to a 403 response, because the provider's client retries if `fetch` throws. */
 function refusal(error: unknown): Response {
   if (!(error instanceof NethicalError)) throw error;
   const headers = { "x-should-retry": "false" };
@@ -73,7 +73,7 @@ async function governed(
   const body = COUNTED.test(path) && typeof init.body === "string" ? parsed(init.body) : {};
   if (typeof body.model !== "string") {
     if (FREE.test(path)) return send(url, init);
-    throw new Misconfigured(`the cost of POST ${path} cannot be counted: leave it out, or say ungoverned: ["${path}"]`);
+    throw new Misconfigured(`cannot meter the cost of POST ${path}: remove the call, or pass ungoverned: ["${path}"]`);
   }
   const hides = !!body.stream && path.endsWith("/completions") && !member(body, "stream_options", "include_usage");
   const asking = { ...body, stream_options: { ...(body.stream_options as Json), include_usage: true } };
@@ -83,7 +83,7 @@ async function governed(
   const meter = new Meter(hides);
   if (response.ok && response.body && response.headers.get("content-type")?.includes("text/event-stream")) {
     const used = () => tokens(meter.usage);
-    // A stream that is aborted before anybody reads it tells no reader.
+    // If the stream is aborted before it is read, no reader sees the error, so settle on the abort signal.
     init.signal?.addEventListener("abort", () => void call.end(used()), { once: true });
     const copy = new Response(call.follow(meter.passed(response.body), used), response);
     return Object.defineProperty(copy, "url", { value: response.url });
@@ -93,14 +93,14 @@ async function governed(
   return response;
 }
 
-/** Reads the usage from the response to one request: JSON, or server-sent events. */
+/** Extracts the token usage from one response, which is either JSON or a stream of server-sent events. */
 class Meter {
   readonly usage: Json = {};
 
-  /** `hides` is true if the caller has not asked for the chunk with the usage. */
+  /** `hides` is true if the caller did not request the usage chunk, which is then removed from the stream. */
   constructor(private readonly hides: boolean) {}
 
-  /** Returns the events of a stream that the caller gets. */
+  /** Returns the stream of events to forward to the caller. */
   passed(body: ReadableStream<Uint8Array>): ReadableStream<Uint8Array> {
     const [decoder, encoder] = [new TextDecoder(), new TextEncoder()];
     let rest = "";
@@ -128,13 +128,13 @@ class Meter {
     const starts = data.type === "message_start";
     const usage = member(starts ? data.message : (data.response ?? data), "usage");
     for (const [name, count] of Object.entries(usage ?? {})) this.usage[name] = count ?? this.usage[name];
-    // This is only the count so far.
+    // `message_start` has only a partial output count.
     if (starts) delete this.usage.output_tokens;
     return data;
   }
 }
 
-/** Returns the object in a text, or an empty one. The provider's client reports what is wrong. */
+/** Parses a JSON object. Returns an empty object for invalid input, which the provider's client will report. */
 function parsed(text: string): Json {
   try {
     const data: unknown = JSON.parse(text);

@@ -1,4 +1,4 @@
-/** Requests: what a program says about an action, as the HTTP listener reads it. */
+/** Builds the JSON requests that describe actions to the cluster's HTTP API. */
 
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";
@@ -14,32 +14,32 @@ export const KINDS = [
   "observation",
 ] as const;
 
-/** Facts about an action beside its name and arguments. */
+/** Optional attributes of an action, in addition to its name and arguments. */
 export interface Options {
-  /** `tool_call` if nothing is said. */
+  /** The kind of action. Defaults to `tool_call`. */
   kind?: (typeof KINDS)[number] | undefined;
-  /** The agent, in place of the client's. */
+  /** Overrides the client's agent name. */
   agent?: string | undefined;
-  /** The task or conversation. What the agent reads counts for its actions in the same session. */
+  /** The id of the task or conversation. Content that the agent reads affects decisions in the same session. */
   session?: string | undefined;
-  /** Type and id of what the action works on, such as `["mcp_tool", "travel/book"]`. */
+  /** The type and id of the resource that the action operates on, such as `["mcp_tool", "travel/book"]`. */
   resource?: [type: string, id: string] | undefined;
-  /** Amounts by unit; the cluster rounds fractions up. `reserve` makes one that is settled later. */
+  /** The cost per unit. The cluster rounds fractions up. Use `reserve` for an amount that is settled later. */
   cost?: Record<string, number | { reserve: number; ttl_s: number }> | undefined;
-  /** More facts for policies. */
+  /** Additional attributes that policies can read. */
   context?: Json | undefined;
-  /** The approval that a person has given for exactly this action. */
+  /** The id of an approval that a person granted for exactly this action. */
   approval?: string | undefined;
-  /** Groups agents, for limits and holds. */
+  /** A label for a group of agents, which limits and holds can target. */
   cohort?: string | undefined;
   region?: string | undefined;
-  /** Takes what limits keep back for critical actions. */
+  /** Allows the action to use the capacity that limits set aside for critical actions. */
   critical?: boolean | undefined;
-  /** UUIDv7 or ULID. Repeat an action under its id to get the first decision again. */
+  /** A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision. */
   requestId?: string | undefined;
 }
 
-/** The members of the request that an option becomes. */
+/** Maps each option to its field in the JSON request. */
 const MEMBERS: { [Name in keyof Required<Options>]: string } = {
   kind: "kind",
   agent: "agent_id",
@@ -54,18 +54,18 @@ const MEMBERS: { [Name in keyof Required<Options>]: string } = {
   requestId: "request_id",
 };
 
-/** Characters of one observation. A node takes 384 KiB, and a character has up to four bytes. */
+/** Maximum number of characters per observation. A node accepts 384 KiB, and a character takes up to four bytes. */
 const PART_MAX = 90_000;
 const OVERLAP = 1_000;
-/** Bytes of a call's arguments that the report of its result repeats. Longer ones are left out. */
+/** Maximum size of the tool call arguments that are sent along with a result. Larger arguments are omitted. */
 const CALL_BYTES_MAX = 16_384;
 
-/** Reserves an amount that is known only afterwards. The reservation expires after `ttlSeconds`. */
+/** Reserves a cost that is known only after the action has run. The reservation expires after `ttlSeconds`. */
 export function reserve(amount: number, ttlSeconds = 60): { reserve: number; ttl_s: number } {
   return { reserve: amount, ttl_s: ttlSeconds };
 }
 
-/** Returns the request for an action. Refuses what no node would accept. */
+/** Builds the request for an action. Throws `Misconfigured` for input that no node would accept. */
 export function action(tenant: string | undefined, name: string, args: object, options: Options): Json {
   const request: Json = { request_id: newId(), kind: "tool_call", tenant, name };
   for (const [option, value] of Object.entries(options)) {
@@ -73,23 +73,23 @@ export function action(tenant: string | undefined, name: string, args: object, o
     if (value !== undefined) request[MEMBERS[option as keyof Options]] = value;
   }
   checkName("kind", String(request.kind), KINDS);
-  if (!request.agent_id) throw new Misconfigured('name the agent: agent: "booking-bot", or NETHICAL_AGENT');
+  if (!request.agent_id) throw new Misconfigured("no agent name: pass `agent` or set NETHICAL_AGENT");
   if (Array.isArray(request.resource)) {
     [request.resource_type, request.resource_id] = request.resource as string[];
     delete request.resource;
   }
   const shown = plain(args, "args");
-  if (!isObject(shown)) throw new Misconfigured("arguments are one object: { order: 7 }");
+  if (!isObject(shown)) throw new Misconfigured("the arguments must be a single object, such as { order: 7 }");
   return { ...request, args: shown };
 }
 
-/** Refuses a misspelt name, and lists the right ones. */
+/** Throws `Misconfigured` for an unknown name, and lists the known names. */
 export function checkName(what: string, name: string, known: readonly string[]): void {
   if (known.includes(name)) return;
-  throw new Misconfigured(`${what} ${JSON.stringify(name)} does not exist; there are ${known.join(", ")}`);
+  throw new Misconfigured(`${what} ${JSON.stringify(name)} does not exist; expected one of ${known.join(", ")}`);
 }
 
-/** Returns a value as plain JSON. Refuses what JSON would leave out, because it would stay unseen. */
+/** Converts a value to JSON data. Throws `Misconfigured` if the cluster would not see the value's content. */
 export function plain(value: unknown, name: string): unknown {
   if (value === null || value === undefined || typeof value === "string" || typeof value === "boolean") return value;
   if (typeof value === "number" && Number.isFinite(value)) return value;
@@ -102,7 +102,7 @@ export function plain(value: unknown, name: string): unknown {
   if (isObject(value) && (isRecord(value) || Object.keys(value).length > 0)) {
     return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, plain(member, `${name}.${key}`)]));
   }
-  throw new Misconfigured(`${name} is ${String(value)}, which nobody could judge: pass data`);
+  throw new Misconfigured(`cannot inspect ${name}, whose value is ${String(value)}: pass JSON data`);
 }
 
 function isRecord(value: object): boolean {
@@ -110,7 +110,7 @@ function isRecord(value: object): boolean {
   return prototype === Object.prototype || prototype === null;
 }
 
-/** Puts the arguments that a decision allows in place of the caller's own. */
+/** Replaces the caller's arguments with the possibly redacted ones that the decision allows. */
 export function replaced<A extends object>(own: A, asked: unknown, allowed: Json): A {
   if (allowed === asked) return own;
   const before = isObject(asked) ? asked : {};
@@ -118,19 +118,23 @@ export function replaced<A extends object>(own: A, asked: unknown, allowed: Json
     const given: unknown = (own as Json)[name];
     if (JSON.stringify(value) === JSON.stringify(before[name])) return [name, given];
     if (isData(given)) return [name, value];
-    throw new Misconfigured(`the policy changes ${name}, which cannot be replaced: pass plain data`);
+    throw new Misconfigured(`the policy changed argument ${name}, but it cannot be replaced: pass JSON data`);
   });
   return Object.fromEntries(members) as A;
 }
 
-/** True for values that are JSON as they are. */
+/** Returns true if the value is JSON data that needs no conversion. */
 export function isData(value: unknown): boolean {
   if (Array.isArray(value)) return value.every(isData);
   if (isObject(value)) return isRecord(value) && Object.values(value).every(isData);
   return value === null || ["string", "number", "boolean"].includes(typeof value);
 }
 
-/** Cuts content that is too long for one observation. Parts overlap, so that no order is cut. */
+/**
+ * Splits content that is too long for one observation.
+ *
+ * The parts overlap, so that an injected instruction at a boundary is still seen in one piece.
+ */
 export function parts(content: unknown): unknown[] {
   const text = typeof content === "string" ? content : (JSON.stringify(content) ?? "");
   if (text.length <= PART_MAX) return [content ?? ""];
@@ -138,22 +142,22 @@ export function parts(content: unknown): unknown[] {
   return starts.map((n) => text.slice(n * (PART_MAX - OVERLAP)).slice(0, PART_MAX));
 }
 
-/** The call that a result belongs to. */
+/** The tool call that produced a result. */
 export interface Call {
-  /** Its arguments. */
+  /** The arguments of the call. */
   args?: object | undefined;
   /** True if the result is an error. */
   failed?: boolean | undefined;
 }
 
-/** Returns the context for the result of a call. */
+/** Returns the `context` field for a tool's result: the call's arguments, and whether the call failed. */
 export function resultContext({ args, failed = false }: Call): Json {
   const shown = plain(args, "args");
   const fits = args !== undefined && new TextEncoder().encode(JSON.stringify(shown)).length <= CALL_BYTES_MAX;
   return fits ? { call: { args: shown }, failed } : { failed };
 }
 
-/** Returns a new UUIDv7 (RFC 9562), whose time the cluster needs to remember it. */
+/** Returns a new UUIDv7 (RFC 9562). The cluster needs the id's timestamp to deduplicate retries. */
 export function newId(): string {
   const time = Date.now().toString(16).padStart(12, "0");
   return `${time.slice(0, 8)}-${time.slice(8)}-7${crypto.randomUUID().slice(15)}`;

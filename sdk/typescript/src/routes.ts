@@ -1,10 +1,10 @@
 /**
  * Chooses the node for each attempt.
  *
- * A route is a list of nodes in order of preference: the configured ones, or those to which a node
- * has redirected. A call begins at its agent's leader if that is on the route, or else at the first
- * node that is not resting after a failure. It then walks along the route, and skips nodes whose
- * circuit breakers are open.
+ * A route is a list of nodes in order of preference: either the configured endpoints, or the targets of a
+ * redirect. A call starts at the leader of its agent's partition if that node is on the route, and
+ * otherwise at the first node that is not in cooldown after a failure. Retries proceed along the route and
+ * skip nodes whose circuit breakers are open.
  */
 
 import { Breaker, type Failure } from "./breaker.js";
@@ -15,21 +15,21 @@ import { Node, type Reply } from "./node.js";
 const REMEMBERED_MAX = 65_536;
 const LEARNED_MAX = 256;
 const ROUTE_MAX = 16;
-/** Redirects that a call follows, beside one from each configured node. */
+/** Maximum number of redirects that a call follows, in addition to one per configured node. */
 const REDIRECTS_MAX = 3;
 
-/** The keys under which something is remembered for an agent, and for all of its tenant. */
+/** The cache keys for routing hints that apply to one agent and to its whole tenant. */
 interface Keys {
   readonly agent: string;
   readonly tenant: string;
 }
 
-/** The circuit breakers refuse a call, so nothing was sent. */
+/** The call was rejected because all circuit breakers are open. No request was sent. */
 export class Outage extends Error {}
 
-/** The way of one call along a route. */
+/** The progress of one call along a route. */
 export class Walk {
-  /** Nodes on this route that have failed or were skipped, with repeats. */
+  /** Number of failed or skipped attempts on this route. A node can be counted more than once. */
   steps = 0;
   failures = 0;
   absences = 0;
@@ -38,9 +38,12 @@ export class Walk {
     readonly keys: Keys,
     readonly route: readonly Node[],
     readonly first: number,
-    /** The route on which the call has begun. */
+    /** The route on which the call started. */
     readonly origin: readonly Node[],
-    /** True if the call has begun in an outage that still lasts. It tries each half-open node once, without pauses. */
+    /**
+     * True if the call started during an outage that is still ongoing. Such a call tries each half-open
+     * node once, without backoff.
+     */
     public isProbe: boolean,
     readonly redirects = 0,
   ) {}
@@ -50,18 +53,18 @@ export class Walk {
     return this.nodeAt(this.steps);
   }
 
-  /** Returns the node after a number of steps. */
+  /** Returns the node that is `step` positions after the first one, wrapping around the route. */
   nodeAt(step: number): Node {
     return this.route[(this.first + step) % this.route.length] as Node;
   }
 
-  /** Notes that the call ends without an answer. Later calls do not wait for open breakers. */
+  /** Records that the call gave up without a response, so that later calls fail fast on open breakers. */
   giveUp(): void {
     for (const node of [...this.origin, ...this.route]) node.breaker.giveUp();
   }
 }
 
-/** All nodes that a program knows, and what it has learned about them. */
+/** The known nodes, with cached redirects and leader hints. */
 export class Routes {
   readonly #configured: readonly Node[];
   readonly #key: string | undefined;
@@ -78,18 +81,22 @@ export class Routes {
     this.#key = key;
   }
 
-  /** Begins a call for the tenant and agent of a request. In an outage, throws `Outage` unless it may probe. */
+  /**
+   * Starts a call for the tenant and agent of a request.
+   *
+   * During an outage, throws `Outage` unless a breaker admits the call as its probe.
+   */
   begin({ tenant, agent_id: agent }: Json): Walk {
     const keys = { agent: JSON.stringify([tenant, agent]), tenant: JSON.stringify([tenant]) };
     const route = this.#redirects.get(keys.agent) ?? this.#redirects.get(keys.tenant) ?? this.#configured;
     const [[first, isAdmitted], isProbe] = [this.#first(keys, route), isInOutage(route)];
     if (isProbe && !isAdmitted) {
-      throw new Outage(`the circuit breakers of all endpoints are open, after: ${route[0]?.breaker.why}`);
+      throw new Outage(`the circuit breakers of all endpoints are open; last error: ${route[0]?.breaker.why}`);
     }
     return new Walk(keys, route, first, route, isProbe);
   }
 
-  /** Returns the best node to begin at, and whether its breaker has admitted the attempt. */
+  /** Returns the index of the best node to start at, and whether its breaker admitted the attempt. */
   #first(keys: Keys, route: readonly Node[]): [number, boolean] {
     const leader = this.#leaders.get(keys.agent);
     const preferred = [...route.filter((node) => node.address === leader), ...route];
@@ -105,7 +112,7 @@ export class Routes {
     return new Walk(keys, route, this.#first(keys, route)[0], origin, isProbe, redirects);
   }
 
-  /** Skips open breakers before a retry. If all are open, a call keeps its retries, but a probe ends. */
+  /** Skips nodes with open breakers before a retry. If all are open, a normal call still retries, but a probe ends. */
   advance(walk: Walk): Walk | undefined {
     if (walk.steps === 0) return walk;
     const end = walk.route.length + (walk.isProbe ? 0 : walk.steps);
@@ -122,7 +129,7 @@ export class Routes {
     return walk.redirects === 0 && walk.route !== this.#configured;
   }
 
-  /** Notes an answer. A decision is that of the leader which it names, or else of the node. */
+  /** Records a response. For a decision, caches the leader that the response names, or else the responding node. */
   answered({ node, route, keys }: Walk, { body, leader }: Reply): void {
     node.breaker.close();
     if (route.length > 1 && "decision_id" in body && "verdict" in body) {
@@ -130,21 +137,23 @@ export class Routes {
     }
   }
 
-  /** Records a failed attempt, and moves on. */
+  /** Records a failed attempt, and moves on to the next node. */
   failed(walk: Walk, failure: Failure, why: string, begun: number): Walk {
     walk.node.breaker.fail(failure, why, begun);
     walk.steps += 1;
     walk.failures += 1;
     walk.absences += Number(failure === "absent");
     walk.isProbe &&= isInOutage(walk.route);
-    // The members of a remembered route may have been replaced. The configured nodes know.
+    // The nodes of a cached route may have been replaced, so ask the configured nodes for a new redirect.
     const isGone = walk.absences >= walk.route.length && this.#isRemembered(walk);
     return isGone ? this.#turn(walk, this.#configured) : walk;
   }
 
   /**
-   * Returns the walk that a redirect leads to, if any, and remembers its route. If none of its
-   * endpoints is fit for this client, the other nodes of the present route may be inside.
+   * Follows a redirect and caches its route. Returns `undefined` if the redirect cannot be followed.
+   *
+   * If this client can use none of the redirect's endpoints, it tries the other nodes of the current route,
+   * because they may be in a region that is allowed to serve the agent.
    */
   follow(walk: Walk, { endpoints, whole_tenant: isWholeTenant }: Json): Walk | undefined {
     if (!Array.isArray(endpoints) || walk.redirects >= REDIRECTS_MAX + this.#configured.length) return undefined;
@@ -157,7 +166,7 @@ export class Routes {
     return this.#turn(walk, route, walk.redirects + 1);
   }
 
-  /** Returns the node at an endpoint, unless it would get the key less protected than others. */
+  /** Returns the node for a redirect endpoint, unless using it would downgrade the API key from TLS to plaintext. */
   #node(endpoint: string): Node | undefined {
     const [scheme, address] = endpoint.split("://");
     const known = this.#configured.find((node) => node.address === address) ?? this.#learned.get(endpoint);

@@ -1,8 +1,8 @@
 /**
- * One model call: reserves the most that it can use, and settles what the provider reports.
+ * Meters a model call: reserves its maximum token usage, and settles the usage that the provider reports.
  *
- * The cluster is told the model and the size of the request, and none of the messages. So no
- * conversation is too long, and nothing that was observed already is judged a second time.
+ * The cluster receives the model name and the size of the request, but none of the messages. A conversation
+ * therefore cannot be too long to authorize, and content that was already observed is not inspected again.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -11,19 +11,22 @@ import { isObject, type Decision, type Json } from "./decision.js";
 import { NethicalError, Refused } from "./errors.js";
 import { reserve } from "./request.js";
 
-/** Amounts by unit. One that is left out counts as used in full, and `undefined` as nothing. */
+/** Usage per unit. An omitted unit is charged the full reserved amount. `undefined` releases the reservation. */
 export type Used = Record<string, number> | undefined;
 
-/** Begins the name of a model that hides its own. A wrapped client inside it knows better. */
+/**
+ * The name prefix for a model whose real name is unknown to the adapter. If the model uses a wrapped
+ * provider client, that client meters the call under the real name instead.
+ */
 export const UNNAMED = "unnamed/";
 
-/** Tokens that a provider may add to a request, such as its instructions for the use of tools. */
+/** Allowance for tokens that a provider adds to a request, such as its instructions for tool use. */
 const OVERHEAD_TOKENS = 1024;
-/** Parts of messages whose size says nothing about their tokens. */
+/** Matches message parts whose token count cannot be derived from their size in bytes. */
 const MEDIA = /"type":"(input_|computer_)?(image|audio|video|media|file|document|screenshot|item_reference)/;
-/** Parameters that bring in input which the provider has stored or fetches. */
+/** Parameters that add input that the provider has stored or fetches itself. */
 const STORED = ["previous_response_id", "conversation", "container", "mcp_servers", "web_search_options"];
-/** HTTP errors after which the model may have run: timeouts and broken gateways. */
+/** HTTP statuses after which the model may still have run: timeouts and gateway errors. */
 const MAY_HAVE_RUN = new Set([408, 499, 502, 504, 524]);
 /** Codes of errors that are thrown before a request is sent. */
 const NOT_SENT = new Set(["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"]);
@@ -31,7 +34,7 @@ const CAUSES_MAX = 8;
 
 const outer = new AsyncLocalStorage<ModelCall>();
 
-/** A model call from its reservation to its settlement. Only the first `end` counts. */
+/** A model call, from reservation to settlement. Calls to `end` after the first have no effect. */
 export class ModelCall {
   private constructor(
     private readonly guard: Nethical,
@@ -40,8 +43,10 @@ export class ModelCall {
   ) {}
 
   /**
-   * Reserves, or throws `Denied`. Takes over the reservation of an adapter around this call.
-   * `request` has the parameters under the names of OpenAI or Anthropic.
+   * Reserves tokens for the call, or throws `Denied`.
+   *
+   * If an enclosing framework adapter has already reserved tokens for this call, its reservation is reused.
+   * `request` contains the call's parameters, named as in the OpenAI or Anthropic API.
    */
   static async begin(guard: Nethical, model: string, request: Json, hasOutput = true): Promise<ModelCall> {
     const around = outer.getStore();
@@ -56,13 +61,16 @@ export class ModelCall {
     return decision;
   }
 
-  /** Settles. A failure is logged and not thrown, because the model's answer is paid for. */
+  /** Settles the call. A failure is only logged, so that a response that has been paid for is not lost. */
   async end(used: Used): Promise<void> {
     const decision = this.take();
     if (decision) await this.guard.finish(decision, used && this.guard.shared.areCostsRefused ? {} : used);
   }
 
-  /** Runs code that calls the model, and settles if it throws. A wrapped client counts once. */
+  /**
+   * Runs code that calls the model, and settles if it throws. A wrapped provider client inside `code` takes
+   * over the reservation, so that the call is charged once.
+   */
   async attempt<R>(code: () => R | PromiseLike<R>): Promise<R> {
     try {
       return await outer.run(this, async () => code());
@@ -72,7 +80,7 @@ export class ModelCall {
     }
   }
 
-  /** Returns a copy of a stream that settles when it ends, fails or is cancelled. */
+  /** Returns a copy of a stream that settles the call when the stream ends, fails or is cancelled. */
   follow<T>(stream: ReadableStream<T>, used: () => Used): ReadableStream<T> {
     const reader = stream.getReader();
     return new ReadableStream<T>({
@@ -95,12 +103,12 @@ export class ModelCall {
 async function authorize(guard: Nethical, model: string, request: Json, hasOutput: boolean): Promise<Decision> {
   const text = JSON.stringify(request);
   const data = new TextEncoder().encode(text);
-  // Without the checksum, different requests of one size would look like an agent in a loop.
+  // Without the checksum, different requests of the same size would look like an agent stuck in a loop.
   const checksum = data.reduce((sum, byte) => (sum * 257 + byte) % 999_983, 0);
   const args = { request_bytes: data.length, request_checksum: checksum };
   if (!guard.shared.areCostsRefused) {
     const bounds = Object.entries({
-      // No token is shorter than a byte.
+      // A token is at least one byte long, so the request size is an upper bound.
       "tokens.input": hasUnseenInput(request, text) ? undefined : args.request_bytes + OVERHEAD_TOKENS,
       "tokens.output": hasOutput ? outputMax(request) : 0,
       in_flight: 1,
@@ -115,7 +123,7 @@ async function authorize(guard: Nethical, model: string, request: Json, hasOutpu
       if (!isForbidden || !error.detail.startsWith("cost is stated by a gateway")) throw error;
     }
     if (!guard.shared.areCostsRefused) {
-      console.warn("nethical: tokens are not counted, because only a key of the role `gateway` may state costs");
+      console.warn("nethical: tokens are not counted: reporting costs requires an API key with the `gateway` role");
     }
     guard.shared.areCostsRefused = true;
   }
@@ -134,17 +142,17 @@ function outputMax(request: Json): number | undefined {
   return limit ? limit * answers * (Array.isArray(request.prompt) ? request.prompt.length : 1) : undefined;
 }
 
-/** Returns the first value that is a count. */
+/** Returns the first value that is a non-negative integer. */
 function count(...values: unknown[]): number | undefined {
   return values.find((value): value is number => Number.isSafeInteger(value) && Number(value) >= 0);
 }
 
-/** Returns a nested member, or `undefined`. */
+/** Returns the nested property at `path`, or `undefined`. */
 export function member(value: unknown, ...path: string[]): unknown {
   return path.reduce((inner, name) => (isObject(inner) ? inner[name] : undefined), value);
 }
 
-/** Reads a usage of OpenAI, Anthropic or a framework. What it does not say is left out. */
+/** Converts a usage object from OpenAI, Anthropic or a framework to units. Unreported units are omitted. */
 export function tokens(usage: unknown): Record<string, number> {
   if (!isObject(usage)) return {};
   const { inputTokens, outputTokens } = usage;
@@ -152,11 +160,11 @@ export function tokens(usage: unknown): Record<string, number> {
     usage.prompt_tokens_details ?? usage.input_tokens_details ?? usage.input_token_details ?? usage.inputTokensDetails,
   ].flat();
   const detail = (...names: string[]) => count(...names.map((name) => member(details ?? inputTokens, name)));
-  // Anthropic counts these beside its `input_tokens`. All others count cached tokens as input.
+  // Anthropic excludes cached tokens from `input_tokens`. All other providers include them in the input count.
   const [read, written] = [count(usage.cache_read_input_tokens) ?? 0, count(usage.cache_creation_input_tokens) ?? 0];
   const own = count(usage.input_tokens, inputTokens, member(inputTokens, "total"));
   const total = count(usage.prompt_tokens) ?? (own === undefined ? 0 : own + read + written);
-  // Frameworks write zeros if the provider reports nothing.
+  // Frameworks fill in zeros if the provider reports no usage.
   if (total === 0) return {};
   const used = Object.entries({
     "tokens.input": total,
@@ -167,12 +175,12 @@ export function tokens(usage: unknown): Record<string, number> {
   return Object.fromEntries(used.filter((entry): entry is [string, number] => entry[1] !== undefined));
 }
 
-/** Returns what a call without a usage is charged: nothing if it was refused, otherwise all. */
+/** Returns the charge for a call that reported no usage: nothing if it was refused, else the full reservation. */
 export function afterStatus(status: number): Used {
   return status >= 400 && !MAY_HAVE_RUN.has(status) ? undefined : {};
 }
 
-/** Returns what a call that has thrown is charged: nothing if it was refused or never sent. */
+/** Returns the charge for a failed call: nothing if it was refused or never sent, else the full reservation. */
 function afterError(error: unknown): Used {
   for (let depth = 0; depth < CAUSES_MAX && isObject(error); depth++, error = error.cause) {
     if (error instanceof NethicalError || NOT_SENT.has(String(error.code))) return undefined;

@@ -1,19 +1,19 @@
-//! Request ids and their times. An id's time bounds how long the cluster remembers it (ARCHITECTURE
-//! 8).
+//! Request ids and their timestamps. The timestamp determines how long the cluster keeps an id for
+//! deduplication.
 
 use uuid::Uuid;
 
 use nethical_protocol::limits::REQUEST_ID_BYTES_MAX;
 use nethical_protocol::request::time_in;
 
-/// A request id with its time.
+/// A request id and its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestId {
     /// The idempotency key.
     pub text: String,
     /// False if the listener generated the id.
     pub client_chosen: bool,
-    /// Milliseconds since 1970; 0 if the id has no time.
+    /// Time at which the id was issued, in milliseconds since 1970. 0 if the id has no timestamp.
     pub issued_at_ms: u64,
 }
 
@@ -22,7 +22,8 @@ pub fn mint() -> String {
     Uuid::now_v7().to_string()
 }
 
-/// Returns the id of a request: the client's with its time, or a new one if the client gave none.
+/// Returns the client's request id with its timestamp, or generates a new id if the client did not
+/// supply one.
 pub fn resolve(given: Option<String>, issued_at_ms: Option<u64>) -> RequestId {
     let Some(text) = given.filter(|text| !text.is_empty()) else {
         let text = mint();
@@ -33,7 +34,8 @@ pub fn resolve(given: Option<String>, issued_at_ms: Option<u64>) -> RequestId {
     RequestId { text, client_chosen: true, issued_at_ms }
 }
 
-/// Cuts an id to the maximum length, for answers that quote an id that is too long.
+/// Truncates an id to the maximum length, so that an error response can quote an id that is too
+/// long.
 pub fn shortened(text: &str) -> &str {
     let mut end = REQUEST_ID_BYTES_MAX.min(text.len());
     while !text.is_char_boundary(end) {
@@ -47,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_ids_are_cut_between_letters() {
+    fn long_ids_are_truncated_at_a_character_boundary() {
         assert_eq!(shortened("order-17"), "order-17");
         assert_eq!(shortened(&format!("x{}", "é".repeat(40))).len(), REQUEST_ID_BYTES_MAX - 1);
     }
 
     #[test]
-    fn a_missing_id_is_made_and_others_have_the_time_that_is_known() {
+    fn a_missing_id_is_generated_and_a_given_id_keeps_its_timestamp() {
         let made = resolve(None, None);
         assert!(!made.client_chosen && time_in(&made.text) == Some(made.issued_at_ms));
         for (id, beside, issued_at_ms) in [

@@ -1,13 +1,14 @@
-//! Checks JSON text before it is parsed: nesting, and that it is one object with unique fields.
+//! Validates JSON text before it is parsed. The text must be a single object with unique field
+//! names and limited nesting depth.
 //!
-//! serde_json validates the rest, without building values that nobody needs.
+//! serde_json checks the rest of the syntax without allocating values.
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{self, check_distinct, check_unique};
 use nethical_protocol::limits::JSON_DEPTH_MAX;
 
-/// Returns the nesting depth of brackets outside of strings. Correct for valid JSON, meaningless
-/// for other text.
+/// Returns the maximum nesting depth of brackets outside strings. The result is meaningful only for
+/// valid JSON.
 pub fn depth(text: &str) -> usize {
     let mut depth = 0usize;
     let mut deepest = 0usize;
@@ -27,7 +28,7 @@ pub fn depth(text: &str) -> usize {
     deepest
 }
 
-/// Skips the rest of a string, with its closing quote.
+/// Skips the remainder of a JSON string, including its closing quote.
 fn after_string(mut rest: &[u8]) -> &[u8] {
     while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
         if rest[at] == b'"' {
@@ -38,9 +39,11 @@ fn after_string(mut rest: &[u8]) -> &[u8] {
     &[]
 }
 
-/// Refuses text with a nesting above `depth_max`. `what` names the text in the answer.
+/// Returns `too-large` if `text` is nested more than `depth_max` levels deep. `what` identifies the
+/// field in the error message.
 pub fn check_depth(what: &str, text: &str, depth_max: usize) -> Result<(), Problem> {
-    // Text cannot nest deeper than it has opening brackets, and a search for those is much faster.
+    // Fast path: the depth cannot exceed the number of opening brackets, which is much cheaper to
+    // count.
     let count = |bracket: char| text.matches(bracket).take(depth_max + 1).count();
     if count('{') + count('[') <= depth_max {
         return Ok(());
@@ -52,14 +55,15 @@ pub fn check_depth(what: &str, text: &str, depth_max: usize) -> Result<(), Probl
     Err(Problem::new(Code::TooLarge, format!("{what} nests {found} levels deep; at most {depth_max} are accepted")))
 }
 
-/// Checks that `text` is one JSON object within the bounds, without building it.
+/// Checks that `text` is a single JSON object with unique field names and an acceptable depth,
+/// without building the object in memory.
 pub fn check_object(what: &str, text: &str) -> Result<(), Problem> {
     check_shape(what, text)?;
     check_unique(text).map_err(|error| fields::malformed(what, &error))
 }
 
-/// Like [`check_object`], for arguments that a tool will read. Also refuses names that differ only
-/// by case, because policy and the tool could read different values.
+/// Like [`check_object`], but for arguments that are passed to a tool. It also rejects field names
+/// that differ only in case, because the policy and the tool could otherwise read different values.
 pub fn check_arguments(text: &str) -> Result<(), Problem> {
     check_shape("args", text)?;
     check_distinct(text).map_err(|error| fields::malformed("args", &error))
@@ -73,7 +77,7 @@ fn check_shape(what: &str, text: &str) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Returns the problem for a body that serde refused.
+/// Converts a serde error for a request body into a `malformed-request` error.
 pub fn malformed(error: &serde_json::Error) -> Problem {
     fields::malformed("", error)
 }
@@ -83,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn depth_counts_brackets_and_not_texts() {
+    fn depth_ignores_brackets_inside_strings() {
         for (text, expected) in [("1", 0), ("{}", 1), (r#"{"a":[{"b":1}]}"#, 3), (r#"{"a":"[[[[\"[["}"#, 1)] {
             assert_eq!(depth(text), expected, "{text}");
         }
@@ -93,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_objects_within_the_depth_pass() {
+    fn only_complete_objects_within_the_depth_limit_are_accepted() {
         assert!(check_object("args", r#" {"a": [1, 2.5, null]} "#).is_ok());
         for text in ["", "[]", "1", "{", r#"{"a":}"#, "{} {}", "{\"a\":1}x", r#"{"a":{"b":1,"b":2}}"#] {
             assert_eq!(check_object("args", text).map_err(|p| p.code), Err(Code::MalformedRequest), "{text}");

@@ -1,4 +1,4 @@
-//! Refuses invalid actions, and actions beyond their bounds, before they reach the cluster.
+//! Rejects invalid or oversized actions before they reach the cluster.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -12,24 +12,25 @@ use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::json;
 
-/// A decoded item: an action or its refusal.
+/// A decoded request item: either a valid action or the reason why it was refused.
 pub type Item = Result<Action, Refusal>;
 
-/// A refused item, which never reaches the service.
+/// A request item that failed validation and is not submitted for a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Request id of the answer.
+    /// The request id to return in the response.
     pub request_id: String,
-    /// The reason.
+    /// The error to return.
     pub problem: Problem,
-    /// Tenant that the item names. Empty if it names none, or cannot be read.
+    /// The tenant named in the item. Empty if the item names no tenant or cannot be parsed.
     pub tenant: String,
-    /// Agent that the item names, in the same way.
+    /// The agent named in the item. Empty if the item names no agent or cannot be parsed.
     pub agent: String,
 }
 
 impl Refusal {
-    /// Adds whom the text of a refused request names, if it is JSON.
+    /// Fills in the tenant and agent from the text of the refused request, if the text is valid
+    /// JSON.
     pub fn naming(self, text: &str) -> Self {
         let named: ClaimedIdentity = serde_json::from_str(text).unwrap_or_default();
         let subject = named.subject;
@@ -39,7 +40,8 @@ impl Refusal {
     }
 }
 
-/// The fields of a request that name tenant and agent, whatever they hold.
+/// The fields of a request that identify the tenant and agent. They accept any JSON type, because
+/// the request is already known to be invalid.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ClaimedIdentity {
@@ -60,17 +62,19 @@ impl From<Refusal> for DryRunAnswer {
     }
 }
 
-/// Returns the refusal of an item.
+/// Creates a refusal whose tenant and agent are not filled in.
 pub fn refuse(request_id: impl Into<String>, problem: Problem) -> Refusal {
     Refusal { request_id: request_id.into(), problem, tenant: String::new(), agent: String::new() }
 }
 
-/// Checks all bounds of an action, including its arguments, its context and the score in it.
+/// Validates an action against all limits, including its arguments, its context and any model score
+/// in the context.
 pub fn check(action: &Action) -> Result<(), Problem> {
     action.check_bounds()?;
     check_reserved(action)?;
     match action.kind {
-        // No tool reads a result as its arguments.
+        // An observation is never passed to a tool as arguments, so field names may differ only in
+        // case.
         ActionKind::Observation => json::check_object("args", &action.args_json)?,
         _ => json::check_arguments(&action.args_json)?,
     }
@@ -78,13 +82,13 @@ pub fn check(action: &Action) -> Result<(), Problem> {
     score_in(&action.context_json).map(|_| ())
 }
 
-/// Refuses actions that use the subject or the unit reserved for exports of noisy counts: only
-/// exports may spend the privacy budget.
+/// Rejects actions that use the agent id or cost unit reserved for differentially private exports.
+/// Only these exports may spend the privacy budget.
 fn check_reserved(action: &Action) -> Result<(), Problem> {
     let detail = if action.agent == EXPORT_SUBJECT {
-        format!("agent_id {EXPORT_SUBJECT:?} is kept for exports of noisy counts; use POST /v1/stats")
+        format!("agent_id {EXPORT_SUBJECT:?} is reserved for differentially private exports; use POST /v1/stats")
     } else if action.cost.iter().any(|cost| cost.unit == EPSILON_UNIT) {
-        format!("cost: {EPSILON_UNIT} is spent by exports of noisy counts alone; use POST /v1/stats")
+        format!("cost: {EPSILON_UNIT} is reserved for differentially private exports; use POST /v1/stats")
     } else {
         return Ok(());
     };
@@ -96,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_spellings_of_a_name_are_refused_in_a_call_and_accepted_in_a_result() {
+    fn names_that_differ_only_in_case_are_refused_in_a_call_and_accepted_in_a_result() {
         for (kind, code) in [(ActionKind::ToolCall, Some(Code::MalformedRequest)), (ActionKind::Observation, None)] {
             let action = Action {
                 request_id: "r".into(),

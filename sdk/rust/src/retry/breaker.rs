@@ -1,14 +1,15 @@
-//! The circuit breaker of one endpoint (Nygard, *Release It!*).
+//! The circuit breaker for one endpoint (Nygard, *Release It!*).
 //!
-//! - *Closed*: attempts pass. After a failed one the endpoint *rests*: calls prefer to begin at
-//!   another one.
-//! - *Open*, after [`FAILURES_TO_OPEN`] consecutive failures: calls skip the endpoint.
-//! - *Half-open*, an interval after the last failure: one call probes the endpoint. An answer
-//!   closes the breaker, and a failure opens it again.
+//! - *Closed*: attempts are allowed. After a failed attempt, the endpoint enters a *cooldown*,
+//!   during which new calls prefer other endpoints.
+//! - *Open*: after [`FAILURES_TO_OPEN`] consecutive failures, calls skip the endpoint.
+//! - *Half-open*: one interval after the last failure, a single call probes the endpoint. A
+//!   response closes the breaker, and a failure opens it again.
 //!
-//! It departs from the pattern in one point. While all breakers are open, calls still retry until
-//! one of them has run out of time, and only then fail fast. Concurrent calls open a breaker within
-//! milliseconds, so every restart of a client's only node would otherwise fail requests.
+//! This implementation differs from the standard pattern in one way. When all breakers are open,
+//! calls keep retrying until one call has reached its deadline, and only then start to fail fast.
+//! Concurrent calls can open a breaker within milliseconds, so requests would otherwise fail every
+//! time that a client's only node restarts.
 
 use std::time::Duration;
 
@@ -16,38 +17,39 @@ use tokio::time::Instant;
 
 /// Number of consecutive failures that open a breaker.
 const FAILURES_TO_OPEN: u32 = 3;
-/// An endpoint that gave no answer rests this many times as long as the attempt took, so that
-/// asking it again costs little of the caller's time.
+/// The cooldown of an unresponsive endpoint is this multiple of the failed attempt's duration. This
+/// limits the fraction of the caller's time that is spent on retrying the endpoint.
 const COOLDOWN_FACTOR: u32 = 10;
-/// Longest rest.
+/// Maximum cooldown for an unresponsive endpoint.
 const COOLDOWN_MAX: Duration = Duration::from_secs(30);
-/// Time for which calls fail fast after the last one has given up. Older knowledge must not refuse
-/// the concurrent calls of a client that has been idle.
+/// How long calls fail fast after the last call gave up. The state expires so that an old outage
+/// does not cause concurrent calls to be rejected when a client resumes after being idle.
 const FAIL_FAST: Duration = Duration::from_secs(30);
 
-/// How an attempt has failed.
+/// The way in which an attempt failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failure {
     NotSent,
     Lost,
-    /// The node has answered nothing but `not-ready`.
+    /// The node responded, but only with `not-ready`.
     NotReady,
-    /// The node has answered with another problem, such as `no-quorum`. The endpoint itself works,
-    /// so this closes the breaker.
+    /// The node responded with a different error, such as `no-quorum`. The endpoint itself is
+    /// working, so this closes the breaker.
     Problem,
 }
 
-/// The state of a breaker. The default is closed, and `None` is earlier than any time.
+/// The state of a circuit breaker. The default state is closed. In the time fields, `None` compares
+/// as earlier than any time.
 #[derive(Debug, Default)]
 pub(super) struct Breaker {
     /// Number of consecutive failures.
     failures: u32,
-    /// The last failure, in words.
+    /// The error message of the last failure.
     why: String,
     rests_until: Option<Instant>,
-    /// Start of the last probe.
+    /// Time at which the last probe started.
     probed_at: Option<Instant>,
-    /// Earliest start of the next probe.
+    /// Earliest time at which the next probe may start.
     open_until: Option<Instant>,
     fails_fast_until: Option<Instant>,
 }
@@ -57,13 +59,16 @@ impl Breaker {
         self.failures < FAILURES_TO_OPEN
     }
 
-    /// Orders endpoints that all rest: closed ones first, then by the end of their rest.
+    /// Returns a sort key for choosing an endpoint when all of them are cooling down. Closed
+    /// breakers come first, and ties go to the cooldown that ends soonest.
     pub(super) fn rank(&self) -> (bool, Option<Instant>) {
         (!self.is_closed(), self.rests_until)
     }
 
-    /// True if an attempt may pass. If it is the probe, no other passes until it has ended or
-    /// `attempt` has elapsed, so a cancelled call does not keep the breaker open.
+    /// Returns `true` if an attempt is allowed.
+    ///
+    /// If the attempt is a probe, no other attempt is allowed until the probe ends or the timeout
+    /// `attempt` elapses. The timeout ensures that a cancelled probe cannot keep the breaker open.
     pub(super) fn admit(&mut self, now: Instant, attempt: Duration) -> bool {
         if self.is_closed() {
             return true;
@@ -76,7 +81,8 @@ impl Breaker {
         is_half_open
     }
 
-    /// Like [`Self::admit`], but false during a rest. After a rest, one call goes first.
+    /// Like [`Self::admit`], but returns `false` during a cooldown. When the cooldown ends, only
+    /// one call is admitted at first.
     pub(super) fn admit_after_cooldown(&mut self, now: Instant, attempt: Duration) -> bool {
         let is_admitted = self.rests_until <= Some(now) && self.admit(now, attempt);
         if is_admitted && self.rests_until.is_some() {
@@ -85,8 +91,8 @@ impl Breaker {
         is_admitted
     }
 
-    /// Records an attempt that has failed. `interval` is the time until the next probe, and the
-    /// shortest rest.
+    /// Records a failed attempt. `interval` is both the time until the next probe and the minimum
+    /// cooldown.
     pub(super) fn fail(&mut self, failure: Failure, why: String, begun: Instant, now: Instant, interval: Duration) {
         let is_silent = matches!(failure, Failure::NotSent | Failure::Lost);
         let rest = if is_silent { ((now - begun) * COOLDOWN_FACTOR).min(COOLDOWN_MAX) } else { Duration::ZERO };
@@ -97,20 +103,23 @@ impl Breaker {
             self.why = why;
         }
         self.rests_until = Some(now + rest.max(interval));
-        // The end of an older attempt does not end the probe.
+        // If this attempt started before the current probe, its failure must not allow a second
+        // probe.
         if self.probed_at <= Some(begun) {
             self.open_until = Some(now + interval);
         }
     }
 
-    /// Records that a call has ended without an answer.
+    /// Records that a call gave up without a final result. If the breaker is open, later calls fail
+    /// fast.
     pub(super) fn give_up(&mut self, now: Instant) {
         if !self.is_closed() {
             self.fails_fast_until = Some(now + FAIL_FAST);
         }
     }
 
-    /// Returns the last failure if calls should not wait for this endpoint.
+    /// Returns the last error message if calls should fail fast instead of waiting for this
+    /// endpoint.
     pub(super) fn outage(&self, now: Instant) -> Option<&str> {
         (self.fails_fast_until > Some(now)).then_some(&self.why)
     }

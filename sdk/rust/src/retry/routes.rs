@@ -1,9 +1,10 @@
 //! Chooses the listener for each attempt.
 //!
-//! A *route* is a list of listeners in order of preference: the configured ones, or those to which
-//! a node has redirected. A call begins at the leader of its agents if that is on the route, or
-//! else at the first listener that is not resting after a failure. It then walks along the route,
-//! and skips listeners whose [circuit breakers](super::breaker) are open.
+//! A *route* is a list of listeners in order of preference. It consists of either the configured
+//! endpoints or the endpoints named in a redirect. A call starts at its agents' partition leader if
+//! the leader is on the route, and otherwise at the first listener that is not cooling down after a
+//! failure. The call then tries the listeners in order, skipping any whose [circuit
+//! breaker](super::breaker) is open.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -19,18 +20,19 @@ use nethical_protocol::ids::GroupId;
 use super::breaker::{Breaker, Failure};
 use super::{Connect, Transport, now};
 
-/// Maximum number of routes, and of leaders, that are remembered: about 3 MB each.
+/// Maximum number of entries in the route cache and in the leader cache. Each cache uses about 3 MB
+/// when full.
 const REMEMBERED_MAX: usize = 65_536;
-/// Maximum number of listeners from redirects that are shared between routes.
+/// Maximum number of listeners learned from redirects that are cached for reuse across routes.
 const LEARNED_MAX: usize = 256;
-/// Maximum number of listeners on the route of a redirect.
+/// Maximum number of listeners taken from one redirect.
 const ROUTE_MAX: usize = 16;
-/// Number of redirects that a call follows, beside one from each configured listener.
+/// Maximum number of redirects that a call follows, in addition to one per configured listener.
 const REDIRECTS_MAX: usize = 3;
 
-/// One node's listener.
+/// One node's listener, with its transport and circuit breaker.
 pub(super) struct Server {
-    /// `host:port`.
+    /// The listener's address, as `host:port`.
     address: String,
     pub(super) transport: Box<dyn Transport>,
     breaker: Mutex<Breaker>,
@@ -45,7 +47,7 @@ impl Server {
         lock(&self.breaker)
     }
 
-    /// Notes that it has given final answers, which closes its breaker.
+    /// Records that the listener returned final results, which closes its circuit breaker.
     pub(super) fn answered(&self) {
         *self.breaker() = Breaker::default();
     }
@@ -57,10 +59,11 @@ impl PartialEq for Server {
     }
 }
 
-/// Listeners in order of preference. Never empty.
+/// A non-empty list of listeners in order of preference.
 pub(super) type Route = Arc<[Arc<Server>]>;
 
-/// Hash of what a route or a leader is remembered for. A collision costs a redirect or a hop.
+/// A key in the route and leader caches: the hash of an agent, tenant or partition. A collision
+/// only costs an extra redirect or network hop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(u64);
 
@@ -84,24 +87,25 @@ impl Key {
     }
 }
 
-/// The way of one call along a route.
+/// The progress of one call through the listeners of a route.
 pub(super) struct Walk {
     pub(super) route: Route,
     first: usize,
-    /// Number of listeners on this route that have failed or were skipped, with repeats.
+    /// Number of times that a listener on this route has failed or been skipped. The same listener
+    /// can count more than once.
     pub(super) steps: u32,
-    /// Number of attempts that were not even sent.
+    /// Number of attempts that could not be sent at all.
     unreached: u32,
     redirects: usize,
-    /// The route on which the call has begun.
+    /// The route on which the call started.
     origin: Route,
-    /// True if the call has begun in an outage that still lasts. It tries each half-open listener
-    /// once, without pauses.
+    /// True if the call started during an outage that is still ongoing. Such a call tries each
+    /// half-open listener once, without backoff.
     pub(super) is_probe: bool,
 }
 
 impl Walk {
-    /// The listener for the next attempt.
+    /// Returns the listener for the next attempt.
     pub(super) fn server(&self) -> &Arc<Server> {
         self.server_at(self.steps)
     }
@@ -110,19 +114,21 @@ impl Walk {
         &self.route[(self.first + step as usize) % self.route.len()]
     }
 
-    /// Notes that the call ends without an answer. Later calls do not wait for open breakers.
+    /// Records that the call ended without a final result, so that later calls fail fast while the
+    /// breakers are open.
     pub(super) fn give_up(&self) {
         self.origin.iter().chain(self.route.iter()).for_each(|server| server.breaker().give_up(now()));
     }
 }
 
-/// All listeners that a client knows, and what it has learned about them.
+/// All listeners that a client knows, with its cached redirects and partition leaders.
 pub(super) struct Routes {
     configured: Route,
     connect: Connect,
-    /// Time limit of an attempt.
+    /// Time limit for a single attempt.
     attempt: Duration,
-    /// Time between the probes of an open breaker, and shortest rest after a failure.
+    /// Interval between probes of an open breaker, which is also the minimum cooldown after a
+    /// failure.
     rest: Duration,
     learned: Mutex<BTreeMap<String, Arc<Server>>>,
     redirects: Mutex<BTreeMap<Key, Route>>,
@@ -141,21 +147,24 @@ impl Routes {
         Self { configured, connect, attempt, rest, learned, redirects, leaders }
     }
 
-    /// The route that is remembered under the first of these keys, or else the configured one.
+    /// Returns the cached route for the first of `keys` that has one, or otherwise the configured
+    /// route.
     pub(super) fn route(&self, keys: &[Key]) -> Route {
         let redirects = lock(&self.redirects);
         keys.iter().find_map(|key| redirects.get(key)).unwrap_or(&self.configured).clone()
     }
 
-    /// Sends later calls along this route.
+    /// Caches `route` for later calls with the same key.
     pub(super) fn remember(&self, key: Key, route: &Route) {
         insert(&mut lock(&self.redirects), key, route.clone(), REMEMBERED_MAX);
     }
 
-    /// Begins a call for these agents: at their leader, if they have the same one.
+    /// Starts a call for the given agents. If they all have the same cached leader, the call starts
+    /// at that leader.
     ///
     /// # Errors
-    /// `not-ready` in an outage, unless this call may probe. Nothing was sent.
+    /// Returns `not-ready` during an outage, unless this call is admitted as a probe. In that case,
+    /// nothing has been sent.
     pub(super) fn begin(&self, route: Route, mut agents: impl Iterator<Item = Key>) -> Result<Walk, Problem> {
         let leaders = lock(&self.leaders);
         let leader = agents.next().and_then(|agent| leaders.get(&agent));
@@ -178,7 +187,8 @@ impl Routes {
         })
     }
 
-    /// Returns the best listener to begin at, and whether its breaker has admitted the attempt.
+    /// Returns the index of the best listener to start with, and whether its breaker admitted the
+    /// attempt.
     fn first(&self, route: &Route, leader: Option<usize>) -> (usize, bool) {
         let mut preferred = leader.into_iter().chain(0..route.len());
         if let Some(rested) = preferred.find(|at| route[*at].breaker().admit_after_cooldown(now(), self.attempt)) {
@@ -196,8 +206,8 @@ impl Routes {
         Walk { route, first, steps: 0, unreached: 0, redirects, origin: walk.origin.clone(), is_probe: walk.is_probe }
     }
 
-    /// Skips open breakers before an attempt. If all are open, a call keeps its retries, but a
-    /// probe ends: then the result is false.
+    /// Advances past listeners with open breakers before an attempt. If all breakers are open, a
+    /// normal call keeps retrying, but a probe must end. Returns `false` if the call must end.
     pub(super) fn advance(&self, walk: &mut Walk) -> bool {
         if walk.steps == 0 {
             return true;
@@ -218,7 +228,8 @@ impl Routes {
         walk.redirects == 0 && walk.route != self.configured
     }
 
-    /// Notes who has decided for an agent: the named `leader`, or else the listener that was asked.
+    /// Caches an agent's leader. This is the `leader` named in the response, or otherwise the
+    /// listener that handled the call.
     pub(super) fn record_leader(&self, walk: &Walk, agent: Key, leader: Option<&str>) {
         let mut leaders = lock(&self.leaders);
         match leader.map(|address| walk.route.iter().find(|server| server.address == address)) {
@@ -228,8 +239,10 @@ impl Routes {
         }
     }
 
-    /// Records a failed attempt, and moves on. If nobody on a remembered route can be reached, its
-    /// members may have been replaced: the configured listeners know.
+    /// Records a failed attempt and advances to the next listener.
+    ///
+    /// If no listener on a cached route is reachable, its nodes may have been replaced. The call
+    /// then falls back to the configured listeners, which can redirect it again.
     pub(super) fn fail(&self, walk: &mut Walk, failure: Failure, problem: &Problem, begun: Instant) {
         walk.server().breaker().fail(failure, problem.detail.clone(), begun, now(), self.rest);
         walk.steps += 1;
@@ -240,9 +253,11 @@ impl Routes {
         }
     }
 
-    /// The walk that a redirect leads to. If none of its endpoints is fit for this client, the
-    /// other listeners of the present route may be inside. `None` if there are none, or after too
-    /// many redirects.
+    /// Continues a call on the route that a redirect specifies.
+    ///
+    /// If this client cannot use any endpoint in the redirect, it tries the other listeners on the
+    /// current route, because they may be within the required residency. Returns `None` if there is
+    /// no listener to try, or if the call has been redirected too often.
     pub(super) fn follow(&self, walk: &Walk, redirect: &Redirect) -> Option<Walk> {
         if walk.redirects >= REDIRECTS_MAX + self.configured.len() {
             return None;
@@ -256,7 +271,8 @@ impl Routes {
         (!route.is_empty()).then(|| self.turn(walk, route.into(), walk.redirects + 1))
     }
 
-    /// The listener at an endpoint of a redirect. A configured one keeps its own scheme.
+    /// Returns the listener for an endpoint named in a redirect. If the address matches a
+    /// configured endpoint, the configured URL scheme is used.
     fn server(&self, endpoint: &str) -> Option<Arc<Server>> {
         let mut learned = lock(&self.learned);
         let configured = self.configured.iter().find(|server| server.address == address_of(endpoint));
@@ -269,7 +285,8 @@ impl Routes {
     }
 }
 
-/// Returns the first listener's last failure if calls should wait for no listener of a route.
+/// If every listener on the route is failing fast, returns the last error message of the first
+/// listener.
 fn outage(route: &Route) -> Option<String> {
     let why = route[0].breaker().outage(now())?.to_owned();
     route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(why)
@@ -279,7 +296,7 @@ fn address_of(endpoint: &str) -> &str {
     endpoint.split_once("://").map_or(endpoint, |(_, address)| address).trim_end_matches('/')
 }
 
-/// Inserts into a bounded map. A full one forgets an arbitrary entry.
+/// Inserts an entry into a bounded map. If the map is full, an arbitrary entry is evicted.
 fn insert<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: V, entries_max: usize) {
     if map.len() >= entries_max && !map.contains_key(&key) {
         map.pop_first();
@@ -287,7 +304,8 @@ fn insert<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: V, entries_max: us
     map.insert(key, value);
 }
 
-/// These locks guard only hints, which stay valid after a panic.
+/// Locks a mutex and ignores poisoning. These locks protect only hints, which remain valid after a
+/// panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,9 @@
-//! Retries the settlement of a reservation. Its id never changes, so retries are safe.
+//! Retries the settlement of a reservation. Retries are safe because the reservation's id never
+//! changes.
 //!
-//! The rules are those of decisions: *refused* is final, and *retry* and *outcome unknown* go to
-//! the next node. If the time is up and any attempt may have settled, the answer is
-//! `outcome-unknown`.
+//! The same rules apply as for decisions. An error of class *refused* is final, while *retry* and
+//! *outcome unknown* cause a retry at the next node. If the deadline passes and any attempt may
+//! have settled the reservation, the result is `outcome-unknown`.
 
 use std::time::Duration;
 
@@ -14,10 +15,10 @@ use super::routes::Key;
 use super::{Failures, ServerPool, failure_of, now, problem_of, sleep};
 
 impl ServerPool {
-    /// Settles a reservation. Retries until there is an answer or the time is up.
+    /// Settles a reservation, retrying until there is a final result or the deadline passes.
     ///
     /// # Errors
-    /// The refusal, or the reason why no node answered.
+    /// Returns the node's refusal, or the reason why no node returned a final result.
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         let until = now() + self.policy.overall;
         let key = Key::partition(decision.log.group);
@@ -47,8 +48,8 @@ impl ServerPool {
                 failures.last = problem;
                 continue;
             }
-            // A node that reports no quorum may have forwarded the settlement to a leader that
-            // accepted it and then fell silent.
+            // A node that reports `no-quorum` may have forwarded the settlement to a leader that
+            // accepted it and then became unreachable.
             failures.maybe_done |= problem.code == Code::NoQuorum;
             if !failures.allow_retry(&problem) {
                 walk.server().answered();
@@ -62,6 +63,6 @@ impl ServerPool {
             sleep(pause).await;
         }
         walk.give_up();
-        Err(failures.give_up("settled it"))
+        Err(failures.give_up("settled the reservation"))
     }
 }

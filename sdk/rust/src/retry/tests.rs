@@ -1,5 +1,5 @@
-//! Tests retries against scripted listeners: the choice of node, the request ids, and the final
-//! answer.
+//! Tests retries against scripted listeners, checking the choice of node, the request ids and the
+//! final result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -14,12 +14,13 @@ mod breakers;
 type Log = Arc<Mutex<Vec<(usize, Vec<String>)>>>;
 type Script = VecDeque<Result<Vec<Result<(), Problem>>, ClientError>>;
 
-/// Answers from its script, and then never again. Records each call.
+/// A fake listener that responds according to a script and hangs once the script is exhausted. It
+/// records every call.
 struct Scripted {
     number: usize,
     script: Mutex<Script>,
     log: Log,
-    /// The listener to which it says that it has forwarded.
+    /// The listener that this listener reports as the partition leader.
     leader: Option<usize>,
 }
 
@@ -114,8 +115,9 @@ fn servers(scripts: Vec<Script>, overall_ms: u64) -> (ServerPool, Log) {
     cluster(scripts, configured, None, policy(overall_ms))
 }
 
-/// Listeners `http://node:0` and so on. The first ones are `configured`, and redirects may name the
-/// others. All but the `leader` say that they have forwarded to it.
+/// Creates the listeners `http://node:0`, `http://node:1` and so on. The first `configured`
+/// listeners are the client's endpoints, and the rest are reachable only through redirects. Every
+/// listener except `leader` reports that it forwarded the call to `leader`.
 fn cluster(scripts: Vec<Script>, configured: usize, leader: Option<usize>, policy: Policy) -> (ServerPool, Log) {
     let log = Log::default();
     let mut all = scripts.into_iter().enumerate().map(|(number, script)| {
@@ -149,7 +151,7 @@ fn ids(server: usize, ids: &[&str]) -> (usize, Vec<String>) {
 const LONG_MS: u64 = 60_000;
 
 #[tokio::test]
-async fn what_was_not_sent_goes_to_the_next_node_under_the_same_ids() {
+async fn unsent_actions_go_to_the_next_node_with_the_same_ids() {
     let down: Script = [Err(ClientError::NotSent("refused".into()))].into();
     let up: Script = [Ok(vec![Ok(()), Ok(())]), Ok(vec![Ok(())])].into();
     let (servers, log) = servers(vec![down, up], LONG_MS);
@@ -163,7 +165,7 @@ async fn what_was_not_sent_goes_to_the_next_node_under_the_same_ids() {
 }
 
 #[tokio::test]
-async fn lost_and_unknown_are_asked_again_under_the_same_ids() {
+async fn lost_calls_and_unknown_outcomes_are_retried_with_the_same_ids() {
     let first: Script = [Err(ClientError::Lost("cut".into())), Ok(vec![Ok(())])].into();
     let second: Script = [Ok(vec![Err(problem(Code::OutcomeUnknown))])].into();
     let (servers, log) = servers(vec![first, second], LONG_MS);
@@ -172,7 +174,7 @@ async fn lost_and_unknown_are_asked_again_under_the_same_ids() {
 }
 
 #[tokio::test]
-async fn only_items_without_a_final_answer_are_asked_again() {
+async fn only_items_without_a_final_result_are_retried() {
     let first: Script = [Ok(vec![
         Ok(()),
         Err(problem(Code::NoQuorum)),
@@ -190,7 +192,7 @@ async fn only_items_without_a_final_answer_are_asked_again() {
 }
 
 #[tokio::test]
-async fn a_refusal_of_the_whole_call_is_final_and_a_retry_is_not() {
+async fn a_refusal_of_the_whole_call_is_final_and_a_retryable_error_is_not() {
     let refusing: Script = [Err(ClientError::Refused(problem(Code::UnknownTenant)))].into();
     let (servers_refusing, log) = servers(vec![refusing], LONG_MS);
     assert_eq!(codes(&servers_refusing.decide(actions(&["x"])).await), [Some(Code::UnknownTenant)]);
@@ -201,7 +203,7 @@ async fn a_refusal_of_the_whole_call_is_final_and_a_retry_is_not() {
 }
 
 #[tokio::test]
-async fn giving_up_says_unknown_once_an_attempt_may_have_happened() {
+async fn giving_up_reports_an_unknown_outcome_if_an_attempt_may_have_taken_effect() {
     let lost: Script =
         [Err(ClientError::Lost("cut".into())), Ok(vec![Err(problem(Code::NoQuorum).retry_after_ms(LONG_MS * 2))])]
             .into();
@@ -225,13 +227,13 @@ async fn giving_up_says_unknown_once_an_attempt_may_have_happened() {
 }
 
 #[tokio::test]
-async fn silence_ends_with_the_overall_deadline_as_unknown() {
+async fn unresponsive_nodes_cause_an_unknown_outcome_at_the_overall_deadline() {
     let (servers, _) = servers(vec![Script::new(), Script::new()], 50);
     assert_eq!(codes(&servers.decide(actions(&["x"])).await), [Some(Code::OutcomeUnknown)]);
 }
 
 #[tokio::test]
-async fn nodes_own_waits_are_kept_and_the_budget_slows_retries_down() {
+async fn requested_delays_are_respected_and_an_empty_budget_slows_retries() {
     let (servers, _) = servers(vec![Script::new()], LONG_MS);
     let wait = Duration::from_secs(3);
     let mut walk = servers.routes.begin(servers.routes.route(&[]), std::iter::empty()).expect("a closed breaker");
@@ -254,7 +256,7 @@ async fn settled(scripts: Vec<Script>, overall_ms: u64) -> (Option<Code>, Vec<us
 }
 
 #[tokio::test]
-async fn settlements_are_asked_again_by_the_rules_of_decisions() {
+async fn settlements_are_retried_like_decisions() {
     let lost: Script = [Err(ClientError::Lost("cut".into())), Ok(vec![Ok(())])].into();
     let down: Script = [Err(ClientError::NotSent("refused".into()))].into();
     assert_eq!(settled(vec![lost, down], LONG_MS).await, (None, vec![0, 1, 0]));
@@ -277,7 +279,7 @@ fn redirect(to: &[usize], whole_tenant: bool) -> Result<(), Problem> {
     Err(Problem { redirect, ..problem(Code::ResidencyRedirect) })
 }
 
-/// Actions whose ids are also the names of their agents.
+/// Returns one action per name, using the name as both the request id and the agent.
 fn of_agents(names: &[&str]) -> Vec<Action> {
     actions(names).into_iter().map(|action| Action { agent: action.request_id.clone(), ..action }).collect()
 }
@@ -303,7 +305,7 @@ async fn a_redirect_is_followed_and_remembered_for_its_agent_or_its_tenant() {
 }
 
 #[tokio::test]
-async fn trouble_inside_is_waited_out_there_and_only_an_unreachable_route_is_asked_for_again() {
+async fn a_cached_route_is_abandoned_only_when_it_is_unreachable() {
     let outside: Script = [Ok(vec![redirect(&[1], true)]), Ok(vec![redirect(&[2], true)])].into();
     let gone = Err(ClientError::NotSent("gone".into()));
     let inside: Script = [Ok(vec![Ok(())]), Ok(vec![Err(problem(Code::NoQuorum))]), Ok(vec![Ok(())]), gone].into();
@@ -315,7 +317,7 @@ async fn trouble_inside_is_waited_out_there_and_only_an_unreachable_route_is_ask
 }
 
 #[tokio::test]
-async fn redirects_in_a_circle_or_to_nobody_end() {
+async fn redirect_loops_and_unusable_redirects_terminate() {
     let to = |other| -> Script { vec![Ok(vec![redirect(&[other], false)]); 9].into() };
     let (circle, log) = cluster(vec![to(1), to(0)], 1, None, policy(LONG_MS));
     assert_eq!(codes(&circle.decide(actions(&["x"])).await), [Some(Code::ResidencyRedirect)]);
@@ -335,7 +337,7 @@ async fn settlements_follow_redirects_too() {
 }
 
 #[tokio::test]
-async fn an_agent_goes_to_its_leader_if_that_is_configured_and_wanted() {
+async fn actions_go_to_the_leader_if_it_is_an_endpoint_and_following_is_enabled() {
     for (leader, follows_leaders, second) in [(1, true, 1), (7, true, 0), (1, false, 0)] {
         let policy = Policy { follows_leaders, ..policy(LONG_MS) };
         let (servers, log) = cluster(vec![allowing(3), allowing(3)], 2, Some(leader), policy);
@@ -347,7 +349,7 @@ async fn an_agent_goes_to_its_leader_if_that_is_configured_and_wanted() {
 }
 
 #[tokio::test]
-async fn the_first_endpoint_is_asked_again_after_its_rest() {
+async fn the_first_endpoint_is_used_again_after_its_cooldown() {
     let first: Script = [Ok(vec![Err(problem(Code::NotReady))]), Ok(vec![Ok(())])].into();
     let policy = Policy { rest: Duration::ZERO, ..policy(LONG_MS) };
     let (servers, log) = cluster(vec![first, allowing(2)], 2, Some(7), policy);

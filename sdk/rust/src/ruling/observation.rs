@@ -1,5 +1,6 @@
-//! Reports of what an agent's model is shown: its user's words and the results of tools. The
-//! cluster then knows if somebody else's words steer the agent.
+//! Builds observations, which report content that an agent's model is about to read, such as user
+//! prompts and tool results. The cluster uses them to detect prompt injection from untrusted
+//! content.
 
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
@@ -9,22 +10,27 @@ use super::{Capabilities, Ruling, ruling_for};
 use crate::request::id;
 use crate::request::json::check_object;
 
-/// Bytes of one report. Longer content is reported in several parts.
+/// Maximum size of the content in one observation, in bytes. Longer content is split across several
+/// observations.
 const PART_BYTES_MAX: usize = ACTION_BYTES_MAX / 2;
 
-/// Author of the content.
+/// The origin of observed content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// The agent's user wrote it.
+    /// The agent's user wrote the content.
     User,
-    /// It comes from a tool, a page, a mail.
+    /// The content comes from an external source, such as a tool, a web page or an email.
     External,
-    /// A server describes itself or what it offers, such as a tool.
+    /// The content is a server's description of itself or of something that it offers, such as a
+    /// tool.
     ToolDescription,
 }
 
-/// Returns the report of a JSON text that an agent's model is about to be shown. `about` names the
-/// agent, its session and the source, and its context may tell of the call.
+/// Returns the observations that report `content`, a JSON text that an agent's model is about to
+/// read.
+///
+/// `about` identifies the agent, its session and the source of the content. Its context may
+/// describe the call that produced the content.
 pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> {
     let from = match from {
         Source::User => "user",
@@ -32,8 +38,8 @@ pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> 
         Source::ToolDescription => "tool_description",
     };
     let context = if about.context_json.is_empty() { "{}" } else { about.context_json.as_str() };
-    // A listener refuses some JSON, such as a field that comes twice. As a text, it is still
-    // judged.
+    // Listeners reject some JSON, such as objects with duplicate fields. Send such content as a
+    // string, so that it is still inspected.
     let fits = content.len() <= PART_BYTES_MAX && check_object("args", &format!(r#"{{"content":{content}}}"#)).is_ok();
     let parts = if fits { vec![content.to_owned()] } else { parts(content) };
     let report = |part: String| {
@@ -51,18 +57,20 @@ pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> 
     parts.into_iter().map(report).collect()
 }
 
-/// Returns the ruling on the answers to a report, and a text about it. One part that may not be
-/// shown is enough. If the caller can change the content, [`Ruling::GoWith`] has the report's
-/// arguments with another `content`.
+/// Returns the combined ruling for the parts of an observation, together with an explanation.
+///
+/// If any part is denied, all of the content is denied. If the caller can change the content
+/// (`can_change`), the ruling may be [`Ruling::GoWith`], which contains the observation's arguments
+/// with a replaced `content`.
 pub fn ruling_for_observation(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
     let can = Capabilities { transform: can_change && answers.len() == 1, ..Capabilities::default() };
     let ruled = answers.iter().map(|answer| ruling_for(answer, &can));
-    // A denial comes before a fault, and a fault before leave.
+    // A denial takes precedence over an error, and an error takes precedence over an allow.
     let first = ruled.min_by_key(|(ruling, _)| (ruling.allows(), matches!(ruling, Ruling::Fault(_))));
     first.unwrap_or((Ruling::Go, String::new()))
 }
 
-/// Cuts a JSON text into JSON strings that fit a report.
+/// Splits a JSON text into JSON string literals that each fit in one observation.
 fn parts(content: &str) -> Vec<String> {
     let mut rest = content;
     let mut parts = Vec::new();
@@ -87,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_content_is_reported_whole_in_parts_that_fit() {
+    fn long_content_is_split_into_parts_without_loss() {
         let content = format!("\"{}\"", "é\\n\\\"".repeat(120_000));
         let reports = observations(&Action::default(), Source::External, &content);
         assert!(reports.len() > 1 && reports.iter().all(|report| report.args_json.len() < ACTION_BYTES_MAX));
@@ -99,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn content_that_a_listener_would_refuse_is_reported_as_a_text() {
+    fn content_that_a_listener_would_refuse_is_sent_as_a_string() {
         for content in [r#"{"a":1,"a":2}"#.to_owned(), "[".repeat(200) + &"]".repeat(200)] {
             let report = observations(&Action::default(), Source::External, &content).remove(0);
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
@@ -108,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn one_part_that_may_not_be_shown_is_enough() {
+    fn one_denied_part_denies_the_whole_content() {
         let answer = |verdict| ItemAnswer { request_id: "r".into(), result: Ok(decision(verdict)) };
         let of = |verdicts: &[Verdict]| {
             ruling_for_observation(&verdicts.iter().copied().map(answer).collect::<Vec<_>>(), true).0.allows()

@@ -1,4 +1,5 @@
-//! Results of tools: says which call a result belongs to, and what a model may read of it.
+//! Handles tool results. It links a result to the call that produced it, and determines what the
+//! model may read.
 
 use nethical_protocol::action::Action;
 use nethical_protocol::fields::JsonFields;
@@ -6,11 +7,15 @@ use nethical_protocol::fields::JsonFields;
 use super::Ruling;
 use crate::request::json::check_object;
 
-/// Bytes of a call's arguments that the report of its result repeats. Longer ones are left out.
+/// Maximum size in bytes of the call arguments that are included in the observation of the call's
+/// result. Longer arguments are omitted.
 pub const CALL_BYTES_MAX: usize = 32 * 1024;
 
-/// Returns the source of a call's result, for [`observations`](super::observation::observations). Its context has
-/// the call's arguments as `call.args`, and `failed`. Costs and approvals belong to the call alone.
+/// Returns an action that describes the source of a call's result, for use with
+/// [`observations`](super::observation::observations).
+///
+/// Its context contains `failed` and the call's arguments as `call.args`. The call's costs and
+/// approval are not copied, because they apply only to the call itself.
 pub fn source_of(call: &Action, failed: bool) -> Action {
     let whole = format!(r#"{{"call":{{"args":{}}},"failed":{failed}}}"#, call.args_json);
     let fits = call.args_json.len() <= CALL_BYTES_MAX && check_object("context", &whole).is_ok();
@@ -18,11 +23,11 @@ pub fn source_of(call: &Action, failed: bool) -> Action {
     Action { context_json, cost: Vec::new(), approval: String::new(), ..call.clone() }
 }
 
-/// Returns the JSON text that a model may read after the ruling on its report: `content` itself,
-/// or a redacted copy.
+/// Applies the ruling for an observation, and returns the JSON text that the model may read: either
+/// `content` itself or a redacted copy.
 ///
 /// # Errors
-/// A text that tells the model why it may read nothing.
+/// Returns a message for the model that explains why the content is withheld.
 pub fn readable(content: &str, (ruling, text): (Ruling, String)) -> Result<String, String> {
     match ruling {
         Ruling::Go => Ok(content.to_owned()),
@@ -31,10 +36,11 @@ pub fn readable(content: &str, (ruling, text): (Ruling, String)) -> Result<Strin
     }
 }
 
-/// Says why content is withheld that policy allows with redaction.
-pub const NOT_REPLACED: &str = "Denied: it must be redacted, and cannot be replaced here.";
+/// The message used when the policy allows content only with redaction, but the redacted copy
+/// cannot be substituted.
+pub const NOT_REPLACED: &str = "Denied: the content must be redacted but cannot be replaced.";
 
-/// Returns the content in the arguments of a report, as a JSON text.
+/// Extracts the `content` field from an observation's arguments, as JSON text.
 pub fn content_in(args: &str) -> Option<&str> {
     Some(JsonFields::of("args", args).ok()?.take("content")?.get())
 }
@@ -46,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_names_its_call_and_is_not_charged_again() {
+    fn a_source_describes_its_call_and_is_not_charged_again() {
         let call = |args: &str| Action {
             args_json: args.into(),
             cost: vec![Cost::charged("tokens", 5)],

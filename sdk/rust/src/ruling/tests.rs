@@ -1,4 +1,4 @@
-//! Tries all sorts of answers with all sorts of callers.
+//! Tests rulings for all combinations of decisions and caller capabilities.
 
 use nethical_protocol::decision::{AgentSummary, AuditPosition, Reason, Revision, Risk, legacy_verdict};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
@@ -60,7 +60,7 @@ fn callers() -> Vec<Capabilities> {
     vec![Capabilities::default(), able(false, false), able(true, false), able(false, true), able(true, true)]
 }
 
-/// Calls `see` with every combination of an answer and a caller.
+/// Calls `see` with every combination of a decision and caller capabilities.
 fn every_case(mut see: impl FnMut(&Decision, &Capabilities)) {
     let lists =
         [&[][..], &["notify", "log-full"], &["redact"], &["redact:minimal:drop", "sandbox"], &["sandbox"], &["x"]];
@@ -79,7 +79,8 @@ fn every_case(mut see: impl FnMut(&Decision, &Capabilities)) {
     }
 }
 
-/// Says independently if a caller may let an action pass, and with which arguments.
+/// An independent reference model that determines whether a caller may run an action, and with
+/// which arguments.
 fn leave(decision: &Decision, can: &Capabilities) -> Option<Ruling> {
     let is_allowed = decision.allowed && matches!(decision.verdict, Verdict::Allow | Verdict::Restrict);
     let is_known = decision.verdict == Verdict::Allow || decision.revision.bundle == "ab";
@@ -98,7 +99,7 @@ fn leave(decision: &Decision, can: &Capabilities) -> Option<Ruling> {
 }
 
 #[test]
-fn nothing_becomes_leave_to_act_that_is_none() {
+fn an_action_is_allowed_exactly_when_the_reference_model_allows_it() {
     let mut gone = 0;
     let mut all = 0;
     every_case(|decision, can| {
@@ -116,7 +117,7 @@ fn nothing_becomes_leave_to_act_that_is_none() {
 }
 
 #[test]
-fn no_problem_is_leave_to_act() {
+fn an_error_never_allows_an_action() {
     for code in Code::ALL {
         let answer = ItemAnswer { request_id: "call_7".into(), result: Err(Problem::new(*code, "d")) };
         let (ruling, text) = ruling_for(&answer, &callers()[4]);
@@ -128,7 +129,7 @@ fn no_problem_is_leave_to_act() {
 }
 
 #[test]
-fn a_mistake_comes_with_advice() {
+fn a_caller_error_includes_advice() {
     let rule_on = |code| {
         ruling_for(
             &ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) },
@@ -136,12 +137,12 @@ fn a_mistake_comes_with_advice() {
         )
         .1
     };
-    assert!(rule_on(Code::Unauthenticated).contains("no. Send a key as `Authorization: Bearer nth_…`"));
-    assert_eq!(rule_on(Code::NoQuorum), "Denied, because nobody has decided: no (no-quorum, request r).");
+    assert!(rule_on(Code::Unauthenticated).contains("no. Send an API key as `Authorization: Bearer nth_…`"));
+    assert_eq!(rule_on(Code::NoQuorum), "Denied, because no decision was made: no (no-quorum, request r).");
 }
 
 #[test]
-fn texts_say_who_must_do_what() {
+fn messages_explain_the_ruling_and_the_next_step() {
     let rule_on = |decision: Decision, can: &Capabilities| {
         ruling_for(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1
     };
@@ -152,10 +153,10 @@ fn texts_say_who_must_do_what() {
     for (decision, expected) in [
         (decision(Verdict::Allow), "Allowed: work: ordinary work (decision 3.1.42)."),
         (asks, "A person must approve this first: work: ordinary work (approval 3.1.42)."),
-        (boxed, "Denied: this needs sandbox, which this caller does not do; work: ordinary work (decision 3.1.42)."),
-        (both, "Denied: this needs sandbox, which this caller does not do; work: ordinary work (decision 3.1.42)."),
-        (full, "Denied: work: ordinary work; ask again in 2 s (decision 3.1.42)."),
-        (decision(Verdict::Terminate), "Denied, and the agent is stopped: work: ordinary work (decision 3.1.42)."),
+        (boxed, "Denied: this caller cannot fulfil the obligation sandbox; work: ordinary work (decision 3.1.42)."),
+        (both, "Denied: this caller cannot fulfil the obligation sandbox; work: ordinary work (decision 3.1.42)."),
+        (full, "Denied: work: ordinary work; retry in 2 s (decision 3.1.42)."),
+        (decision(Verdict::Terminate), "Denied, and the agent is terminated: work: ordinary work (decision 3.1.42)."),
     ] {
         assert_eq!(rule_on(decision, &Capabilities { wait: true, ..Capabilities::default() }), expected);
     }

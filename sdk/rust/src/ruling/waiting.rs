@@ -1,9 +1,9 @@
-//! Remembers which approvals actions wait for.
+//! Tracks which actions are waiting for which approvals.
 //!
-//! An agent tries an action again once a person has approved it, but most agents cannot name the
-//! approval. Their enforcement point does it for them. The memory decides nothing: the cluster
-//! checks each approval against the exact action. If the memory is lost, a person is asked once
-//! more.
+//! An agent retries an action after a person has approved it, but most agents cannot include the
+//! approval id in the retry. The enforcement point uses this cache to add the id for them. The
+//! cache has no authority, because the cluster checks every approval against the exact action. If
+//! the cache is lost, the approver is simply asked again.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,12 +15,14 @@ use nethical_protocol::ids::DecisionId;
 
 use crate::request::id::{self, RequestId};
 
-/// Remembered approvals of one tenant (about 100 B each). The oldest goes first.
+/// Maximum number of cached approvals per tenant, at about 100 bytes each. The oldest approval is
+/// evicted first.
 const APPROVALS_PER_TENANT_MAX: usize = 256;
-/// Remembered approvals of all tenants.
+/// Maximum number of cached approvals across all tenants.
 const APPROVALS_MAX: usize = 4_096;
 
-/// Approvals that actions wait for. Bounded for each tenant and in all.
+/// A cache of the approvals that actions are waiting for. Its size is limited both per tenant and
+/// in total.
 #[derive(Debug, Default)]
 pub struct PendingApprovals {
     held: Mutex<VecDeque<AwaitedApproval>>,
@@ -34,8 +36,8 @@ struct AwaitedApproval {
 }
 
 impl PendingApprovals {
-    /// Returns an action with the approval that an equal one waits for, if there is one. It then is
-    /// another request, with an id of its own.
+    /// Attaches the approval id to `action` if an identical action is waiting for approval. In that
+    /// case, the returned action is a new request with a new request id.
     pub fn named(&self, action: Action) -> Action {
         let content = content(&action);
         let found = self.held().iter().find(|held| held.is(&action.tenant, content)).map(|held| held.approval);
@@ -45,8 +47,11 @@ impl PendingApprovals {
         }
     }
 
-    /// Learns from an action's answer. Returns the action to ask for instead, if the answer repeats
-    /// an escalation: a person may have decided since.
+    /// Updates the cache from the response to an action.
+    ///
+    /// If the response is a replay of an earlier escalation, an approver may have answered in the
+    /// meantime. This method then returns a new request that includes the approval id, which the
+    /// caller should submit instead.
     pub fn learn(&self, asked: &Action, answer: &mut ItemAnswer) -> Option<Action> {
         let Ok(decision) = &mut answer.result else { return None };
         name_pending(asked, decision);
@@ -82,14 +87,14 @@ fn keep(held: &mut VecDeque<AwaitedApproval>, new: AwaitedApproval) {
     held.push_back(new);
 }
 
-/// Returns the action as a new request that names an approval.
+/// Returns the action as a new request that includes the approval id.
 fn naming(action: Action, approval: DecisionId) -> Action {
     let RequestId { text, issued_at_ms, .. } = id::resolve(None, None);
     Action { request_id: text, client_chosen: true, issued_at_ms, approval: approval.to_string(), ..action }
 }
 
-/// Adds the named approval to a decision that still waits for it. The cluster only names approvals
-/// that the decision itself opened or used.
+/// Copies the request's approval id into a decision that is still waiting for that approval. The
+/// cluster includes an approval only in the decisions that create or use it.
 fn name_pending(asked: &Action, decision: &mut Decision) {
     let is_pending = decision.reasons.iter().any(|reason| reason.code == "approval-pending");
     if let (true, None, Ok(id)) = (is_pending, &decision.approval, asked.approval.parse()) {
@@ -97,7 +102,7 @@ fn name_pending(asked: &Action, decision: &mut Decision) {
     }
 }
 
-/// Returns a digest of everything that an approval covers.
+/// Returns a hash of all the action fields that an approval covers.
 fn content(action: &Action) -> u64 {
     let Action { agent, session, cohort, region, name, resource_type, resource_id, args_json, context_json, .. } =
         action;
@@ -129,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn an_action_that_comes_back_names_its_approval_until_that_has_ended() {
+    fn a_retried_action_includes_its_approval_until_the_approval_ends() {
         let waiting = PendingApprovals::default();
         assert_eq!(waiting.named(push("t", 1)), push("t", 1));
         assert_eq!(waiting.learn(&push("t", 1), &mut answer(Verdict::Escalate, Some("pending"), false)), None);
@@ -147,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_escalation_is_asked_for_again_with_its_approval() {
+    fn a_replayed_escalation_is_resubmitted_with_its_approval() {
         let again =
             PendingApprovals::default().learn(&push("t", 1), &mut answer(Verdict::Escalate, Some("pending"), true));
         assert_eq!(again.map(|action| action.approval).as_deref(), Some("3.1.42"));
     }
 
     #[test]
-    fn one_tenant_does_not_take_the_place_of_another() {
+    fn one_tenant_does_not_evict_the_approvals_of_another() {
         let waiting = PendingApprovals::default();
         let open = |tenant, command| {
             waiting.learn(&push(tenant, command), &mut answer(Verdict::Escalate, Some("pending"), false));

@@ -1,10 +1,11 @@
-//! Tests the circuit breakers through whole calls. The clock is paused, so times are exact.
+//! Tests the circuit breakers through complete calls. The Tokio clock is paused, so all durations
+//! are exact.
 
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The behaviour of a listener.
+/// The behaviour of a fake listener.
 #[derive(Clone, Copy)]
 enum Mode {
     Up,
@@ -14,7 +15,7 @@ enum Mode {
     RedirectsTo(usize),
 }
 
-/// A listener whose behaviour a test changes.
+/// A fake listener whose behaviour can be changed during a test.
 struct Switched {
     number: usize,
     modes: Arc<Mutex<Vec<Mode>>>,
@@ -44,7 +45,7 @@ impl Transport for Switched {
     }
 }
 
-/// A client with the default times, and its listeners.
+/// A client with the default timeouts, together with its fake listeners.
 struct Rig {
     pool: ServerPool,
     modes: Arc<Mutex<Vec<Mode>>>,
@@ -76,18 +77,18 @@ impl Rig {
         self.modes.lock().expect("modes")[number] = mode;
     }
 
-    /// Returns the problem of a call, if any, and its duration.
+    /// Makes one call, and returns its error code (if any) and its duration.
     async fn call(&self) -> (Option<Code>, Duration) {
         let begun = now();
         (codes(&self.pool.decide(actions(&["x"])).await)[0], now() - begun)
     }
 
-    /// Returns the listeners that were asked since the last time.
+    /// Returns the listeners that were contacted since this method was last called.
     fn asked(&self) -> Vec<usize> {
         self.log.lock().expect("log").drain(..).map(|(number, _)| number).collect()
     }
 
-    /// Lets a call run out of time.
+    /// Makes a call that retries until its deadline, which is how the client detects an outage.
     async fn outage(self) -> Self {
         let (code, took) = self.call().await;
         assert!(code.is_some() && took > 28 * SECOND, "the first call keeps its retries: {took:?}");
@@ -100,7 +101,7 @@ const REFUSED: (Option<Code>, Duration) = (Some(Code::NotReady), Duration::ZERO)
 const ALLOWED: (Option<Code>, Duration) = (None, Duration::ZERO);
 
 #[tokio::test(start_paused = true)]
-async fn an_open_breaker_refuses_at_once_and_a_probe_closes_it() {
+async fn an_open_breaker_fails_fast_and_a_successful_probe_closes_it() {
     for mode in [Mode::Dead, Mode::Hung, Mode::Says(Code::NotReady)] {
         let rig = Rig::new(&[mode]).outage().await;
         sleep(SECOND).await;
@@ -120,7 +121,7 @@ async fn an_open_breaker_refuses_at_once_and_a_probe_closes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_call_probes_at_a_time_and_its_lost_attempt_is_unknown() {
+async fn only_one_call_probes_at_a_time_and_a_lost_probe_has_an_unknown_outcome() {
     let rig = Rig::new(&[Mode::Hung]).outage().await;
     sleep(SECOND).await;
     let later = async {
@@ -157,7 +158,7 @@ async fn a_restart_within_the_deadline_fails_no_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_under_way_keeps_its_retries_when_another_gives_up() {
+async fn a_call_in_flight_keeps_retrying_when_another_call_gives_up() {
     let rig = Rig::new(&[Mode::Dead]);
     let second = async {
         sleep(20 * SECOND).await;
