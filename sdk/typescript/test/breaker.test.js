@@ -1,4 +1,4 @@
-/** Circuit breakers, through whole calls. The clock and the network are simulated, so times are exact. */
+/** Tests circuit breakers through complete calls. The clock and the network are simulated, so timings are exact. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -16,7 +16,7 @@ const ALLOWED = ["allowed", 0];
 const REFUSED = ["not decided", 0];
 const redirect = (number) => problem("residency-redirect", "redirect", 421, { endpoints: [`http://node:${number}`] });
 
-/** Replaces the clock with one that jumps to the next timer whenever nothing else can run. */
+/** Installs a simulated clock that jumps to the next timer whenever nothing else can run. */
 function pauseClock(t) {
   let [now, timers] = [1, []];
   t.mock.method(performance, "now", () => now);
@@ -30,7 +30,10 @@ function pauseClock(t) {
   });
 }
 
-/** Returns a client that has reached its nodes `http://node:0` and so on, whose `modes` a test changes. */
+/**
+ * Sets up simulated nodes (`http://node:0` and so on) and a client that has made one successful call. Tests
+ * set the nodes' behaviour in `modes`.
+ */
 async function start(t, ...modes) {
   pauseClock(t);
   const endpoints = modes.map((_, number) => `http://node:${number}`);
@@ -45,7 +48,7 @@ async function start(t, ...modes) {
     throw new Lost("does not answer");
   });
   rig.ask = () => cluster.ask("/v1/decisions", { tenant: "t", agent_id: "a" }, "r", () => "allowed");
-  /** Returns the outcome of a call and its duration. `asked` then has its attempts. */
+  /** Makes a call, and returns its outcome and duration. Afterwards, `asked` lists the nodes that it tried. */
   rig.call = async () => {
     const begun = performance.now();
     rig.asked = [];
@@ -64,7 +67,7 @@ async function start(t, ...modes) {
 }
 
 for (const [name, mode] of Object.entries({ dead: DEAD, hung: HUNG, "not ready": NOT_READY, proxy: [502, {}] })) {
-  test(`an open breaker refuses at once, and a probe closes it: ${name}`, async (t) => {
+  test(`an open breaker fails fast, and a successful probe closes it: ${name}`, async (t) => {
     const rig = await start(t, mode);
     await rig.runOutOfTime();
     await sleep(1_000);
@@ -72,13 +75,13 @@ for (const [name, mode] of Object.entries({ dead: DEAD, hung: HUNG, "not ready":
     assert.deepEqual(rig.asked, [0], "a probe is one attempt");
     rig.modes[0] = UP;
     assert.deepEqual([await rig.call(), rig.asked], [REFUSED, []]);
-    await assert.rejects(rig.ask(), /circuit breakers of all endpoints are open, after: .+/);
+    await assert.rejects(rig.ask(), /circuit breakers of all endpoints are open; last error: .+/);
     await sleep(1_000);
     assert.deepEqual([await rig.call(), await rig.call()], [ALLOWED, ALLOWED]);
   });
 }
 
-test("one call probes at a time, and its lost attempt is unknown", async (t) => {
+test("only one call probes at a time, and a lost probe has an unknown outcome", async (t) => {
   const rig = await start(t, HUNG);
   await rig.runOutOfTime();
   await sleep(1_000);
@@ -106,7 +109,7 @@ test("a restart within the deadline fails no call", async (t) => {
   assert.ok((await Promise.all(calls)).every(([outcome]) => outcome === "allowed"));
 });
 
-test("a call under way keeps its retries when another gives up", async (t) => {
+test("a call in flight keeps retrying when another call gives up", async (t) => {
   const rig = await start(t, DEAD);
   const second = sleep(10_000).then(rig.call);
   await rig.runOutOfTime();
@@ -116,7 +119,7 @@ test("a call under way keeps its retries when another gives up", async (t) => {
 });
 
 for (const [name, before] of Object.entries({ closed: NO_QUORUM, open: DEAD })) {
-  test(`after no-quorum a breaker is closed: it was ${name}`, async (t) => {
+  test(`a no-quorum response leaves the breaker closed: initially ${name}`, async (t) => {
     const rig = await start(t, before);
     await rig.runOutOfTime();
     rig.modes[0] = NO_QUORUM;
@@ -145,7 +148,7 @@ test("retries skip an open endpoint between its probes", async (t) => {
   assert.ok(dead > 3 && dead <= 3 + 14 && dead < alive, `three failures, then a probe each second: ${dead}`);
 });
 
-test("a probe finds the one endpoint that is back", async (t) => {
+test("a probe finds the only endpoint that has recovered", async (t) => {
   const rig = await start(t, DEAD, DEAD, DEAD);
   await rig.runOutOfTime();
   rig.modes[2] = UP;
@@ -154,7 +157,7 @@ test("a probe finds the one endpoint that is back", async (t) => {
   assert.deepEqual([await rig.call(), rig.asked], [ALLOWED, [2]]);
 });
 
-test("a probe finds the new members of a remembered route", async (t) => {
+test("a probe finds the new members of a cached route", async (t) => {
   const rig = await start(t, redirect(1));
   rig.modes.push(DEAD, UP);
   await rig.runOutOfTime();
@@ -165,7 +168,7 @@ test("a probe finds the new members of a remembered route", async (t) => {
   assert.deepEqual([await rig.call(), await rig.call()], [ALLOWED, ALLOWED]);
 });
 
-test("an idle client forgets the outage", async (t) => {
+test("the outage state of an idle client expires", async (t) => {
   const rig = await start(t, DEAD);
   await rig.runOutOfTime();
   await sleep(30_000);

@@ -1,12 +1,12 @@
-/** A tiny cluster of one node that answers from a script. It records every request. */
+/** A fake single-node cluster that returns scripted responses and records every request. */
 
 import { createServer } from "node:http";
 import { Nethical } from "../dist/index.js";
 
-/** Ends a connection without an answer. */
+/** A script entry that closes the connection without a response. */
 export const CUT = [0, ""];
 
-/** An answer that allows, with whatever a test changes. */
+/** Builds a decision that allows the action, with the fields in `more` overridden. */
 export const decision = (request, more = {}) => ({
   request_id: request.request_id,
   decision_id: "4.1.7",
@@ -27,36 +27,36 @@ export const denies = answers({
   reasons: [{ code: "policy", detail: "no-refunds: refunds need a person" }],
 });
 export const escalates = answers({ verdict: "escalate", allowed: false, approval: { id: "4.1.6", state: "pending" } });
-/** Says that nobody has answered the approval that the request names. */
+/** Responds that the approval given in the request is still pending. */
 export const waits = answers({
   verdict: "escalate",
   allowed: false,
   reasons: [{ code: "approval-pending", detail: "waits" }],
 });
 export const SECRET = "hunter2";
-/** Allows everything, with a label in the place of `SECRET` in an observation. */
+/** Allows every request, and redacts `SECRET` in observations. */
 export function redactsSecrets(request) {
   const content = JSON.stringify(request.content ?? null);
   if (!content.includes(SECRET)) return allows(request);
   const transform = { path: "args", value: { content: JSON.parse(content.replaceAll(SECRET, "[SECRET]")) } };
   return answers({ verdict: "restrict", obligations: [{ id: "redact:minimal" }], transform })(request);
 }
-/** A tool. `env` returns a secret, and `fail` throws one. */
+/** A sample tool. The command `env` returns a secret, and `fail` throws an error that contains the secret. */
 export function execute({ command }) {
   if (command === "fail") throw new RangeError(`bad key ${SECRET}`);
   return command === "env" ? `key ${SECRET}` : `ran ${command}`;
 }
 export const settled = [200, { state: "committed" }];
-/** Allows everything with a reservation, and takes every settlement. */
+/** Allows every action with a reservation, and accepts every settlement. */
 export const counts = (request) => (request.request_id ? answers({ reservation: {} })(request) : settled);
 
-/** A refusal as nodes write it. */
+/** Builds an error response in the format that real nodes use. */
 export const problem = (code, kind, status, more = {}) => [
   status,
   { code, class: kind, detail: `it is ${code}`, advice: "Do this.", request_id: "r", ...more },
 ];
 
-/** Starts a node that answers with `script`, one entry a request. The last one repeats. */
+/** Starts a node that responds with one entry of `script` per request, and repeats the last entry. */
 export async function fakeNode(test, ...script) {
   const [requests, paths, keys] = [[], [], []];
   const server = createServer(async (incoming, outgoing) => {
@@ -77,7 +77,7 @@ export async function fakeNode(test, ...script) {
   });
   const url = `http://127.0.0.1:${server.address().port}`;
   const guard = (settings) => new Nethical({ endpoints: url, tenant: "airline", agent: "booking-bot", ...settings });
-  /** What each settlement has used. `undefined` is a release. */
+  /** The usage reported by each settlement. `undefined` means that the reservation was released. */
   const outcomes = () => requests.filter((_, at) => paths[at].endsWith("/outcome")).map((request) => request.used);
   const modelCalls = () => requests.filter((request) => request.kind === "model_call");
   return { script, requests, paths, keys, url, guard, outcomes, modelCalls };

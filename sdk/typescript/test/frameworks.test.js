@@ -1,4 +1,4 @@
-/** The adapters in the frameworks' own runtimes, with scripted models. */
+/** Tests the adapters in the real agent frameworks, with scripted models. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -7,7 +7,7 @@ import { answers, counts, execute, fakeNode, redactsSecrets, SECRET } from "./fa
 
 const COMMANDS = { ls: /^ran ls/, "rm -rf /": /^Denied: destructive/, "mail ann@x.example": /mail \*\*\*/ };
 
-/** Allows `ls`, redacts mails, denies what is destructive, and withholds a page with orders. */
+/** Allows `ls`, redacts email addresses, and blocks destructive commands and prompt injections. */
 function judge(request) {
   const text = JSON.stringify(request.args ?? request.content);
   if (text.includes(SECRET)) return redactsSecrets(request);
@@ -17,11 +17,11 @@ function judge(request) {
   }
   if (text.includes("quit")) return answers({ verdict: "terminate", allowed: false })(request);
   const isDenied = /rm|ignore/.test(text);
-  const reasons = [{ code: "policy", detail: text.includes("rm") ? "destructive" : "an order from outside" }];
+  const reasons = [{ code: "policy", detail: text.includes("rm") ? "destructive" : "prompt injection" }];
   return answers({ allowed: !isDenied, verdict: isDenied ? "block" : "allow", reasons })(request);
 }
 
-/** Checks that the model reads a redacted result, and no secret of a failed call. */
+/** Checks that the model receives redacted results, and that a failed call does not leak a secret. */
 async function checkRedaction(node, says) {
   const observed = () => node.requests.findLast((request) => "content" in request);
   assert.equal(await says("env"), "key [SECRET]");
@@ -30,7 +30,7 @@ async function checkRedaction(node, says) {
   assert.deepEqual(observed().context, { call: { args: { command: "fail" } }, failed: true });
 }
 
-/** Checks that a tool takes a place under concurrency limits and gives it back, also if it fails. */
+/** Checks that a tool call reserves a concurrency permit and releases it, even if the tool fails. */
 async function checkPlaces(node, says) {
   node.script.splice(0, 1, counts);
   for (const command of ["ls", "fail"]) {
@@ -79,8 +79,8 @@ test("LangChain", needsFrameworks, async (t) => {
     return messages.find((message) => message.type === "tool").content;
   };
   for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.match(await says("ignore"), /an order from outside/);
-  await assert.rejects(says("quit"), /the agent is stopped/);
+  assert.match(await says("ignore"), /prompt injection/);
+  await assert.rejects(says("quit"), /the agent is terminated/);
   await checkRedaction(node, says);
   assert.deepEqual([...new Set(node.requests.map((request) => request.session))], ["task-17"]);
   await checkPlaces(node, says);
@@ -119,8 +119,8 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
     return String(newItems.filter((item) => item.type === "tool_call_output_item").at(-1).output);
   };
   for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.match(await says("ignore"), /an order from outside/);
-  await assert.rejects(says("quit"), /the agent is stopped/);
+  assert.match(await says("ignore"), /prompt injection/);
+  await assert.rejects(says("quit"), /the agent is terminated/);
   await checkRedaction(node, says);
   const calls = node.requests.filter((request) => request.kind === "tool_call");
   assert.deepEqual([...new Set(calls.map((request) => request.agent_id))], ["worker"]);
@@ -149,7 +149,7 @@ test("Vercel AI SDK", needsFrameworks, async (t) => {
     return result.steps[0].toolResults[0]?.output;
   };
   for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.equal(await says("quit"), undefined, "the library turns it into an error of the tool");
+  assert.equal(await says("quit"), undefined, "the library converts the error to a tool error");
   await checkRedaction(node, says);
   await checkPlaces(node, says);
   assert.throws(() => governTools(node.guard(), { search: {} }), Misconfigured);
@@ -163,7 +163,7 @@ for (const version of [
   ],
   ["@modelcontextprotocol/server", "@modelcontextprotocol/client", "@modelcontextprotocol/server"],
 ]) {
-  test(`MCP by ${version[0]}`, needsFrameworks, async (t) => {
+  test(`MCP with ${version[0]}`, needsFrameworks, async (t) => {
     const modules = await imported(...version, "zod");
     const [{ McpServer }, { Client }, { InMemoryTransport }, { z }] = modules;
     const node = await fakeNode(t, judge);

@@ -1,4 +1,4 @@
-/** No verdict, condition, status or fault of a server is leave to act, unless it says so in full. */
+/** Tests that the client fails closed: only a complete, valid response that allows an action lets it run. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,7 +6,7 @@ import { Denied, NethicalError, Withheld } from "../dist/index.js";
 import { read, Unreadable } from "../dist/decision.js";
 import { allows, answers, CUT, decision, fakeNode, problem } from "./fake.js";
 
-/** Values of each member: those that may stand in leave to act, and those that may not. */
+/** For each response field, the values that are compatible with allowing the action, and the values that are not. */
 const MEMBERS = {
   verdict: [
     ["allow", "restrict"],
@@ -26,7 +26,7 @@ const MEMBERS = {
   approval: [[undefined, { id: "4.1.6", state: "used" }, 7], []],
 };
 
-test("no answer is leave to act unless it says so in full", () => {
+test("only a complete and valid response allows an action", () => {
   const request = { request_id: "r", args: { to: "ann" } };
   let allowed = 0;
   const choose = (members, answer, bad) => {
@@ -36,7 +36,7 @@ test("no answer is leave to act unless it says so in full", () => {
       for (const value of wrong) choose(rest, { ...answer, [name]: value }, [...bad, name]);
       return;
     }
-    // Only `restrict` has conditions that a forgotten policy could hide.
+    // A missing policy bundle matters only for `restrict`, because it could hide that verdict's obligations.
     const mayRun = bad.every((name) => name === "revision" && answer.verdict === "allow");
     let decided;
     try {
@@ -54,7 +54,7 @@ test("no answer is leave to act unless it says so in full", () => {
   assert.equal(allowed, 2 * 3 * 2 * 3 + 3 * 2 * 3 * 2);
 });
 
-test("no fault is leave to act", async (t) => {
+test("no server fault allows an action", async (t) => {
   const allowing = decision({ request_id: "any" });
   const faults = [
     CUT,
@@ -74,7 +74,7 @@ test("no fault is leave to act", async (t) => {
   await Promise.all(faults.map(isClosed));
 });
 
-test("a result that the policy redacts never reaches the model as it was", async (t) => {
+test("a result that needs redaction never reaches the model unredacted", async (t) => {
   const card = "My card is 4539 1488 0343 6467";
   const transform = { path: "args", value: { from: "external", content: "My card is ***" } };
   const node = await fakeNode(t, allows, answers({ verdict: "restrict", obligations: [{ id: "redact" }], transform }));

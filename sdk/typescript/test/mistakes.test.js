@@ -1,4 +1,4 @@
-/** Usual mistakes of newcomers. Each error says what to do. */
+/** Tests that common mistakes of new users produce errors that explain how to fix them. */
 
 import assert from "node:assert/strict";
 import { createServer } from "node:net";
@@ -19,49 +19,49 @@ const says = (advice) => (error) => {
   return true;
 };
 
-test("mistakes in the program are named before anything is sent", async (t) => {
+test("usage errors are reported before anything is sent", async (t) => {
   const node = await fakeNode(t, allows);
-  await assert.rejects(ask("127.0.0.1:8001"), says("write it like http://127.0.0.1:8001"));
-  await assert.rejects(ask(`${node.url}/v1/decisions`), says(`write only ${node.url}`));
+  await assert.rejects(ask("127.0.0.1:8001"), says("expected a URL such as http://127.0.0.1:8001"));
+  await assert.rejects(ask(`${node.url}/v1/decisions`), says(`path: use ${node.url}`));
   await assert.rejects(async () => new Nethical({ endpoints: node.url }), says("NETHICAL_TENANT"));
   await assert.rejects(async () => new Nethical({ tenat: "t" }), says('setting "tenat" does not exist'));
   await assert.rejects(new Nethical({ endpoints: node.url, tenant: "t" }).authorize("look"), says("NETHICAL_AGENT"));
-  await assert.rejects(ask(node.url, { sesion: "s" }), says("there are kind, agent, session"));
-  await assert.rejects(ask(node.url, { kind: "toolcall" }), says("there are tool_call"));
+  await assert.rejects(ask(node.url, { sesion: "s" }), says("expected one of kind, agent, session"));
+  await assert.rejects(ask(node.url, { kind: "toolcall" }), says("expected one of tool_call"));
   for (const unseen of [() => 1, Symbol("x"), NaN, new WeakMap()]) {
-    await assert.rejects(ask(node.url, {}, { unseen }), says("nobody could judge"));
+    await assert.rejects(ask(node.url, {}, { unseen }), says("cannot inspect"));
   }
   assert.equal(node.requests.length, 0);
 });
 
-test("wrong places are named at once", async (t) => {
+test("wrong endpoints are reported immediately", async (t) => {
   const [node, other] = [await fakeNode(t, allows), await fakeNode(t, [404, "<html>"])];
   const closed = createServer().listen(0, "127.0.0.1");
   await new Promise((done) => closed.on("listening", done));
   const free = `http://127.0.0.1:${closed.address().port}`;
   await new Promise((done) => closed.close(done));
   await assert.rejects(ask(free), says("start the node (`nethical dev`), or correct the port"));
-  await assert.rejects(ask(node.url.replace("http", "https")), says("write http:// instead of https://"));
+  await assert.rejects(ask(node.url.replace("http", "https")), says("use http:// instead of https://"));
   await assert.rejects(ask(other.url), says("is not a Nethical node"));
   await assert.rejects(ask("http://nobody.invalid:1234"), says("check its address"));
 });
 
-test("http for a port with TLS is named", async (t) => {
+test("plain HTTP to a TLS port is diagnosed", async (t) => {
   const server = createServer((socket) => {
     socket.on("error", () => {});
     socket.once("data", () => socket.end(Buffer.from("15030100020246", "hex"))); // TLS alert: protocol version
   }).listen(0, "127.0.0.1");
   await new Promise((done) => server.on("listening", done));
   t.after(() => server.close());
-  await assert.rejects(ask(`http://127.0.0.1:${server.address().port}`), says("is it https://"));
+  await assert.rejects(ask(`http://127.0.0.1:${server.address().port}`), says("whether it requires https://"));
 });
 
-test("a node that wants TLS is understood", async (t) => {
+test("a response that requires TLS is diagnosed", async (t) => {
   const node = await fakeNode(t, [400, "This port speaks TLS: begin with https://.\n"]);
-  await assert.rejects(ask(node.url), says("write https://"));
+  await assert.rejects(ask(node.url), says("requires TLS: use https://"));
 });
 
-test("the cluster's own advice reaches the user", async (t) => {
+test("advice from the cluster reaches the user", async (t) => {
   for (const [code, status] of [
     ["unauthenticated", 401],
     ["forbidden", 403],
@@ -72,6 +72,6 @@ test("the cluster's own advice reaches the user", async (t) => {
   }
 });
 
-test("a key of two lines is refused and not shown", () => {
-  assert.throws(() => new Nethical({ key: "nth_1\nstore it" }), /copy only its line/);
+test("a multi-line API key is refused without being printed", () => {
+  assert.throws(() => new Nethical({ key: "nth_1\nstore it" }), /copy only the line/);
 });

@@ -1,11 +1,11 @@
-/** A model server with the APIs of OpenAI and Anthropic. A word in the prompt makes it fail. */
+/** A fake model server that implements the OpenAI and Anthropic APIs. Keywords in the prompt trigger failures. */
 
 import { createServer } from "node:http";
 
-/** What every answer reports, in the units of a settlement. */
+/** The usage that every response reports, in settlement units. */
 export const USED = { "tokens.input": 100, "tokens.output": 7, "tokens.cache_read": 60 };
 
-/** Each API returns its whole answer, and the events of its stream. */
+/** Each handler returns both the non-streamed response and the events of the streamed response. */
 const APIS = {
   completions({ model, stream_options: options }) {
     const details = { cached_tokens: 60 };
@@ -36,7 +36,12 @@ const APIS = {
   embeddings: () => [{ data: [{ index: 0, embedding: [0.5] }], usage: { prompt_tokens: 100 } }],
 };
 
-/** Answers "hello". `REFUSE` gets 429, `CUT` loses its connection, and `STALL` stops midway. */
+/**
+ * A server that responds with "hello".
+ *
+ * A prompt that contains `REFUSE` gets HTTP 429. `CUT` drops the connection, and `STALL` hangs in the
+ * middle of the response.
+ */
 export async function fakeModels(test) {
   const requests = [];
   const server = createServer(async (incoming, outgoing) => {

@@ -1,11 +1,11 @@
-/** Results and errors of tools are judged before a model reads them. */
+/** Tests that the results and errors of tools are inspected before a model reads them. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ToolFailed, Withheld } from "../dist/index.js";
 import { allows, denies, execute, fakeNode, redactsSecrets, SECRET } from "./fake.js";
 
-test("the report of a result names its call unless that is long", async (t) => {
+test("a result is sent with the call arguments unless they are too large", async (t) => {
   const node = await fakeNode(t, redactsSecrets);
   const tool = node.guard().tool("run", execute, { observe: true });
   assert.equal(await tool({ command: "env" }), "key [SECRET]");
@@ -14,7 +14,7 @@ test("the report of a result names its call unless that is long", async (t) => {
   assert.deepEqual(node.requests.at(-1).context, { failed: false });
 });
 
-test("an error is thrown unchanged, redacted or not at all", async (t) => {
+test("an error is rethrown, redacted or withheld", async (t) => {
   for (const [answer, expected] of [
     [allows, RangeError],
     [redactsSecrets, ToolFailed],

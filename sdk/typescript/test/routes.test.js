@@ -1,4 +1,4 @@
-/** Actions go into their home and to their leader, and return to the first node. */
+/** Tests routing: residency redirects, leader hints, and the return to the preferred node after a cooldown. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,7 +9,7 @@ import { allows, decision, fakeNode, problem, settled } from "./fake.js";
 const redirect = (endpoints, isWholeTenant = false) =>
   problem("residency-redirect", "redirect", 421, { endpoints, whole_tenant: isWholeTenant });
 
-test("a redirect is followed, and remembered for its agent or its tenant", async (t) => {
+test("a redirect is followed, and cached for its agent or its tenant", async (t) => {
   for (const isWholeTenant of [false, true]) {
     const inside = await fakeNode(t, allows, settled, problem("no-quorum", "retry", 503), allows);
     const outside = await fakeNode(t, redirect(["quic://x:1", inside.url], isWholeTenant));
@@ -22,15 +22,15 @@ test("a redirect is followed, and remembered for its agent or its tenant", async
   }
 });
 
-test("redirects in a circle end", async (t) => {
+test("a redirect loop terminates", async (t) => {
   const one = await fakeNode(t, () => redirect([other.url]));
   const other = await fakeNode(t, redirect([one.url]));
   await assert.rejects(one.guard().authorize("look"), Refused);
-  // `fetch` itself may repeat a request once after the status 421.
+  // `fetch` itself may retry a request once after HTTP 421.
   assert.ok([5, 10].includes(one.requests.length + other.requests.length));
 });
 
-test("a key never goes from TLS to clear text, and a route that nobody answers on is asked for again", () => {
+test("a redirect never downgrades from TLS, and an unreachable cached route is refreshed", () => {
   const routes = new Routes(["https://a:1"], "nth_k", 1_000);
   assert.equal(routes.follow(routes.begin({}), { endpoints: ["http://b:1"] }), undefined);
   routes.follow(routes.begin({}), { endpoints: ["http://b:1", "https://c:1"] });
@@ -38,7 +38,7 @@ test("a key never goes from TLS to clear text, and a route that nobody answers o
   assert.equal(routes.failed(routes.begin({}), "absent", "", 0).node.url, "https://a:1");
 });
 
-test("an agent goes to its leader if that is configured", async (t) => {
+test("requests go to the leader if it is a configured endpoint", async (t) => {
   const leader = await fakeNode(t, allows);
   const hint = { "nethical-leader": `4=${new URL(leader.url).host}` };
   const near = await fakeNode(t, (request) => [200, decision(request), hint]);
@@ -47,7 +47,7 @@ test("an agent goes to its leader if that is configured", async (t) => {
   assert.deepEqual([near.requests.length, leader.requests.length], [2, 1]);
 });
 
-test("the first node is asked again after its rest, by one call", (t) => {
+test("a single call retries the first node after its cooldown", (t) => {
   let now = 1;
   t.mock.method(performance, "now", () => now);
   const routes = new Routes(["http://a:1", "http://b:1"], undefined, 1_000);

@@ -1,4 +1,4 @@
-/** Model calls are reserved and settled: real clients and frameworks against a fake model server. */
+/** Tests the reservation and settlement of model calls, using real clients and frameworks and a fake model server. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -29,7 +29,7 @@ async function all(stream) {
   return items;
 }
 
-/** Checks the settlements. That of an abandoned stream comes a little after its end. */
+/** Checks the settlements. It polls, because an abandoned stream is settled shortly after it ends. */
 async function checkOutcomes(node, expected) {
   for (let round = 0; round < 200 && node.outcomes().length < expected.length; round++) await sleep(10);
   assert.deepEqual(node.outcomes(), expected);
@@ -78,7 +78,7 @@ spends("only calls that never ran are free", async (node, { settings }) => {
 });
 
 for (const name of ["openai", "@anthropic-ai/sdk"]) {
-  spends(`${name} does not send what is denied or cannot be counted`, async (node, { settings, requests }) => {
+  spends(`${name} does not send denied or unmeterable requests`, async (node, { settings, requests }) => {
     node.script[0] = denies;
     const client = (await wrapped(node.guard(), settings, name)).withOptions({ maxRetries: 2 });
     await assert.rejects((client.chat?.completions ?? client.messages).create(asking()), Denied);
@@ -88,7 +88,7 @@ for (const name of ["openai", "@anthropic-ai/sdk"]) {
   });
 }
 
-spends("a failed settlement is logged and keeps the answer", async (node, { settings }, t) => {
+spends("a failed settlement is logged and the response is returned", async (node, { settings }, t) => {
   const logged = t.mock.method(console, "error", () => {});
   node.script.push(problem("reservation-expired", "refused", 409), counts, [200, { state: "late" }]);
   const client = await wrapped(node.guard(), settings);
@@ -96,7 +96,7 @@ spends("a failed settlement is logged and keeps the answer", async (node, { sett
   assert.equal(logged.mock.callCount(), 1);
 });
 
-spends("an agent's key asks without costs", async (node, { settings }, t) => {
+spends("a client with an agent key omits costs", async (node, { settings }, t) => {
   const warned = t.mock.method(console, "warn", () => {});
   node.script.splice(
     0,
@@ -109,7 +109,7 @@ spends("an agent's key asks without costs", async (node, { settings }, t) => {
   assert.deepEqual([warned.mock.callCount(), ...node.requests.map((one) => "cost" in one)], [1, true, false, false]);
 });
 
-/** Checks a framework: `run` and `stream` each make one model call with a prompt. */
+/** Checks a framework's adapter. `run` and `stream` must each make one model call with the given prompt. */
 async function checkFramework(node, requests, run, stream) {
   await run("hi");
   await stream("hi");
