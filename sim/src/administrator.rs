@@ -1,4 +1,5 @@
-//! Executes operations of the administration API, as the developer of a cluster would.
+//! Executes administration API operations as the built-in developer identity, which has all
+//! permissions.
 
 use std::sync::Arc;
 
@@ -6,9 +7,10 @@ use nethical_cluster::api::{Answer, Service};
 use nethical_protocol::api::Operation;
 use nethical_protocol::control::caller::{Caller, DEVELOPER};
 
-/// Executes operations on a node's service.
+/// Extension trait for executing API operations directly on a node's service.
 pub trait Execute: Service {
-    /// Executes an operation with all rights. Persons' names are taken as typed.
+    /// Executes an operation with all permissions. Names of people in the operation are accepted
+    /// without verification.
     fn execute<O: Operation>(&self, operation: O) -> Answer<'static, O::Response> {
         self.handlers().execute(&Arc::new(Caller::root(DEVELOPER)), operation)
     }

@@ -1,144 +1,147 @@
-//! The names that probes in production code use: planted bugs, observations, constants and counted
-//! events.
+//! Lists the names that probes in production code use: injected bugs, observations, tunable
+//! constants (knobs) and coverage goals.
 
-/// The planted bugs: typical programming mistakes. The simulator activates each by name at run time
-/// and must find every one.
+/// The injected bugs used for mutation testing, each with its name and a description. They imitate
+/// typical programming mistakes. The simulator enables a bug by name at run time, and its checks
+/// must detect every bug.
 pub const PLANTED: &[(&str, &str)] = &[
-    ("no-dedupe", "A request that was executed before is not recognised and is executed again."),
-    ("over-grant-by-one", "Every limit has capacity for one unit more than its cap or burst."),
-    ("holds-not-in-snapshot", "A snapshot leaves out holds on tenants and the cluster."),
-    ("hold-lapses-early", "A hold on a tenant or the cluster ends a second and a half too early."),
-    ("contact-of-the-node-counts", "A new leader decides on contact that its node made before it led."),
-    ("lease-granted-twice", "A parent forgets what it granted to other partitions."),
-    ("lease-returned-and-kept", "A partition spends what it has given back to the parent."),
-    ("acknowledge-before-sync", "The log's writer tells everybody that a batch is durable and only then syncs it."),
-    ("vote-not-synced", "A vote counts as saved as soon as it is queued."),
-    ("older-term-accepted", "Apply executes an entry whose proposer's term is not the term of the log entry."),
-    ("double-apply", "The first entry behind a restored snapshot is applied to the ledger twice."),
+    ("no-dedupe", "A duplicate request is not detected and is executed again."),
+    ("over-grant-by-one", "Every limit allows one unit more than its cap or burst."),
+    ("holds-not-in-snapshot", "Snapshots omit holds on tenants and on the whole cluster."),
+    ("hold-lapses-early", "A hold on a tenant or the cluster expires 1.5 seconds too early."),
+    ("contact-of-the-node-counts", "A new leader relies on control group contact from before its election."),
+    ("lease-granted-twice", "A parent partition does not record the leases that it granted to other partitions."),
+    ("lease-returned-and-kept", "A partition spends a lease after returning it to the parent partition."),
+    ("acknowledge-before-sync", "The WAL writer reports a batch as durable before it syncs the batch."),
+    ("vote-not-synced", "A Raft vote is treated as durable as soon as it is queued for writing."),
+    ("older-term-accepted", "An entry is executed although its proposer's term differs from the entry's term."),
+    ("double-apply", "The first entry after a restored snapshot is applied to the ledger twice."),
     ("leader-restore", "A restarted leader resumes its old term instead of campaigning for a new one."),
-    ("quarantine-lost-at-failover", "A new leader's first entry releases all agents and ends all holds."),
-    ("audit-leaf-skipped", "Some decisions are acknowledged and their leaf index is given to the next one."),
-    ("snapshot-without-checksum", "A snapshot's digest and checksum are not compared, at load nor at install."),
-    ("forward-loop", "A node that was sent a forwarded decision and does not lead forwards it again."),
+    ("quarantine-lost-at-failover", "A new leader's first entry releases all agents and lifts all holds."),
+    ("audit-leaf-skipped", "Some decisions are acknowledged, but the next decision reuses their leaf index."),
+    ("snapshot-without-checksum", "A snapshot is loaded or installed without verifying its digest and checksum."),
+    ("forward-loop", "A node that is not the leader forwards an already forwarded request again."),
     ("forward-outside-residency", "A node outside a home's residency forwards its actions, and the leader accepts."),
-    ("query-outside-residency", "A node outside a home's residency asks for its records, and gets them."),
-    ("torn-tail-accepted", "Recovery takes a batch whose checksums are wrong when its record headers look plausible."),
-    ("apply-knows-who-waits", "Apply gives an entry a later time on the replica whose callers wait for it."),
-    ("stale-evaluation-accepted", "An evaluation under an older policy or of an older agent is executed."),
-    ("log-time-from-wall", "Entries are stamped with the leader's wall clock as it is."),
-    ("dedup-eviction-re-executes", "A request id that may have been forgotten is executed instead of refused."),
+    ("query-outside-residency", "A node outside a home's residency can query the home's audit records."),
+    ("torn-tail-accepted", "WAL recovery accepts a batch with wrong checksums if its record headers look valid."),
+    ("apply-knows-who-waits", "An entry is applied with a later timestamp on the replica that has waiting callers."),
+    ("stale-evaluation-accepted", "An evaluation that used an outdated policy or agent state is accepted."),
+    ("log-time-from-wall", "Entries are timestamped with the leader's uncorrected wall clock."),
+    ("dedup-eviction-re-executes", "A request whose id may have been evicted is executed instead of refused."),
     (
         "vote-lost-on-recycling",
-        "A log segment does not begin with the partitions' votes, so that recycling loses them.",
+        "A new WAL segment does not repeat the Raft votes, so recycling older segments loses them.",
     ),
-    ("replay-charges-twice", "A repeated request is answered from its record and charged once more."),
-    ("requests-not-in-snapshot", "A ledger's snapshot leaves out which requests were executed."),
-    ("approval-used-twice", "An approval that was used lifts the escalation of another action again."),
-    ("repair-believes-peers", "A damaged audit segment is repaired with whatever another replica sends."),
-    ("approval-digest-ignored", "An approval counts for any action of its agent, not for the one it was given for."),
-    ("ring-key-kept", "No replica destroys key-encryption keys that are past, and each says that it has none."),
+    ("replay-charges-twice", "A duplicate request receives its recorded response but is charged again."),
+    ("requests-not-in-snapshot", "Ledger snapshots omit the ids of executed requests."),
+    ("approval-used-twice", "An approval that was already used authorizes a second escalated action."),
+    ("repair-believes-peers", "A corrupt audit segment is repaired with unverified data from another replica."),
+    ("approval-digest-ignored", "An approval authorizes any action of its agent, not only the approved action."),
+    ("ring-key-kept", "Replicas keep retired key-encryption keys but report them as destroyed."),
     (
         "erased-before-all-answered",
-        "An erasure is told as complete though a replica may still hold the key-encryption key.",
+        "An erasure is reported as complete although a replica may still store the key-encryption key.",
     ),
-    ("witness-shown-another-tree", "A control leader shows witnesses a tree that nobody else is shown."),
-    ("longer-retention-revives", "What had expired can be read again once its tenant's bodies are kept longer."),
-    ("signing-seed-kept", "No node destroys signing seeds that are retired, and each says that it has none."),
+    ("witness-shown-another-tree", "The control leader sends witnesses a Merkle tree that no other party sees."),
+    ("longer-retention-revives", "Expired bodies become readable again when the tenant's retention is extended."),
+    ("signing-seed-kept", "Nodes keep retired signing seeds but report them as destroyed."),
     (
         "source-goes-before-its-copy-is-durable",
-        "A segment that was moved is removed before its copy is synced and checked.",
+        "When a segment is moved, the original is deleted before the copy is synced and verified.",
     ),
-    ("erased-words-kept", "Text indexes keep the words of whoever is erased, and each node says that it has none."),
-    ("tier-ages-ignored", "Segments go to the object store by the nodes' settings, whatever their tenants have said."),
-    ("moved-away-too-early", "A node deletes a partition as soon as it is wanted elsewhere, before others have it."),
-    ("life-used-again", "A replica that has lost its data, or returns to a partition, begins under its old number."),
-    ("vote-without-audit-trail", "A new replica gets its vote while it still fetches the audit trail."),
-    ("vote-without-log", "A new replica gets its vote as soon as it exists, however little of the log it has."),
+    ("erased-words-kept", "Text indexes keep the words of erased subjects, but nodes report them as removed."),
+    ("tier-ages-ignored", "Segments move to the object store on the nodes' schedule, ignoring tenant settings."),
+    ("moved-away-too-early", "A node deletes a reassigned replica before the new nodes have copied the partition."),
+    ("life-used-again", "A replica that lost its data or rejoins a partition reuses its old incarnation number."),
+    ("vote-without-audit-trail", "A new replica becomes a voter while it is still fetching the audit log."),
+    ("vote-without-log", "A new replica becomes a voter immediately, even if its Raft log is far behind."),
     ("purge-during-transfer", "A leader purges entries that a new replica still needs."),
-    ("former-holders-not-asked", "An erasure ignores nodes that may still hold data of a partition that has moved."),
-    ("silent-node-forgotten", "A silent node counts as having no data once others have taken its replicas."),
+    ("former-holders-not-asked", "An erasure ignores nodes that may still store data of a partition that has moved."),
+    ("silent-node-forgotten", "An unreachable node is assumed to store no data once its replicas are replaced."),
     ("residency-ignored", "Replicas are placed without regard to the residency of their home."),
     ("zones-ignored", "Replicas are placed without regard to availability zones."),
-    ("veto-judges-alone", "An order to a member is judged as if nobody else was leaving or drained."),
-    ("stale-topology-wins", "A node takes over every topology that it is told, also an older one."),
-    ("revocation-counts-partitions", "A credential counts as revoked once all partitions know, whatever nodes know."),
-    ("partition-opens-without-rules", "A new partition opens without the limits and holds from before it."),
-    ("source-keeps-deciding", "A partition goes on deciding the slots that it has released."),
-    ("requests-not-handed-over", "A partition adopts slots without the requests that were executed in them."),
+    ("veto-judges-alone", "The safety check for a drain or leave ignores other leaving or drained nodes."),
+    ("stale-topology-wins", "A node adopts every topology that it receives, even an outdated one."),
+    ("revocation-counts-partitions", "A credential revocation waits for all partitions instead of all nodes."),
+    ("partition-opens-without-rules", "A new partition starts serving without the existing limits and holds."),
+    ("source-keeps-deciding", "A partition keeps making decisions for slots that it has handed off."),
+    ("requests-not-handed-over", "A partition adopts slots without the ids of their executed requests."),
     ("holds-not-handed-over", "A partition adopts agents without their holds."),
     ("failed-delivery-forgotten", "A webhook's cursor moves past an event whose delivery has failed."),
-    ("contact-before-rules", "A node that returns admits callers before it has heard all changes."),
-    ("era-not-raised", "A restored partition continues its log without opening an era."),
+    ("contact-before-rules", "A returning node admits callers before it has received all control changes."),
+    ("era-not-raised", "A restored partition continues its log without starting a new era."),
     ("approvals-survive-restore", "Approvals that were open in the backup stay open after a restore."),
-    ("ring-key-stays-in-backup", "An erasure is complete although the backup still has the key-encryption key."),
+    ("ring-key-stays-in-backup", "An erasure completes while the backup still contains the key-encryption key."),
     ("repair-forgets-the-end", "A repaired replica keeps its id, but only the first half of its log."),
-    ("names-not-settled", "A start believes a snapshot whose name a killed process has left unsynced."),
-    ("old-disks-unnoticed", "A leader does not notice that the backup knows more than its disk."),
+    ("names-not-settled", "At startup, a node uses a snapshot whose directory entry was never synced."),
+    ("old-disks-unnoticed", "A leader does not detect that its data directory is older than the backup."),
     ("only-copy-forgotten", "A leader without a manifest does not look for the files of offloaded segments."),
 ];
 
-/// Events that production code reports to the simulator: the name and its facts in order. The
-/// reporting task determines the node. An absent index or term is 0.
+/// Observations that production code reports to the simulator. Each has a name and a description,
+/// which lists the reported values in order and, after the semicolon, says what has happened. The
+/// node is inferred from the reporting task. A missing index or term is reported as 0.
 pub const OBSERVED: &[(&str, &str)] = &[
     ("vote.saved", "partition, term, replica voted for; the vote is durable"),
-    ("vote.loaded", "partition, own replica, term, replica voted for; the partition starts"),
-    ("log.flushed", "partition, last index, last term; the log up to there is durable"),
-    ("log.loaded", "partition, last index, last term, purged index, own replica; the partition starts"),
-    ("log.truncated", "partition, last index kept; what came after is about to be gone"),
+    ("vote.loaded", "partition, local replica, term, replica voted for; the partition is starting"),
+    ("log.flushed", "partition, last index, last term; the log is durable up to that entry"),
+    ("log.loaded", "partition, last index, last term, purged index, local replica; the partition is starting"),
+    ("log.truncated", "partition, last index kept; later entries are about to be deleted"),
     (
         "entry.applied",
-        "partition, log term, index, proposer's term, proposer's stamp, leaves before, leaves made, crc32c of the entry",
+        "partition, log term, index, proposer's term, timestamp, leaves before, leaves added, crc32c of the entry",
     ),
-    ("entry.appended", "partition, term, index, crc32c of kind and payload; the entry goes to the log"),
-    ("entry.read", "as entry.appended; the entry came back from the disk"),
-    ("leader.begun", "partition, term; this replica leads"),
+    ("entry.appended", "partition, term, index, crc32c of kind and payload; the entry is being appended to the log"),
+    ("entry.read", "same values as entry.appended; the entry was read from disk"),
+    ("leader.begun", "partition, term; this replica has become the leader"),
     ("control.revision", "partition, control revision that has taken effect"),
-    ("forward.sent", "partition, node that is asked, crc32c of the request id; one for each action"),
-    ("forward.taken", "partition, node that asks, crc32c of the request id; one for each action"),
-    ("log.purging", "partition, last index that is to be purged from the log"),
-    ("members.voter", "partition, new replica that is to vote, its node, last index of the leader"),
+    ("forward.sent", "partition, destination node, crc32c of the request id; an action was forwarded"),
+    ("forward.taken", "partition, source node, crc32c of the request id; a forwarded action was received"),
+    ("log.purging", "partition, last index that is about to be purged from the log"),
+    ("members.voter", "partition, replica that is being promoted to voter, its node, last index of the leader"),
     ("topology.saved", "epoch; this node's copy is durable"),
-    ("topology.used", "epoch; this node follows this topology from now on"),
+    ("topology.used", "epoch; this node uses this topology from now on"),
 ];
 
-/// Constants that a run may replace. Smaller values let a short run reach snapshots, recycling,
-/// passivation and eviction.
+/// Constants that a run may override, each with its name and a description. Smaller values let a
+/// short run exercise snapshots, WAL segment recycling, actor passivation and eviction.
 pub const KNOBS: &[(&str, &str)] = &[
-    ("dedup.entries", "requests that a partition remembers; taken when a log begins, then kept in its snapshots"),
-    ("dedup.window-ms", "how long it remembers them, in log time; as dedup.entries"),
-    ("wal.segment-bytes", "at least twice the largest entry with its record header, policy bundles included"),
+    ("dedup.entries", "request ids that a partition retains; fixed when its log is created, and stored in snapshots"),
+    ("dedup.window-ms", "log time for which a partition retains request ids; fixed like dedup.entries"),
+    ("wal.segment-bytes", "WAL segment size; at least twice the largest entry (such as a bundle) with its header"),
     ("wal.mark-every", "batches between two writes of the log's high-water mark"),
     ("snapshot.log-bytes", "log bytes of a partition after which it is snapshotted"),
     ("snapshot.pinned-segments", "log segments that a partition may pin before it is snapshotted"),
-    ("snapshot.every-ms", "least time between two snapshots of a partition"),
-    ("snapshot.keep-entries", "entries kept in the log behind a snapshot"),
-    ("control.revocation-ms", "contact to the control group that a leader lives on, milliseconds"),
-    ("control.fetch-bytes", "bytes of events that a node fetches at once from the control group"),
+    ("snapshot.every-ms", "minimum time between two snapshots of a partition"),
+    ("snapshot.keep-entries", "entries that stay in the log although a snapshot covers them"),
+    ("control.revocation-ms", "time for which a leader may decide after its last contact with the control group"),
+    ("control.fetch-bytes", "bytes of events that a node fetches from the control group per request"),
     ("control.compact-revisions", "control revisions after which their history is compacted"),
-    ("control.retained-revisions", "control revisions whose descriptions and removals outlive compaction"),
+    ("control.retained-revisions", "control revisions whose descriptions and removals are kept after compaction"),
     ("actor.idle-ms", "idle time after which an agent's actor is passivated"),
     ("cluster-log.every-ms", "time between two rounds in which the control leader gathers checkpoints"),
     ("seal.leaves", "leaves of an audit segment, a multiple of 256 up to 65,536"),
     ("seal.sync-ms", "time between two syncs of audit segments"),
-    ("seal.lag-bytes", "bytes that the segment writer may lag before the listener sheds"),
-    ("scrub.every-ms", "time between the begins of two passes of the scrubber over all closed audit segments"),
-    ("warm.every-ms", "time between two looks for audit segments that are to be moved to the warm tier"),
-    ("warm.after-ms", "log time after which an audit segment is old and is moved"),
-    ("cold.after-ms", "log time after which a warm segment leaves the disk; gives the cluster a backup"),
-    ("copy.part-bytes", "bytes of a part of an audit segment's file that is copied from another node"),
-    ("text.every-ms", "time between two looks for segments whose words are to be indexed"),
-    ("propose.fill-commands", "commands that make an entry worth sending while another is in flight"),
-    ("approval.ttl-s", "the longest that an approval lives, seconds of log time; a rule may say less"),
-    ("propose.entry-bytes", "bytes of an entry; one command may still be larger"),
-    ("archive.every-ms", "time between two looks for audit segments that are to be left to the backup"),
-    ("archive.after-ms", "log time after which a segment is in the archive tier, and has no text index"),
-    ("backup.batches", "batches of a backup after which it gets a new base"),
-    ("retention.age-s-min", "the shortest time that bodies may be kept, seconds"),
-    ("retention.grace-s", "how long what has expired is not dropped yet, seconds of log time"),
-    ("retention.look-s", "log time after which warm segments are looked through for what has expired since, seconds"),
+    ("seal.lag-bytes", "bytes by which the segment writer may lag before the listener sheds load"),
+    ("scrub.every-ms", "time between the starts of two scrubber passes over all closed audit segments"),
+    ("warm.every-ms", "time between two checks for audit segments to move to the warm tier"),
+    ("warm.after-ms", "age, in log time, at which an audit segment moves to the warm tier"),
+    ("cold.after-ms", "age, in log time, at which a warm segment is offloaded; setting it enables the backup"),
+    ("copy.part-bytes", "bytes per chunk when an audit segment file is copied from another node"),
+    ("text.every-ms", "time between two checks for segments that need a text index"),
+    ("propose.fill-commands", "commands that an entry needs to be proposed while another entry is in flight"),
+    ("approval.ttl-s", "maximum lifetime of an approval, in seconds of log time; a rule may set a shorter one"),
+    ("propose.entry-bytes", "maximum size of an entry; a single command may still exceed it"),
+    ("archive.every-ms", "time between two checks for audit segments to offload to the backup"),
+    ("archive.after-ms", "age, in log time, at which a segment enters the archive tier and loses its text index"),
+    ("backup.batches", "number of batches after which a backup writes a new base"),
+    ("retention.age-s-min", "shortest retention period that can be configured for bodies, in seconds"),
+    ("retention.grace-s", "time from the expiry of a body until it may be deleted, in seconds of log time"),
+    ("retention.look-s", "time between two scans of warm segments for expired bodies, in seconds of log time"),
 ];
 
-/// Events that `sometimes!` counts in production code. A campaign must see every one of them.
+/// Coverage goals that production code counts with `sometimes!`. Across all of its runs, a campaign
+/// must reach every goal.
 pub const SOMETIMES: &[&str] = &[
     "a backup got a new base",
     "a body had expired",
@@ -284,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn planted_bugs_have_names_of_their_own_in_kebab_case_and_a_sentence() {
+    fn injected_bugs_have_unique_kebab_case_names_and_a_description() {
         let mut names = BTreeSet::new();
         for (name, sentence) in PLANTED {
             assert!(names.insert(name), "{name} is there twice");
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_and_knobs_have_names_of_their_own() {
+    fn observations_and_knobs_have_unique_names() {
         let names: BTreeSet<_> = OBSERVED.iter().chain(KNOBS).map(|(name, _)| name).collect();
         assert_eq!(names.len(), OBSERVED.len() + KNOBS.len());
     }

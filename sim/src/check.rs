@@ -1,8 +1,8 @@
-//! The checks after a run. Once everything has healed, they compare the answers that clients
-//! received with the audit logs of all nodes.
+//! Checks that run at the end of a simulation. After all faults have ended and the cluster has
+//! recovered, they compare the responses that clients received with the audit logs of all nodes.
 //!
-//! Each file holds one invariant, names its source and returns one sentence for each violation. The
-//! checks know nothing of planted bugs. Never loosen one to let a run pass.
+//! Each module checks one invariant, cites its source and returns one message per violation. The
+//! checks do not know which bug, if any, was injected. Never weaken a check to make a run pass.
 
 use std::collections::BTreeMap;
 
@@ -37,81 +37,82 @@ pub mod sometimes;
 pub mod stats;
 pub mod trail;
 
-/// An entry of an audit log, as a reader of the API sees it.
+/// An audit record as the API returns it.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Id of the entry, and so its place.
+    /// Id of the record, which also gives its position in the log.
     pub id: DecisionId,
-    /// Request id and decision.
+    /// The request id and the decision, if the record is a decision.
     pub decision: Option<(String, DecisionResponse)>,
-    /// The reason why the body is not shown, if it is not.
+    /// The reason why the API did not return the body, or `None` if it did.
     pub body_state: Option<String>,
 }
 
-/// One node's replica of a log.
+/// One node's replica of an audit log.
 #[derive(Debug, Clone)]
 pub struct Log {
     /// The leaves as stored.
     pub leaves: Vec<LeafV1>,
-    /// Control revision of the rules that an added partition began with; 0 for others.
+    /// Control revision of the state that the partition started from, if it was added after
+    /// bootstrap. Otherwise 0.
     pub copied_rev: u64,
-    /// The facts in the bodies of its control leaves, in order.
+    /// The control updates stored in the bodies of the log's control leaves, in order.
     pub facts: Vec<RevisedFact>,
-    /// The leaf hashes, recomputed.
+    /// The leaf hashes, recomputed from the stored leaves.
     pub hashes: Vec<[u8; 32]>,
-    /// The root in the node's state.
+    /// The Merkle root that the node's state machine reports.
     pub root: [u8; 32],
-    /// The root over `hashes`.
+    /// The Merkle root recomputed from `hashes`.
     pub recomputed: [u8; 32],
-    /// The last applied entry (term, index), and the digest of the ledger after it.
+    /// The term and index of the last applied entry, and the digest of the ledger after that entry.
     pub ledger: ((u64, u64), [u8; 32]),
 }
 
-/// One node's copy of a segment.
+/// Digests of one node's copy of an audit segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Copy {
-    /// SHA-256 over the hashes of its leaves and of its bodies as stored.
+    /// SHA-256 over the hashes of the segment's leaves and stored bodies.
     pub records: [u8; 32],
-    /// SHA-256 of its file, if the file is unchanged since it was closed.
+    /// SHA-256 of the segment file, or `None` if the file has changed since the segment was closed.
     pub file: Option<[u8; 32]>,
 }
 
-/// All copies of a segment by node, or the errors of reading them.
+/// Each node's copy of a segment, or the error that occurred while reading the copy.
 pub type Copies = BTreeMap<NodeId, Result<Copy, String>>;
-/// Closed segments by log and first leaf.
+/// The copies of all closed segments, keyed by group and index of the first leaf.
 pub type Segments = BTreeMap<(GroupId, u64), Copies>;
 
-/// Everything gathered after a run.
+/// The data that is collected after a run as input to the checks.
 pub struct Findings<'a> {
-    /// The run.
+    /// The plan of the run.
     pub plan: &'a Plan,
-    /// The clients' record.
+    /// The requests that clients sent and the responses that they received.
     pub history: History,
-    /// All operations by request id.
+    /// All client requests, keyed by request id.
     pub operations: BTreeMap<String, Operation>,
-    /// The entries of all groups, in order of group and index.
+    /// The audit records of all groups, sorted by group and index.
     pub entries: Vec<Entry>,
-    /// All replicas of all logs.
+    /// Every replica of every audit log.
     pub logs: BTreeMap<(GroupId, NodeId), Log>,
     /// The copies of each closed audit segment.
     pub segments: Segments,
-    /// Bodies that were dropped by mistake, or kept by mistake.
+    /// Descriptions of bodies that were wrongly deleted or wrongly retained.
     pub misplaced: Vec<String>,
-    /// The results of replicas' searches in their own logs.
+    /// The results of the searches that each replica ran on its local log.
     pub searches: Vec<search::SearchResult>,
     /// The results of text searches on each node.
     pub texts: Vec<text::TextSearchResult>,
-    /// Proofs from nodes, with the leaf hash that the client received.
+    /// Inclusion proofs requested from nodes, each with the leaf hash that the client received.
     pub proofs: Vec<proofs::ProofResponse>,
-    /// The verifier keys of all generations by group, as text.
+    /// The verifier keys of each group's log, in text form. All key generations are included.
     pub keys: BTreeMap<GroupId, Vec<String>>,
-    /// The keys that cosign checkpoints.
+    /// The verifier keys with which nodes cosign checkpoints.
     pub cosigners: Vec<String>,
-    /// Signing keys.
+    /// The state of the signing keys after the run.
     pub signing: signing::Keys,
-    /// Erasures that are still incomplete long after everything has healed.
+    /// Erasures that are still incomplete long after the cluster has recovered.
     pub unfinished: Vec<String>,
-    /// Retention times, and the times at which bodies were read.
+    /// The log times at which `entries` were read, for the retention check.
     pub kept: retention::ReadTimes,
     /// The leaves of the cluster log by node.
     pub cluster: BTreeMap<NodeId, Vec<Vec<u8>>>,
@@ -119,7 +120,7 @@ pub struct Findings<'a> {
     pub witnessed: Vec<(u64, [u8; 32])>,
 }
 
-/// A decision in a log.
+/// A decision found in an audit log, together with the client request that caused it.
 #[derive(Clone, Copy)]
 pub struct Recorded<'a> {
     /// The decision's leaf.
@@ -128,11 +129,11 @@ pub struct Recorded<'a> {
     pub decision: &'a DecisionLeaf,
     /// The request id.
     pub request: &'a str,
-    /// The request as its client saw it; `None` if no client asked for it.
+    /// The request as its client recorded it, or `None` if no client sent this request.
     pub operation: Option<&'a Operation>,
 }
 
-/// A check. Returns one sentence for each violation.
+/// A check function. It returns one message per violation.
 type Check = fn(&Findings<'_>) -> Vec<String>;
 
 /// All checks with their names, in the order in which they run.
@@ -165,7 +166,7 @@ pub const CHECKS: [(&str, Check); 25] = [
 ];
 
 impl<'a> Findings<'a> {
-    /// Runs all checks.
+    /// Runs all checks and returns their violations, each with the timestamp `at_ms`.
     pub fn check(&self, at_ms: u64) -> Vec<Violation> {
         let named = |(name, check): &(&'static str, Check)| {
             let found = check(self).into_iter();
@@ -176,7 +177,7 @@ impl<'a> Findings<'a> {
         violations
     }
 
-    /// Returns the recorded decisions by request id.
+    /// Returns the decisions found in the audit logs, keyed by request id.
     pub fn recorded(&self) -> BTreeMap<&str, Vec<&DecisionResponse>> {
         let mut recorded: BTreeMap<&str, Vec<&DecisionResponse>> = BTreeMap::new();
         for (request, response) in self.entries.iter().filter_map(|entry| entry.decision.as_ref()) {
@@ -197,8 +198,11 @@ impl<'a> Findings<'a> {
         longest
     }
 
-    /// Returns the leaves of all logs by log time. That is each agent's own order, also if it has
-    /// moved: a partition adopts slots only after the time of their release.
+    /// Returns the leaves of all logs, sorted by log time.
+    ///
+    /// This preserves the order of each agent's leaves even across a handoff, because a partition
+    /// adopts slots only at a later log time than the one at which the source partition released
+    /// them.
     pub fn timeline(&self) -> Vec<&LeafV1> {
         let mut leaves: Vec<&LeafV1> = self.longest().into_values().flat_map(|log| &log.leaves).collect();
         leaves.sort_by_key(|leaf| leaf.now_ns);

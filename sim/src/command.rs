@@ -1,4 +1,4 @@
-//! The commands, one file each.
+//! The subcommands of `nethical-sim`, one per module.
 
 pub mod bench;
 pub mod coverage;

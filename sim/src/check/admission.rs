@@ -1,6 +1,6 @@
-//! Limits never admit too much (SPEC, guarantee 2). In no span of log time does an agent exceed its
-//! rate and burst, and no budget is overspent, even if all partitions share it. The bounds are the
-//! highest ones that were in force during the run.
+//! Checks that limits are never exceeded (guarantee G5 in ARCHITECTURE.md). No agent may exceed its
+//! rate and burst in any interval of log time, and no budget may be overspent, even if all
+//! partitions share it. If a limit changes during the run, the check uses its highest value.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::plan::tenants::{SINGLE, SPREAD};
 
 const SECOND_NS: u128 = 1_000_000_000;
 
-/// Finds limits that admitted too much.
+/// Finds limits that allowed more than their configured amount.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let mut spent: u64 = 0;
@@ -37,28 +37,29 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     }
     let mut found: Vec<String> =
         times.iter().filter_map(|(agent, times)| over(agent, times, findings.plan.work.pace)).collect();
-    found.extend(limits.tide.and_then(|tide| over("the spread tenant", &everybody, tide)));
+    found.extend(limits.tide.and_then(|tide| over("the multi-partition tenant", &everybody, tide)));
     found.extend(limits.pond.and_then(|pond| too_many_within(&everybody, pond)));
     if let Some(pace) = house.stride {
         found.extend(strides.iter().filter_map(|(agent, times)| over(agent, times, pace)));
     }
     if let Some(cap) = house.coins.filter(|cap| coins > *cap) {
-        found.push(format!("{coins} millionths of a dollar were allowed of {cap}"));
+        found.push(format!("{coins} millionths of a dollar were allowed, but the budget is {cap}"));
     }
     let purse = findings.plan.work.purse;
     if spent > purse {
-        found.push(format!("{spent} credits were allowed of a budget of {purse}"));
+        found.push(format!("{spent} credits were allowed, but the budget is {purse}"));
     }
     if let Some((cap, window_s)) = fleet {
         for (window, count) in shared.into_iter().filter(|(_, count)| *count > cap) {
             let at_s = window * window_s;
-            found.push(format!("{count} requests were allowed of {cap} that all partitions share from {at_s} s on"));
+            found.push(format!("{count} requests were allowed in the window at {at_s} s; the shared cap is {cap}"));
         }
     }
     found
 }
 
-/// Returns the first window in which more than the cap was allowed. `times` must be sorted.
+/// Describes the first sliding window of `window_s` seconds in which more than `cap` requests were
+/// allowed. `times` must be sorted.
 fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String> {
     let window_ns = window_s * SECOND_NS as u64;
     let mut first = 0;
@@ -68,7 +69,7 @@ fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String>
         }
         if (last - first + 1) as u64 > cap {
             return Some(format!(
-                "{} requests were allowed within {window_s} s before {at} ns; {cap} may",
+                "{} requests were allowed within {window_s} s before {at} ns; the cap is {cap}",
                 last - first + 1
             ));
         }
@@ -76,10 +77,12 @@ fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String>
     None
 }
 
-/// Returns the first span in which an agent was allowed more than `rate · span + burst`.
+/// Describes the first interval in which an agent was allowed more than `rate · span + burst`
+/// actions.
 ///
-/// For n actions allowed up to time t, n·s − rate·t may never exceed an earlier minimum by more
-/// than burst·s.
+/// Let n be the number of actions allowed up to time t, in seconds. The value n − rate·t must never
+/// exceed its earlier minimum by more than `burst`. The code scales all terms by 10⁹ to use integer
+/// nanoseconds.
 fn over(agent: &str, times: &[u64], (rate, burst): (u64, u64)) -> Option<String> {
     let rate = i128::from(rate);
     let capacity = (u128::from(burst) * SECOND_NS) as i128;
@@ -90,7 +93,7 @@ fn over(agent: &str, times: &[u64], (rate, burst): (u64, u64)) -> Option<String>
         let before = number * SECOND_NS as i128 - earned;
         least = least.min(before);
         if before + SECOND_NS as i128 - least > capacity {
-            return Some(format!("{agent} was allowed more than {rate}/s and {burst} at once, seen at {time} ns"));
+            return Some(format!("{agent} was allowed more than {rate}/s with a burst of {burst} at {time} ns"));
         }
     }
     None
@@ -101,14 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_holds_its_cap_wherever_it_begins() {
+    fn the_cap_applies_to_every_sliding_window() {
         let second = SECOND_NS as u64;
         assert_eq!(too_many_within(&[0, 1, second, second + 1], (2, 1)), None);
         assert!(too_many_within(&[0, 1, second - 1], (2, 1)).is_some());
     }
 
     #[test]
-    fn a_burst_and_the_rate_are_allowed_and_not_one_more() {
+    fn exactly_the_burst_plus_the_rate_is_allowed() {
         let second = SECOND_NS as u64;
         assert_eq!(over("a", &[0, 0, 0, second, 2 * second, 3 * second], (1, 3)), None);
         assert!(over("a", &[0, 0, 0, 0], (1, 3)).is_some());

@@ -1,7 +1,10 @@
-//! Escalated actions need a person's approval (SPEC, G3; ARCHITECTURE.md 2). An allowed action that
-//! policy escalated must name an approval for the same action under the same policy. That approval
-//! was opened and granted at lower indexes of the same log, is unused and has not expired. An
-//! approval is decided only once, and the log holds every acknowledged decision.
+//! Checks that an escalated action is allowed only with human approval (see guarantee G3 in
+//! ARCHITECTURE.md).
+//!
+//! An allowed action that the policy escalated must reference an approval for the same action under
+//! the same policy. That approval must have been created and granted earlier in the same log, and
+//! it must be unused and unexpired. An approval can be answered only once, and every acknowledged
+//! answer must be in the log.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +18,11 @@ const APPROVED: u8 = 1;
 const DENIED: u8 = 2;
 const EXPIRED: u8 = 3;
 
-/// The state of an approval before some leaf of the log.
+/// The state of an approval at the current position of the log replay.
 struct ApprovalRecord<'a> {
     opened: Recorded<'a>,
     until_ns: u64,
-    /// The person's decision.
+    /// The approver's answer (`APPROVED` or `DENIED`), or `None` if there is no answer yet.
     word: Option<u8>,
     is_expired: bool,
     is_used: bool,
@@ -27,7 +30,8 @@ struct ApprovalRecord<'a> {
 
 type Approvals<'a> = BTreeMap<u64, ApprovalRecord<'a>>;
 
-/// Finds approvals that counted by mistake, or were ignored by mistake.
+/// Finds approvals that were accepted although they were invalid, and acknowledged answers that the
+/// log does not contain.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let mut resolutions = BTreeMap::new();
@@ -37,7 +41,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     for (id, approves) in findings.history.resolutions() {
         let expected = if approves { APPROVED } else { DENIED };
         if resolutions.get(&id) != Some(&expected) {
-            found.push(format!("{id}: word {expected} was acknowledged, and the log has {:?}", resolutions.get(&id)));
+            found.push(format!("{id}: answer {expected} was acknowledged, but the log has {:?}", resolutions.get(&id)));
         }
     }
     found
@@ -72,11 +76,12 @@ fn in_log(
     found
 }
 
-/// Applies a person's decision or an expiry.
+/// Applies an approver's answer or an expiry to the model. Returns a message if the transition is
+/// invalid.
 fn apply_resolution(all: &mut Approvals<'_>, word: &ApprovalLeaf, now_ns: u64) -> Option<String> {
     let decision = word.decision;
     let Some(known) = all.get_mut(&decision) else {
-        return Some(format!("a word on {decision}, which opened nothing"));
+        return Some(format!("resolves approval {decision}, which was never created"));
     };
     let is_due = now_ns >= known.until_ns;
     let fits = match word.state {
@@ -87,10 +92,11 @@ fn apply_resolution(all: &mut Approvals<'_>, word: &ApprovalLeaf, now_ns: u64) -
         EXPIRED => known.is_expired = true,
         state => known.word = Some(state),
     }
-    (!fits).then(|| format!("approval {decision} becomes {} out of turn", word.state))
+    (!fits).then(|| format!("approval {decision} makes an invalid transition to state {}", word.state))
 }
 
-/// Applies a decision: the approval that it opens, or the one that it uses.
+/// Applies a decision to the model by recording the approval that it creates or uses. Returns a
+/// message if the decision is a violation.
 fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> {
     let decision = recorded.decision;
     let number = |kind: u8| decision.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number);
@@ -103,21 +109,22 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
     }
     let escalated = decision.policy_verdict == Verdict::Escalate as u8;
     match number(reason::APPROVED) {
-        None if escalated && is_allowed => Some("it is allowed, policy escalates it, and it names no approval".into()),
+        None if escalated && is_allowed => Some("an escalated action was allowed without an approval".into()),
         None => None,
-        Some(named) if !is_allowed => Some(format!("it is denied and uses approval {named}")),
+        Some(named) if !is_allowed => Some(format!("a denied action used approval {named}")),
         Some(named) => match all.get_mut(&named) {
-            None => Some(format!("it uses approval {named}, which was never opened here")),
+            None => Some(format!("the action used approval {named}, which this log never created")),
             Some(known) => {
                 let why = why_invalid(known, &recorded);
                 known.is_used = true;
-                why.map(|why| format!("it uses approval {named}, which {why}"))
+                why.map(|why| format!("the action used approval {named}, which {why}"))
             }
         },
     }
 }
 
-/// Returns the reason why an approval must not count.
+/// Returns the reason why the approval cannot authorize the decision, or `None` if the approval is
+/// valid.
 fn why_invalid(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> Option<&'static str> {
     let opened = known.opened.decision;
     let used = recorded.decision;
@@ -128,10 +135,10 @@ fn why_invalid(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> Option<&'
     let same = ids(opened) == ids(used) && opened.action_kind == used.action_kind && opened.costs == used.costs;
     match known {
         _ if known.word != Some(APPROVED) => Some("was not approved"),
-        _ if known.is_used => Some("was used before"),
+        _ if known.is_used => Some("was already used"),
         _ if known.is_expired || recorded.leaf.now_ns >= known.until_ns => Some("had expired"),
         _ if !same || content(&known.opened) != content(recorded) => Some("is for another action"),
-        _ if opened.policy_rev != used.policy_rev => Some("was opened under another policy"),
+        _ if opened.policy_rev != used.policy_rev => Some("was created under a different policy"),
         _ => None,
     }
 }

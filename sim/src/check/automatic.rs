@@ -1,7 +1,8 @@
-//! Automatic quarantine is exact and lasting (ARCHITECTURE.md, decisions). If a leaf says that a
-//! rule holds an agent, the agent is quarantined once, with a new epoch. Nothing of the agent is
-//! allowed afterwards until a leaf releases it or its time is over. The check covers all replicas
-//! of a log, and so every change of leader.
+//! Checks that an automatic quarantine takes effect exactly once and persists.
+//!
+//! If a leaf records that a quarantine rule was triggered, the agent must be quarantined once, with
+//! a new epoch. No action of the agent may then be allowed until a later leaf releases the agent or
+//! the quarantine expires. The check replays entire logs, so it covers every leader change.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,13 @@ use crate::plan::AdminOpKind;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// A hold that a rule placed.
+/// A hold that was placed by an automatic quarantine rule.
 struct AutomaticHold {
     epoch: u64,
     since_ns: u64,
 }
 
-/// Finds agents that acted during an automatic hold, or were held twice.
+/// Finds agents that were allowed to act during an automatic quarantine or were quarantined twice.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let times = findings.plan.work.orders.iter().filter_map(|order| match order.order {
         AdminOpKind::Rules { ttl_s, .. } => Some(ttl_s.saturating_mul(SECOND_NS)),
@@ -49,7 +50,8 @@ fn in_logs(findings: &Findings<'_>, shortest_ns: u64) -> Vec<String> {
     found
 }
 
-/// Returns the hold after a decision, and the decision's violation.
+/// Applies a decision to the model. Returns the agent's hold after the decision, and a message if
+/// the decision is a violation.
 fn judge(
     leaf: &LeafV1,
     decision: &DecisionLeaf,
@@ -60,18 +62,18 @@ fn judge(
     let status = AgentStatus::ALL[usize::from(decision.status).min(3)];
     match before {
         Some(held) if decision.epoch == held.epoch => {
-            let wrong = (decision.verdict < 2).then(|| "allows an action of an agent that a rule holds".to_owned());
+            let wrong = (decision.verdict < 2).then(|| "allows an action during an automatic quarantine".to_owned());
             (Some(held), wrong)
         }
-        // The agent was terminated, or the hold has expired.
+        // The epoch has changed, so either the agent was terminated or the hold has ended.
         Some(_) if status == AgentStatus::Terminated => (None, None),
         Some(held) if leaf.now_ns < held.since_ns.saturating_add(shortest_ns) => {
-            (None, Some(format!("the hold of epoch {} ended before its time, and nobody lifted it", held.epoch)))
+            (None, Some(format!("the hold of epoch {} ended early without being lifted", held.epoch)))
         }
         _ if says_so && status == AgentStatus::Quarantined => {
             (Some(AutomaticHold { epoch: decision.epoch, since_ns: leaf.now_ns }), None)
         }
-        _ if says_so => (None, Some(format!("a rule holds an agent that is {}", status.as_str()))),
+        _ if says_so => (None, Some(format!("a quarantine rule was triggered, but the agent is {}", status.as_str()))),
         _ => (None, None),
     }
 }

@@ -1,8 +1,12 @@
-//! Decisions follow the rules in force at their index (ARCHITECTURE.md 2 and 6). Control revisions
-//! never decrease along a log, a decision names the revision of the last control leaf before it,
-//! and its policy is the latest one of that revision. All decisions of all logs together show which
-//! revisions are policies. A canary decides for the same share of agents in all logs, and its rule
-//! applies to no others. The control revision alone says whether a tenant's own rule applies.
+//! Checks that every decision uses the control state that was active at its position in the log.
+//!
+//! - Control revisions never decrease within a log.
+//! - A decision records the revision of the last control leaf before it, and uses the latest policy
+//!   as of that revision. The check infers which revisions activated a policy from the decisions in
+//!   all logs.
+//! - A canary covers the same subset of agents in all logs, and its rule applies to no other
+//!   agents.
+//! - Whether a tenant-specific rule applies depends only on the control revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +21,7 @@ use super::{Findings, Log};
 use crate::plan::AdminOpKind;
 use crate::plan::tenants::{STRICTER_RULE, TENANT_RULE, bundle_of};
 
-/// Finds decisions under rules that were not in force.
+/// Finds decisions that were evaluated against a policy or control revision that was not active.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let logs = findings.longest();
     let decisions = logs.values().flat_map(|log| &log.leaves).filter_map(|leaf| match &leaf.event {
@@ -31,8 +35,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     found
 }
 
-/// Finds revisions under which a tenant's rule applied to only some of its actions, or to those of
-/// another tenant.
+/// Finds control revisions under which a tenant-specific rule applied to only some of the tenant's
+/// matching actions. Also detects if the rule applied to another tenant.
 fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     let mut outcomes: BTreeMap<(KeyedId, u64), BTreeSet<bool>> = BTreeMap::new();
     for leaf in logs.values().flat_map(|log| &log.leaves) {
@@ -51,7 +55,7 @@ fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     found
 }
 
-/// Finds decisions by the wrong one of two bundles.
+/// Finds decisions that used the canary bundle instead of the active bundle, or the reverse.
 fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     let orders = || findings.plan.work.orders.iter().map(|order| &order.order);
     let mut percents: BTreeSet<u8> = BTreeSet::from([0]);
@@ -76,20 +80,20 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
             decided.iter().all(|(agent, by_canary)| canary.takes(*agent) == *by_canary)
         };
         if !percents.iter().any(explains) {
-            found.push(format!("no share of agents explains which bundle decided under policy {revision}"));
+            found.push(format!("no canary percentage explains which agents used the canary under policy {revision}"));
         }
     }
     found
 }
 
-/// Checks that the stricter policy's rule determines exactly the decisions that it covers. A more
-/// severe rule may hide it.
+/// Checks that the stricter policy's extra rule matches exactly the decisions that it should. A
+/// rule with a more severe verdict may take precedence over it.
 fn wrong_rules(decision: &DecisionLeaf, by_canary: bool, is_strict_for_all: bool) -> Option<&'static str> {
     let applies = decision.action_kind == ActionKind::Message as u8 && decision.policy_verdict <= Verdict::Block as u8;
     let speaks = decision.rules.contains(&rule_hash(STRICTER_RULE));
     match (by_canary, speaks) {
-        (true, false) if applies => Some("is said to be the canary's, and the canary's rule is silent"),
-        (false, true) if !is_strict_for_all => Some("is said not to be the canary's, and the canary's rule speaks"),
+        (true, false) if applies => Some("is marked as a canary decision, but the canary rule did not match"),
+        (false, true) if !is_strict_for_all => Some("is not marked as a canary decision, but the canary rule matched"),
         _ => None,
     }
 }
@@ -103,7 +107,7 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
             LeafEvent::Control { from_rev, to_rev } => {
                 if *from_rev != revision || to_rev <= from_rev {
                     found.push(format!(
-                        "{place} goes from control revision {from_rev} to {to_rev}; {revision} was in force"
+                        "{place} goes from control revision {from_rev} to {to_rev}, but {revision} was active"
                     ));
                 }
                 revision = *to_rev;
@@ -111,12 +115,12 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
             LeafEvent::Decision(decision) => {
                 if decision.control_rev != revision {
                     let recorded_rev = decision.control_rev;
-                    found.push(format!("{place} names control revision {recorded_rev}; {revision} was in force"));
+                    found.push(format!("{place} records control revision {recorded_rev}, but {revision} was active"));
                 }
                 let in_force = policies.range(..=revision).next_back().copied().unwrap_or(0);
                 if decision.policy_rev != in_force {
                     let recorded_rev = decision.policy_rev;
-                    found.push(format!("{place} was evaluated under policy {recorded_rev}; {in_force} was in force"));
+                    found.push(format!("{place} was evaluated under policy {recorded_rev}, but {in_force} was active"));
                 }
             }
             _ => {}

@@ -1,11 +1,12 @@
-//! An agent that moves to another partition stays the same agent (ARCHITECTURE.md 1). Its log time
-//! rises across the move, and neither its epoch nor its control revision goes back.
+//! Checks that an agent keeps its state when it is handed off to another partition. Its log time
+//! must increase across the handoff, and neither its epoch nor its control revision may decrease.
 
 use std::collections::BTreeMap;
 
 use super::{Findings, Recorded};
 
-/// Finds agents that lost something in a move, or were decided in two partitions at once.
+/// Finds agents that lost state in a handoff or received decisions from two partitions at the same
+/// time.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut last = BTreeMap::new();
     let mut found = Vec::new();
@@ -17,7 +18,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             && before.decision.control_rev <= decision.control_rev;
         if before.leaf.group != leaf.group && !goes_on {
             found.push(format!(
-                "partition {} leaf {} does not continue its agent from partition {} leaf {}",
+                "partition {} leaf {} is inconsistent with its agent's previous decision at partition {} leaf {}",
                 leaf.group, leaf.leaf_index, before.leaf.group, before.leaf.leaf_index
             ));
         }

@@ -1,6 +1,8 @@
-//! A hold is effective after its acknowledgement (SPEC, guarantee 3; ARCHITECTURE.md 2). No action
-//! that a client first sends after the acknowledgement, and before the call to release, is allowed.
-//! In the log, nothing is allowed between the leaf that holds and the leaf that releases.
+//! Checks that a hold is enforced once it is acknowledged (guarantee G6 in ARCHITECTURE.md).
+//!
+//! An action must not be allowed if a client first sends it after the acknowledgement and before
+//! the release is requested. In the audit log, no action in the hold's scope may be allowed between
+//! the leaf that places the hold and the leaf that lifts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use super::Findings;
 use crate::history::{Operation, Quarantine};
 use crate::plan::tenants::SPREAD;
 
-/// Finds allowed actions of held agents.
+/// Finds actions that were allowed while a hold applied to them.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let quarantines = findings.history.quarantines();
     let mut found: Vec<String> =
@@ -23,12 +25,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarantine]) -> Vec<String> {
     let Some(placed) = quarantine.placed else { return Vec::new() };
-    // The first release of an agent ends all of its holds. A hold with an expiry ends at that time
-    // at the latest.
+    // The first release of an agent lifts all of its holds. A hold with an expiry time ends at that
+    // time at the latest.
     let releases = all.iter().filter(|other| other.agent == quarantine.agent).filter_map(|other| other.release_called);
     let until = releases.filter(|released| *released >= placed).min().unwrap_or(Duration::MAX);
     let until = until.min(quarantine.lapses.unwrap_or(Duration::MAX));
-    // A release in progress when the hold was placed may take effect after it.
+    // A release that was in flight when the hold was placed may lift the new hold, so such holds
+    // cannot be checked.
     let is_disputed = all.iter().any(|other| {
         other.agent == quarantine.agent
             && other.release_called.is_some_and(|called| called < placed)
@@ -50,16 +53,16 @@ fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarant
     .collect()
 }
 
-/// Finds an action in an order's scope that was decided before `at`. The order cannot match nobody
-/// after that.
+/// Returns the id of a request in the hold scope `what` that was decided by the time `at`. If such
+/// a request exists, the cluster must not refuse the hold with `hold-target-not-found`.
 pub fn seen_before(what: &str, at: Duration, operations: &BTreeMap<String, Operation>) -> Option<String> {
     let is_seen = |operation: &Operation| operation.answered.is_some_and(|answered| answered <= at);
     let seen = operations.iter().find(|(_, operation)| is_held(what, operation) && is_seen(operation));
     seen.map(|(request, _)| request.clone())
 }
 
-/// Returns true if a hold covers the action: by tenant, agent, session or region. Regions belong to
-/// the cluster.
+/// Returns `true` if the hold scope `what` (a tenant, agent, session or region) covers the action.
+/// A hold on a region applies to all tenants.
 fn is_held(what: &str, operation: &Operation) -> bool {
     if let Some(region) = what.strip_prefix("region ") {
         return operation.region == region;
@@ -77,7 +80,7 @@ fn in_logs(findings: &Findings<'_>) -> Vec<String> {
     for leaf in findings.timeline() {
         match &leaf.event {
             LeafEvent::HoldPlaced(hold) => drop(held.insert((hold.tenant, hold.agent))),
-            // If several approvers are needed, a single one lifts nothing.
+            // The hold stays active while its release still needs more approvers.
             LeafEvent::HoldLifted(hold) if hold.missing > 0 => {}
             LeafEvent::HoldLifted(hold) => drop(held.remove(&(hold.tenant, hold.agent))),
             LeafEvent::Decision(decision)
@@ -85,7 +88,7 @@ fn in_logs(findings: &Findings<'_>) -> Vec<String> {
             {
                 let group = leaf.group;
                 let index = leaf.leaf_index;
-                found.push(format!("partition {group} leaf {index} allows an action of an agent that is held"));
+                found.push(format!("partition {group} leaf {index} allows an action of a quarantined agent"));
             }
             _ => {}
         }

@@ -1,7 +1,8 @@
-//! Every event reaches the channel at least once, always under the same id, and a budget that
-//! partitions share is noticed once (docs/how-to/notifications.md).
+//! Checks that every event is delivered to the notification channel at least once and always with
+//! the same id, and that each threshold of a shared budget produces only one notice
+//! (docs/how-to/notifications.md).
 //!
-//! The channel is the cluster's, and is in force before the first action.
+//! The channel is cluster-wide and is active before the first action.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,16 @@ use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId};
 
 use super::Findings;
 
-/// Shortest window that is checked. Under faults, the notice of a shorter one may be recorded in the
-/// next window.
+/// Shortest budget window that is checked for duplicate notices, in seconds. With a shorter window,
+/// a fault can delay a notice until the next window.
 const WINDOW_S_MIN: u64 = 3_600;
 
-/// An event's type, and its audit entry or its control revision.
+/// Identifies an event by its type and its source, which is an audit record id or a control
+/// revision.
 pub type EventKey = (String, String);
 
-/// Lists the events of all logs, and of the changes that the rules still remember.
+/// Returns the events that must be delivered. They come from all audit logs and from the control
+/// changes that the control state still retains.
 pub fn expected(findings: &Findings<'_>, view: &ControlView) -> BTreeSet<EventKey> {
     let of_leaves = findings.timeline().into_iter().filter_map(|leaf| {
         let id = DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index };
@@ -53,7 +56,8 @@ fn type_of(leaf: &LeafV1) -> Option<EventType> {
     })
 }
 
-/// Finds events that are missing among the bodies that have arrived, or that have several ids.
+/// Finds expected events that were not delivered, and events that were delivered with more than one
+/// id. `arrived` maps the id of each delivered event to its body.
 pub fn undelivered(expected: &BTreeSet<EventKey>, arrived: &BTreeMap<String, String>) -> Vec<String> {
     let mut ids = BTreeMap::new();
     let mut found = Vec::new();
@@ -68,7 +72,8 @@ pub fn undelivered(expected: &BTreeSet<EventKey>, arrived: &BTreeMap<String, Str
     found
 }
 
-/// Returns `None` for an event without a leaf, such as the state of the cluster.
+/// Extracts the key from the body of a delivered event. Returns `None` if the event has neither an
+/// audit record nor a revision, such as an event about the cluster's state.
 fn key_of(body: &str) -> Option<EventKey> {
     let event: Value = serde_json::from_str(body).ok()?;
     let source = match event["data"]["revision"].as_u64() {
@@ -78,7 +83,8 @@ fn key_of(body: &str) -> Option<EventKey> {
     Some((event["type"].as_str()?.to_owned(), source))
 }
 
-/// Finds thresholds of shared budgets that were recorded twice in one window, in whichever logs.
+/// Finds thresholds of shared budgets for which two notices were recorded in the same window,
+/// whether in one log or in different logs.
 pub fn repeated_notices(findings: &Findings<'_>, view: &ControlView) -> Vec<String> {
     let mut first = BTreeMap::new();
     let mut found = Vec::new();

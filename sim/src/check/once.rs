@@ -1,9 +1,10 @@
-//! Each request is decided once (ARCHITECTURE.md 8): across retries, failover, restarts and
-//! snapshots, a request id has at most one leaf, and all answers to it are equal.
+//! Checks that each request is decided only once (guarantee G2 in ARCHITECTURE.md). Across retries,
+//! failovers, restarts and snapshots, a request id has at most one leaf, and all responses to it
+//! are identical.
 
 use super::Findings;
 
-/// Finds requests that were executed twice, or answered differently.
+/// Finds requests that were executed twice or received conflicting responses.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = findings.history.contradictions();
     let recorded = findings.recorded();

@@ -1,10 +1,11 @@
-//! Checks linearizability a second time, without the log: searches for an order of requests that
-//! explains what the clients of a budget were told. Requests without an answer may have happened at
-//! any later time.
+//! A second linearizability check that does not use the log. It searches for an order of requests
+//! that explains the responses that the clients of one budget received. A request without a
+//! response may have taken effect at any time after it was sent.
 //!
-//! The search goes through the history in time and keeps every possible state. It applies a request
-//! only when an answer depends on it (just-in-time linearization, Lowe 2017). It is exponential in
-//! the number of concurrent requests, so it only covers histories with few of them.
+//! The search processes the history in time order and tracks every possible state. It applies a
+//! request only when a response depends on it (just-in-time linearization, Lowe 2017). Its cost is
+//! exponential in the number of concurrent requests, so it only checks histories with little
+//! concurrency.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,19 +18,21 @@ use crate::plan::{AdminOpKind, WorkSpec};
 #[cfg(feature = "porcupine")]
 mod porcupine;
 
-/// Maximum number of concurrent requests of a history that is searched.
+/// Maximum number of concurrent requests. Histories with more concurrency are not checked.
 const CONCURRENT_MAX: usize = 12;
-/// Maximum number of states that one answer may leave open. A history with more has no result.
+/// Maximum number of states to explore for one response. If the search needs more, it is
+/// inconclusive.
 const STATES_MAX: usize = 100_000;
 
-/// A client's request to the budget, with its answer.
+/// A client request that is charged to the budget, together with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BudgetOperation {
     called: Duration,
-    /// `None` without an answer.
+    /// Time of the response, or `None` if the client received no decision.
     answered: Option<Duration>,
     credits: u64,
-    /// Part of the budget that is open to the request.
+    /// The part of the budget that this request may use. It excludes the reserve unless the request
+    /// is critical.
     cap: u64,
     outcome: Outcome,
 }
@@ -43,7 +46,8 @@ enum Outcome {
 }
 
 impl BudgetOperation {
-    /// Returns what is spent after the request. `None` if its answer contradicts what was spent.
+    /// Returns the total amount spent after this request, or `None` if the request's outcome is
+    /// impossible when `spent` has already been spent.
     fn apply(&self, spent: u64) -> Option<u64> {
         let after = spent + self.credits;
         let fits = after <= self.cap;
@@ -56,13 +60,14 @@ impl BudgetOperation {
     }
 }
 
-/// A possible state: which open requests have happened, as bits of their places, and what is spent.
+/// A possible state of the search: a bit mask of the in-flight requests that have taken effect, and
+/// the amount spent.
 type State = (u16, u64);
 
-/// Finds histories of a budget that no order explains.
+/// Reports a violation if no order of the budget's requests explains their responses.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let work = &findings.plan.work;
-    // The model does not cover purses that change during the run.
+    // The model does not support a budget whose cap changes during the run.
     if work.orders.iter().any(|order| matches!(order.order, AdminOpKind::Purse { .. })) {
         return Vec::new();
     }
@@ -74,7 +79,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         return vec![format!("porcupine finds no order of {} requests, though our search does", history.len())];
     }
     match explained {
-        Some(false) => vec![format!("no order of {} requests explains what their clients were told", history.len())],
+        Some(false) => vec![format!("no order of {} requests explains the responses to their clients", history.len())],
         Some(true) | None => Vec::new(),
     }
 }
@@ -96,10 +101,11 @@ fn asked(request: &Operation, work: &WorkSpec) -> BudgetOperation {
     }
 }
 
-/// Returns true if some order of the requests fits all answers, and false if none does. Returns
-/// `None` if too many requests were open at one time.
+/// Returns whether some order of the requests is consistent with all responses. Returns `None` if
+/// the search is inconclusive because too many requests were in flight at the same time.
 fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
-    // Calls come before answers of the same moment: they may have overlapped.
+    // If a call and a response have the same timestamp, sort the call first, because the two
+    // requests may have overlapped.
     let calls = history.iter().map(|asked| (asked.called, false, asked));
     let answers = history.iter().filter_map(|asked| Some((asked.answered?, true, asked)));
     let mut moments: Vec<(Duration, bool, &BudgetOperation)> = calls.chain(answers).collect();
@@ -121,8 +127,9 @@ fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
     Some(true)
 }
 
-/// Returns the states in which the request at `position` has happened, and frees its bit. Applies
-/// other open requests before it, in every order. Returns `None` if there are too many states.
+/// Returns all states in which the request at `position` has taken effect, with its bit cleared for
+/// reuse. Other in-flight requests may be applied before it, in any order. Returns `None` if there
+/// are too many states.
 fn happened(position: usize, open: &[Option<&BudgetOperation>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
     let mut seen = from;
@@ -153,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_found_where_there_is_one() {
+    fn a_valid_order_is_found_if_one_exists() {
         use Outcome::{Allowed, Nothing, OverBudget, RefusedOtherwise};
         let fits = [asked(0, Some(9), 6, Allowed), asked(1, Some(8), 6, OverBudget), asked(2, None, 4, Nothing)];
         assert_eq!(is_explained(&fits), Some(true));
@@ -161,8 +168,8 @@ mod tests {
         assert_eq!(is_explained(&refused_too_early), Some(false));
         let overspent = [asked(0, Some(9), 6, Allowed), asked(1, Some(8), 6, Allowed)];
         assert_eq!(is_explained(&overspent), Some(false));
-        // The unanswered request took four credits before the first refusal, and so before the
-        // second request, which no longer fits.
+        // The request without a response must have spent four credits before the refusal. A later
+        // request for seven credits therefore cannot be allowed.
         let taken = [asked(0, None, 4, Nothing), asked(1, Some(2), 7, OverBudget)];
         assert_eq!(is_explained(&taken), Some(true));
         let taken_too_late = [taken[0], taken[1], asked(3, Some(4), 7, Allowed)];
@@ -171,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_with_too_many_open_requests_has_no_result() {
+    fn a_history_with_too_many_concurrent_requests_is_inconclusive() {
         let all_open = vec![asked(0, None, 1, Outcome::Nothing); CONCURRENT_MAX + 1];
         assert_eq!(is_explained(&all_open[1..]), Some(true));
         assert_eq!(is_explained(&all_open), None);

@@ -1,14 +1,14 @@
-//! Logs hold no decision that no client asked for, and none that a client was refused
-//! (ARCHITECTURE.md 15: a refused action did not happen).
+//! Checks that the audit logs contain no decision for a request that no client sent or that was
+//! refused. A refusal guarantees that the request had no effect.
 
 use super::Findings;
 
-/// Finds decisions without a request, and decisions that were reported as refused.
+/// Finds recorded decisions whose request was never sent or was reported as refused.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let recorded = findings.recorded();
     let phantom = |request: &&str| match findings.operations.get(*request) {
-        None => Some(format!("{request:?} is recorded and nobody asked for it")),
-        Some(operation) => operation.refused.map(|code| format!("{request} was refused as {code} and is recorded")),
+        None => Some(format!("{request:?} is recorded, but no client sent it")),
+        Some(operation) => operation.refused.map(|code| format!("{request} was refused as {code} but is recorded")),
     };
     recorded.keys().filter_map(phantom).collect()
 }

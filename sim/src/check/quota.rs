@@ -1,8 +1,12 @@
-//! Quotas in leaves follow from the leaves before them (ARCHITECTURE.md 2: judged in apply, at one
-//! position). A budget decreases by exactly the allowed costs, refuses only what would overspend
-//! it, and is never refilled within its day. Every exhausted enforced limit is named as a reason,
-//! and none in shadow or soft mode is, even if partitions share it. `admission` checks rates, and
-//! `retry` waiting times.
+//! Checks that the quota state in each leaf follows from the preceding leaves. Limits are checked
+//! when an entry is applied, all at one log position (guarantee G3 in ARCHITECTURE.md).
+//!
+//! A budget decreases by exactly the cost of the allowed actions, denies only actions that would
+//! overspend it, and is never refilled within its day. Every exceeded limit that is enforced must
+//! be listed as a reason. A limit in shadow or soft mode must never be listed, even if it is a
+//! shared limit.
+//!
+//! The `admission` check covers rates, and the `retry` check covers retry times.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +16,10 @@ use nethical_protocol::ids::KeyedId;
 use super::{Findings, Recorded};
 use crate::plan::tenants::{SINGLE, SPREAD};
 
-/// Bit of a limit's flags in a leaf.
+/// The bit in a limit's flags that indicates that the action exceeded the limit.
 const VIOLATED: u8 = 1;
 
-/// Finds budgets whose record contradicts itself.
+/// Finds decisions whose recorded quota state is inconsistent.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let keep = findings.plan.work.house.keep;
@@ -38,7 +42,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     found
 }
 
-/// Checks that every exhausted enforced limit is named as a reason, and no limit in shadow mode.
+/// Checks that the decision's reasons list every exceeded limit that is enforced, and no limit in
+/// shadow mode.
 fn named(recorded: &Recorded<'_>) -> Option<String> {
     let decision = recorded.decision;
     let leaf_index = recorded.leaf.leaf_index;
@@ -48,19 +53,19 @@ fn named(recorded: &Recorded<'_>) -> Option<String> {
     })?;
     let request = recorded.request;
     Some(format!(
-        "{request} at leaf {leaf_index}: limit {} and the reasons {:?} contradict",
+        "{request} at leaf {leaf_index}: limit {} is inconsistent with the reasons {:?}",
         wrong.limit, decision.reasons
     ))
 }
 
-/// Checks that a limit that refuses nothing is never a reason to deny.
+/// Checks that a limit in shadow or soft mode is never listed as a reason for a denial.
 fn denies(recorded: &Recorded<'_>) -> Option<String> {
     let decision = recorded.decision;
     let leaf_index = recorded.leaf.leaf_index;
     let mut counts = decision.quota.iter().filter(|quota| quota.flags >> 1 != 0);
     let denies = counts.find(|quota| is_named(decision, quota.limit))?;
     let request = recorded.request;
-    Some(format!("{request} at leaf {leaf_index}: limit {} refuses nobody and is a reason", denies.limit))
+    Some(format!("{request} at leaf {leaf_index}: limit {} is not enforced but is listed as a reason", denies.limit))
 }
 
 fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
@@ -70,20 +75,20 @@ fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
     decision.reasons.iter().any(says)
 }
 
-/// Checks that a decision's record of its budget follows from the earlier spending.
+/// Checks that the budget state recorded in a decision follows from the amount spent earlier.
 fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u64, keep: u64) -> Option<String> {
     let request = recorded.request;
     let leaf_index = recorded.leaf.leaf_index;
-    // The tenant's first limit is the purse.
+    // The tenant's first limit is its daily credit budget.
     let budget = recorded.decision.quota.first()?;
     let allowed = recorded.decision.verdict < 2;
     let is_violated = budget.flags & VIOLATED != 0;
-    // An order may make the purse smaller than the amount to keep back.
+    // An administrator may have lowered the cap below the configured reserve.
     let kept = if is_critical { 0 } else { keep.min(budget.cap.saturating_sub(1)) };
     let would_fit = spent + credits <= budget.cap - kept;
     let after = if allowed { spent + credits } else { spent };
     if is_violated == would_fit {
-        let stated = if is_violated { "refused" } else { "passed" };
+        let stated = if is_violated { "were denied" } else { "were accepted" };
         return Some(format!(
             "{request} at leaf {leaf_index}: {credits} credits {stated}, with {spent} of {} spent before",
             budget.cap
@@ -92,6 +97,6 @@ fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u6
     let left = budget.cap.saturating_sub(kept).saturating_sub(after);
     (budget.remaining != left).then(|| {
         let stated = budget.remaining;
-        format!("{request} at leaf {leaf_index}: it says that {stated} credits are left; {left} of {} are", budget.cap)
+        format!("{request} at leaf {leaf_index}: records {stated} credits remaining; expected {left} of {}", budget.cap)
     })
 }

@@ -1,6 +1,9 @@
-//! Reservations end exactly once: as their client says, or after their time and not before (SPEC.md
-//! 2, quotas). The log holds every end that a client was told of, no reservation is forgotten, and
-//! limits on live and on total usage hold over all partitions.
+//! Checks that every reservation ends exactly once: either it is settled as its client requested,
+//! or it expires, but not before its time to live has passed.
+//!
+//! The log must contain every settlement that was acknowledged to a client, and no reservation may
+//! stay open indefinitely. Concurrency limits and lifetime caps must be respected across all
+//! partitions.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +14,12 @@ use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 
 use super::{Findings, Log};
 
-/// Tolerance between two groups' clocks. Usage that ends in one group is free in the other, and
-/// timestamps may show both at once.
+/// Tolerance for the clock difference between two groups. Capacity that is released in one group
+/// can be reused in another group, and their timestamps may make the two reservations appear to
+/// overlap.
 const APART_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
-/// Tolerance for late ends. A reservation ends with the next entry of its leader after its time,
-/// and all groups have leaders at the end of a run.
+/// Maximum delay before an overdue reservation is recorded as expired. The expiry is recorded with
+/// the leader's next entry, and all groups have leaders at the end of a run.
 const LATE_NS: u64 = 10_000_000_000;
 const COMMITTED: u8 = 0;
 const RELEASED: u8 = 1;
@@ -28,7 +32,7 @@ struct LoggedReservation {
     end: Option<(u64, u8, u64)>,
 }
 
-/// Finds reservations that contradict the clients' calls or the limits.
+/// Finds reservations that are inconsistent with the clients' settlements or that exceed a limit.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let mut all: BTreeMap<(GroupId, u64), LoggedReservation> = BTreeMap::new();
@@ -43,7 +47,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     }
     let used: u64 = all.values().map(|held| held.end.map_or(held.tokens, |(_, _, used)| used.min(held.tokens))).sum();
     if let Some(cap) = shared.pot.filter(|cap| used > *cap) {
-        found.push(format!("{used} tokens were used or are held of {cap} that there ever were"));
+        found.push(format!("{used} tokens were used or reserved, but the lifetime cap is {cap}"));
     }
     found
 }
@@ -65,7 +69,7 @@ fn gather(
     for leaf in &log.leaves {
         let LeafEvent::ReservationEnded(ended) = &leaf.event else { continue };
         let Some(held) = all.get_mut(&(group, ended.decision)) else {
-            found.push(format!("leaf {} of partition {group} ends a reservation that nobody made", leaf.leaf_index));
+            found.push(format!("leaf {} of partition {group} ends an unknown reservation", leaf.leaf_index));
             continue;
         };
         found.extend(judge(findings, group, (leaf.leaf_index, leaf.now_ns), ended, held));
@@ -80,7 +84,8 @@ fn gather(
     }
 }
 
-/// Checks that an end is the first one, matches the client's call, and is not too early.
+/// Checks the leaf that ends a reservation. The reservation must not have ended before, a
+/// settlement must match a client's request, and an expiry must not be early.
 fn judge(
     findings: &Findings<'_>,
     group: GroupId,
@@ -94,7 +99,7 @@ fn judge(
         return Some(format!("{place} ends the reservation of leaf {} again", ended.decision));
     }
     if reserved != held.tokens {
-        return Some(format!("{place} gives back {reserved} reserved tokens of {}", held.tokens));
+        return Some(format!("{place} records {reserved} reserved tokens; expected {}", held.tokens));
     }
     let says = |settlement: &ActionOutcome| match settlement {
         ActionOutcome::Released => ended.end == RELEASED,
@@ -105,13 +110,13 @@ fn judge(
     let was_said =
         settlement.iter().any(|(id, all)| is_said(id) && all.iter().any(|settlement| says(&settlement.outcome)));
     match ended.end {
-        COMMITTED | RELEASED => (!was_said).then(|| format!("{place} settles with {used} tokens, which nobody said")),
-        _ if now_ns < held.from_ns + held.ttl_ns => Some(format!("{place} lets a reservation expire too soon")),
+        COMMITTED | RELEASED => (!was_said).then(|| format!("{place} settles {used} tokens that no client reported")),
+        _ if now_ns < held.from_ns + held.ttl_ns => Some(format!("{place} expires a reservation too early")),
         _ => None,
     }
 }
 
-/// Checks that the logs hold all ends that clients were told of.
+/// Checks that the logs contain every settlement that was acknowledged to a client.
 fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), LoggedReservation>) -> Vec<String> {
     let mut found = Vec::new();
     for (id, settlement) in findings.history.settlements() {
@@ -125,15 +130,15 @@ fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Lo
                 _ => false,
             };
             if !fits {
-                found.push(format!("{id}: {:?} was acknowledged, and the log has {end:?}", settlement.outcome));
+                found.push(format!("{id}: {:?} was acknowledged, but the log has {end:?}", settlement.outcome));
             }
         }
     }
     found
 }
 
-/// Checks that there were never more live reservations than allowed. Timestamps may differ by the
-/// clocks' tolerance.
+/// Checks that no more than `cap` reservations were ever active at the same time, allowing for
+/// clock differences between groups.
 fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Option<String> {
     let mut steps: Vec<(u64, i64)> = Vec::new();
     for held in all.values() {
@@ -147,6 +152,6 @@ fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Opti
     let mut live = 0i64;
     steps.into_iter().find_map(|(at_ns, step)| {
         live += step;
-        (live > cap as i64).then(|| format!("{live} reservations lived at {at_ns} ns; {cap} may"))
+        (live > cap as i64).then(|| format!("{live} reservations were active at {at_ns} ns; the cap is {cap}"))
     })
 }

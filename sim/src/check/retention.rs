@@ -1,6 +1,8 @@
-//! Bodies expire at their retention time and stay expired, unless a legal hold covers them
-//! (docs/how-to/audit-trail.md, "How long records are kept"). This is an independent model: it walks through
-//! the times at which each log applied retention times and holds, for each body.
+//! Checks that bodies expire at the end of their retention period and stay expired, unless a legal
+//! hold covers them (docs/how-to/erasure.md, "Set retention periods").
+//!
+//! The check uses an independent model. It computes the expiry of each body from the log times at
+//! which its partition applied retention settings and legal holds.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +15,14 @@ use nethical_protocol::settings::retention::{LegalHoldFact, LegalScope, Retentio
 
 use super::{Findings, Log};
 
-/// The times at which entries were read.
+/// The log times at which the audit records were read for the checks.
 #[derive(Debug, Clone, Default)]
 pub struct ReadTimes {
-    /// Log time of each group before and after its entries were read.
+    /// Log time of each group before and after its records were read, in nanoseconds.
     pub read_at: BTreeMap<GroupId, (u64, u64)>,
 }
 
-/// Finds bodies that are shown or missing by mistake.
+/// Finds bodies that are readable after their expiry or were reported as expired too early.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let longest = findings.longest();
     let mut times: BTreeMap<GroupId, Times> = BTreeMap::new();
@@ -48,27 +50,29 @@ fn judge(
     let class = class_of(&leaf.event)?;
     let ends_ns = |late_ns: u64| times.ends_ns(leaf, class, late_ns);
     match state {
-        // A late hold may have kept the body, and expiries may be reported a little later.
+        // Allow some slack, because a slightly late legal hold may have preserved the body, and an
+        // expiry may be reported with a short delay.
         None if ends_ns(2 * grace_ns()) <= before_ns => {
-            Some(format!("the body of {id} is shown, and its time ended at {}", ends_ns(0)))
+            Some(format!("the body of {id} is readable, but it expired at {}", ends_ns(0)))
         }
         Some("expired") if after_ns < ends_ns(0) => {
-            Some(format!("the body of {id} is said to have expired at {after_ns}, and is kept until {}", ends_ns(0)))
+            Some(format!("the body of {id} was shown as expired at {after_ns}, but must be kept until {}", ends_ns(0)))
         }
         _ => None,
     }
 }
 
-/// The times at which retention times and holds took effect in a log.
+/// The log times at which retention settings and legal holds took effect in one log.
 struct Times {
-    /// Log time, tenant and retention times.
+    /// Each change of retention settings: its log time, the tenant and the new retention periods.
     ages: Vec<(u64, KeyedId, RetentionAges)>,
-    /// Log time of setting, log time of lifting, and scope; in order.
+    /// Each legal hold, in order: the log times at which it was set and lifted, and its scope.
     holds: Vec<(u64, u64, LegalHoldFact)>,
 }
 
 impl Times {
-    /// The rules that a log has copied are those of `history`, and count from its beginning.
+    /// Extracts the times from a log. Revisions that the partition copied when it was created are
+    /// taken from `history` and apply from the beginning of the log.
     fn of(log: &Log, history: &[RevisedFact]) -> Self {
         let mut ages = Vec::new();
         let mut holds = BTreeMap::new();
@@ -93,8 +97,8 @@ impl Times {
         Self { ages, holds: holds.into_values().collect() }
     }
 
-    /// Returns the time at which a body expires; `u64::MAX` if it never does. Holds that came up to
-    /// `late_ns` late count.
+    /// Returns the log time at which a body expires, or `u64::MAX` if it never does. A legal hold
+    /// that was set up to `late_ns` after the expiry is treated as timely.
     fn ends_ns(&self, leaf: &LeafV1, class: RetentionClass, late_ns: u64) -> u64 {
         let Some((_, tenant, agent)) = leaf.event.agent() else { return u64::MAX };
         let mut ends_ns = self.aged_ns(leaf, tenant, class);
@@ -108,14 +112,16 @@ impl Times {
         ends_ns
     }
 
-    /// Returns the first time at which a body exceeds the retention time in force.
+    /// Returns the earliest log time at which a body is older than the retention period that is
+    /// active at that time.
     fn aged_ns(&self, leaf: &LeafV1, tenant: KeyedId, class: RetentionClass) -> u64 {
         let mut since_ns = 0;
         let mut ages = RetentionAges::default();
         let ends_ns =
             |since_ns: u64, ages: &RetentionAges| leaf.now_ns.saturating_add(ages.of(class).ns()).max(since_ns);
         for (at_ns, _, new) in self.ages.iter().filter(|(_, whose, _)| *whose == tenant) {
-            // The earlier retention times were in force until then.
+            // The body had already expired under the previous settings, so this change does not
+            // affect it.
             if ends_ns(since_ns, &ages) <= *at_ns {
                 break;
             }

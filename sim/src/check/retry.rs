@@ -1,6 +1,9 @@
-//! Retry-After is exact (SPEC.md 2, quotas): it is the earliest time at which the refused action
-//! would pass. An agent that was refused by its own rate alone, and was allowed nothing since, is
-//! refused before that time and never after it.
+//! Checks that `Retry-After` is exact, meaning that it is the earliest time at which the denied
+//! action would be allowed.
+//!
+//! The check considers agents that were denied only by their per-agent rate limit and have had no
+//! action allowed since. That limit must deny such an agent before the retry time, and must not
+//! deny it afterwards.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,7 @@ use crate::plan::tenants::SPREAD;
 
 const VIOLATED: u8 = 1;
 
-/// Finds agents that received a wrong Retry-After.
+/// Finds agents that received an incorrect `Retry-After`.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let changes = |kind: &AdminOpKind| matches!(kind, AdminOpKind::Pace { .. });
     if findings.plan.work.orders.iter().any(|order| changes(&order.order)) {
@@ -35,8 +38,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     found
 }
 
-/// Returns the Retry-After of a decision if only the agent's own rate, the tenant's first limit,
-/// was exhausted.
+/// Returns the log time at which the agent may retry, if the only exceeded limit is the per-agent
+/// rate limit (the tenant's first limit).
 fn refused_until(recorded: &Recorded<'_>) -> Option<u64> {
     let mut violated = recorded.decision.quota.iter().enumerate().filter(|(_, quota)| quota.flags & VIOLATED != 0);
     match (violated.next(), violated.next()) {
@@ -52,8 +55,8 @@ fn judge(recorded: &Recorded<'_>, told_ns: u64) -> Option<String> {
         let request = recorded.request;
         let leaf_index = recorded.leaf.leaf_index;
         format!(
-            "{request} at leaf {leaf_index}, {now_ns} ns: refused {is_refused}, \
-             and was told to come back at {told_ns} ns"
+            "{request} at leaf {leaf_index}, {now_ns} ns: rate limited is {is_refused}, \
+             but the previous Retry-After pointed to {told_ns} ns"
         )
     })
 }

@@ -1,6 +1,9 @@
-//! The risk in a leaf follows from the leaf alone (docs/concepts/risk-scores.md). It is the rules' score of its
-//! terms, or in the gray zone the blend with the model's score that a reason names. A blend of 700
-//! and more is never allowed without restriction.
+//! Checks that the risk score in a leaf can be recomputed from the leaf alone
+//! (docs/concepts/risk-scores.md).
+//!
+//! The score must equal the rule-based score of the leaf's risk terms. In the gray zone, it may
+//! instead be a blend with the model score that is recorded in one of the leaf's reasons. An action
+//! with a blended score of 700 or more must never be allowed without restriction.
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, reason};
 use nethical_ledger::agent::risk::score_of;
@@ -9,7 +12,7 @@ use nethical_protocol::decision::Verdict;
 
 use super::Findings;
 
-/// Finds leaves with a wrong risk.
+/// Finds leaves with an incorrect risk score.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let logs = findings.longest();
     let leaves = logs.values().flat_map(|log| &log.leaves);
@@ -24,12 +27,12 @@ fn judge(decision: &DecisionLeaf) -> Option<String> {
     let rule = score_of(decision.risk_terms);
     let risk = decision.risk;
     let Some((_, number)) = decision.reasons.iter().find(|(kind, _)| *kind == reason::BLENDED) else {
-        return (risk != rule).then(|| format!("has risk {risk}, and the rules give {rule}"));
+        return (risk != rule).then(|| format!("has risk {risk}, but the rule-based score is {rule}"));
     };
     let named = (number >> 16) as u16;
     let model = *number as u16;
     if (named, blend(rule, model)) != (rule, Some(risk)) {
-        return Some(format!("has risk {risk}, blended from {named} and {model}; the rules give {rule}"));
+        return Some(format!("has risk {risk}, blended from {named} and {model}; the rule-based score is {rule}"));
     }
     let is_free = decision.verdict == Verdict::Allow as u8 && risk >= DENY_SCORE_MIN;
     is_free.then(|| format!("is allowed without restriction at a blended risk of {risk}"))
@@ -45,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn risks_that_do_not_follow_are_found() {
+    fn inconsistent_risk_scores_are_detected() {
         for (leaf, is_wrong) in [
             (leaf(500, 500, Verdict::Allow, None), false),
             (leaf(500, 499, Verdict::Allow, None), true),

@@ -1,5 +1,5 @@
-//! Goals that runs must reach for their checks to mean something. A single run reaches some of
-//! them, and a campaign must reach all.
+//! Coverage goals: situations that runs must reach for the checks to be meaningful. A single run
+//! reaches some of the goals, and a campaign of many runs must reach all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,11 @@ use nethical_protocol::decision::Verdict;
 
 use super::Findings;
 
-/// Goal for requests that a client had to repeat.
+/// Name of the goal that counts requests that a client had to retry.
 pub const CALLED_AGAIN: &str = "a request needed more than one attempt";
 
-/// Goals in addition to those that production code counts through `sometimes!`.
+/// Goals that are counted from the results of a run. Production code counts further goals with
+/// `sometimes!`.
 pub const GOALS: [&str; 9] = [
     "the rate limit refused something",
     "the budget ran out",

@@ -1,11 +1,12 @@
-//! The totals of `GET /v1/stats` equal a count of the logs.
+//! Checks that the totals returned by `GET /v1/stats` match the decisions in the audit logs.
 
 use nethical_audit::leaf::{LeafEvent, reason};
 use nethical_protocol::api::StatsView;
 
 use super::Findings;
 
-/// Compares an answer that was given after the last action with the logs.
+/// Compares the statistics with the audit logs. `stats` must have been requested after the last
+/// action.
 pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     let mut verdicts = [0u64; 5];
     let mut approvals = 0;
@@ -16,9 +17,10 @@ pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     }
     let total = &stats.total;
     let counted = (verdicts[0] + verdicts[1], verdicts[2], approvals);
-    // Refusals also have the denials that were repeated from memory, which are recorded late.
+    // `blocked` may exceed the count in the logs, because it includes denials that were repeated
+    // from the cache, which are recorded later.
     let fits =
         (total.allowed, total.escalated, total.approvals) == counted && total.blocked >= verdicts[3] + verdicts[4];
     let is_complete = stats.missing_partitions.is_empty() && stats.remote_homes.is_empty();
-    (is_complete && !fits).then(|| format!("the logs have {verdicts:?} and {approvals} approvals; stats say {total:?}"))
+    (is_complete && !fits).then(|| format!("logs have {verdicts:?} and {approvals} approvals, stats have {total:?}"))
 }

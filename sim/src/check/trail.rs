@@ -1,4 +1,4 @@
-//! Checks of the audit trail itself: its times, proofs, segments, tiers and searches.
+//! Checks of the audit trail itself: its timestamps, proofs, segments, storage tiers and searches.
 
 pub mod cluster_log;
 pub mod log_time;

@@ -1,8 +1,8 @@
-//! Checks the same histories with porcupine-rs, a linearizability checker that others wrote (Wing
+//! Checks the same budget histories with porcupine-rs, an independent linearizability checker (Wing
 //! and Gong 1993, with the cache of Lowe 2017).
 //!
-//! Its search is bounded by real time, so whether it ends depends on the machine. It is therefore
-//! only part of builds with the feature `porcupine`, which the scheduled campaigns use.
+//! Its search has a real-time timeout, so whether it finishes depends on the speed of the host. It
+//! is therefore only compiled with the `porcupine` feature, which the scheduled campaigns enable.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use porcupine_rs::{CheckResult, Model, Operation};
 
 use super::BudgetOperation;
 
-/// Time limit of a search. A longer one has no result.
+/// Time limit of a search. A search that times out is inconclusive.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The sequential specification of a budget. Its state is the amount spent.
@@ -31,7 +31,7 @@ impl Model for Budget {
     }
 }
 
-/// Returns true if the history is linearizable, and `None` after the timeout.
+/// Returns whether the history is linearizable, or `None` if the search timed out.
 pub(super) fn is_linearizable(history: &[BudgetOperation]) -> Option<bool> {
     let ns = |time: Duration| time.as_nanos() as i64;
     let operation = |request: &BudgetOperation| Operation::<Budget> {

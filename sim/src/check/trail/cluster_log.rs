@@ -1,6 +1,6 @@
-//! The cluster log is true (C2SP tlog-checkpoint; RFC 6962, section 3). All copies are equal, each
-//! leaf is a checkpoint with the root that its log has at that size, and an outside witness saw no
-//! other tree.
+//! Checks that the cluster log is consistent (C2SP tlog-checkpoint; RFC 6962, section 3). All
+//! replicas must be equal, each leaf must be a checkpoint whose root matches its partition's log at
+//! that size, and the external witness must not have signed a different tree.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use nethical_protocol::ids::GroupId;
 use crate::check::Findings;
 use crate::world::CLUSTER;
 
-/// Finds false statements, and differences between copies.
+/// Finds incorrect checkpoints and differences between replicas of the cluster log.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = differ(findings);
     let Some(longest) = findings.cluster.values().max_by_key(|leaves| leaves.len()) else { return found };
@@ -20,7 +20,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     found
 }
 
-/// Finds copies that differ.
+/// Finds replicas of the cluster log that diverge.
 fn differ(findings: &Findings<'_>) -> Vec<String> {
     let Some((first, leaves)) = findings.cluster.first_key_value() else { return Vec::new() };
     let common = |other: &Vec<Vec<u8>>| leaves.iter().zip(other).take_while(|(left, right)| left == right).count();
@@ -29,7 +29,7 @@ fn differ(findings: &Findings<'_>) -> Vec<String> {
     others.map(|(node, other)| format!("nodes {first} and {node} differ from leaf {} on", common(other))).collect()
 }
 
-/// Finds leaves that are no checkpoint, or one of another history.
+/// Finds leaves that are not valid checkpoints or that do not match their partition's log.
 fn invalid_leaves(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
     let mut claims = Claims::default();
     for (at, leaf) in leaves.iter().enumerate() {
@@ -43,7 +43,7 @@ fn invalid_leaves(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
         match claims.hold(log, hashes) {
             Ok([]) => None,
             Ok([beyond, ..]) => Some(format!(
-                "leaf {} covers {} leaves of partition {}, only {} are anywhere",
+                "leaf {} covers {} leaves of partition {}, but the longest replica has only {}",
                 beyond.index,
                 beyond.size,
                 log.group,
@@ -55,7 +55,7 @@ fn invalid_leaves(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
     judged.collect()
 }
 
-/// Finds trees that the witness signed but this log never had.
+/// Finds trees that the witness signed but that are not a prefix of the cluster log (a split view).
 fn split(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
     let mut roots = BTreeMap::new();
     let mut tree = Frontier::default();

@@ -1,5 +1,6 @@
-//! Replicas are equal (Ongaro's dissertation, state machine safety; ARCHITECTURE.md 3 and 5): they
-//! have the same leaves, the right root, and the same ledger after the same entry.
+//! Checks that replicas are equal (state machine safety in Ongaro's dissertation; guarantee G7 in
+//! ARCHITECTURE.md). They must have the same leaves, a root that matches those leaves, and the same
+//! ledger after applying the same entry.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +15,12 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     for ((group, node), log) in &findings.logs {
         if log.root != log.recomputed {
             let leaves = log.hashes.len();
-            found.push(format!("partition {group} on node {node}: its root is not the root of its {leaves} leaves"));
+            found.push(format!("partition {group} on node {node}: its root does not match its {leaves} leaves"));
         }
         let misplaced = (0..).zip(&log.leaves).find(|(at, leaf)| leaf.leaf_index != *at || leaf.group != group.0);
         if let Some((at, leaf)) = misplaced {
             let claims = format!("leaf {} of partition {}", leaf.leaf_index, leaf.group);
-            found.push(format!("partition {group} on node {node}: leaf {at} says that it is {claims}"));
+            found.push(format!("partition {group} on node {node}: leaf {at} identifies itself as {claims}"));
         }
         let (first_node, first) = *firsts.entry(*group).or_insert((*node, log));
         let common = first.hashes.iter().zip(&log.hashes).take_while(|(left, right)| left == right).count();
@@ -31,7 +32,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         if position == other_position && digest != other_digest {
             let (term, index) = position;
             let nodes = format!("nodes {first_node} and {node}");
-            found.push(format!("partition {group}: {nodes} have other ledgers after entry {index} of term {term}"));
+            found.push(format!("partition {group}: {nodes} have different ledgers after entry {index} of term {term}"));
         }
     }
     found

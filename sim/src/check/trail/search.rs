@@ -1,5 +1,6 @@
-//! Queries of the audit trail are complete (SPEC, section 3). A replica that uses its indexes, its
-//! open segment and its tail finds exactly what a scan of all leaves finds, in the requested order.
+//! Checks that audit trail queries are complete. A search that uses a replica's indexes, open
+//! segment and unflushed records must return exactly the same leaves as a full scan, in the
+//! requested order.
 
 use nethical_audit::filter::Filter;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -14,9 +15,9 @@ pub struct SearchResult {
     pub node: NodeId,
     /// The filter.
     pub filter: Filter,
-    /// True for the oldest entries first.
+    /// Whether the search returns the oldest records first.
     pub ascending: bool,
-    /// Indexes of the entries found, in order, or the error.
+    /// The leaf indexes that the search returned, in order, or its error.
     pub found: Result<Vec<u64>, String>,
 }
 
@@ -26,11 +27,12 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         let log = findings.logs.get(&(searched.group, searched.node))?;
         let why = match &searched.found {
             Ok(found) => differs(log, searched, found)?,
-            // A damaged copy is refused explicitly; another replica answers.
+            // A replica with a corrupt segment returns an explicit error, so that another replica
+            // can respond. After recovery, such an error is a violation.
             Err(why) => why.clone(),
         };
         let SearchResult { group, node, filter, .. } = searched;
-        Some(format!("partition {group} on node {node}, asked for {filter:?}: {why}"))
+        Some(format!("partition {group} on node {node}, search with {filter:?}: {why}"))
     });
     judged.collect()
 }
@@ -40,6 +42,6 @@ fn differs(log: &Log, searched: &SearchResult, found: &[u64]) -> Option<String> 
     let wanted: Vec<u64> = if searched.ascending { matching.collect() } else { matching.rev().collect() };
     let first =
         wanted.iter().zip(found).position(|(left, right)| left != right).unwrap_or(wanted.len().min(found.len()));
-    let summary = || format!("{} found, {} there; they part at the {first}th", found.len(), wanted.len());
+    let summary = || format!("found {}, expected {}; first difference at index {first}", found.len(), wanted.len());
     (wanted != found).then(summary)
 }

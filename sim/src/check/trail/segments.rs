@@ -1,6 +1,6 @@
-//! Closed audit segments hold the same data on all replicas. Those that were never rewritten are
-//! identical files (ARCHITECTURE.md 5), whatever happened to the disks. A dropped body counts as
-//! equal to the original.
+//! Checks that closed audit segments contain the same data on all replicas, regardless of disk
+//! faults. Segments that were never rewritten must be byte-identical files. A deleted body is
+//! treated as equal to the original body.
 
 use crate::check::Findings;
 
@@ -21,13 +21,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             let (other, held) = *whole.get_or_insert((node, copy.records));
             if held != copy.records {
                 found.push(format!(
-                    "partition {group}: nodes {other} and {node} have other records from leaf {first} on"
+                    "partition {group}: nodes {other} and {node} have different records from leaf {first} on"
                 ));
             }
             let Some(own) = copy.file else { continue };
             let (other, held) = *file.get_or_insert((node, own));
             if held != own {
-                found.push(format!("partition {group}: nodes {other} and {node} have other segments at leaf {first}"));
+                found.push(format!("partition {group}: nodes {other} and {node} have different files at leaf {first}"));
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Retired keys are destroyed and sign nothing any more (ARCHITECTURE 10). Long after healing,
-//! every rotation is complete, no machine stores a seed that is not in force, and every leaf of the
-//! cluster log has the signature of a key that was in force there.
+//! Checks that retired signing keys are destroyed and no longer used. Long after the cluster has
+//! recovered, every rotation must be complete, and no machine may store the seed of an inactive
+//! key. Every leaf of the cluster log must be signed by a key that was active at its position.
 
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
@@ -16,23 +16,26 @@ pub struct Keys {
     pub unfinished: Vec<String>,
     /// All generations of the cluster's key.
     pub generations: Generations,
-    /// The public keys of all seeds that each machine stores, wherever.
+    /// For each signing seed that a machine stores in any location, the node and the seed's public
+    /// key.
     pub remembered: Vec<(NodeId, [u8; 32])>,
 }
 
-/// Finds violations.
+/// Finds incomplete rotations, retired seeds that are still stored, and leaves signed by an
+/// inactive key.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let Keys { unfinished, generations, remembered } = &findings.signing;
     let mut found = unfinished.clone();
     let in_force =
         |public: &[u8; 32]| generations.0.iter().any(|known| known.is_currently_active() && known.public == *public);
-    // No generations are gathered while a node is down. A rotation's seed may be anywhere.
+    // Skip this part if a node is down, because no generations were collected. Also skip it during
+    // a rotation, when any node may store the seed being rotated.
     if !generations.0.is_empty() && unfinished.is_empty() {
         let kept = remembered.iter().filter(|(_, public)| !in_force(public));
         found.extend(kept.map(|(node, public)| {
             let known = generations.0.iter().find(|known| known.public == *public);
-            let which = known.map_or("no generation".to_owned(), |known| format!("generation {}", known.number));
-            format!("node {node} remembers a seed of {which}, which is not in force")
+            let which = known.map_or("unknown generation".to_owned(), |known| format!("generation {}", known.number));
+            format!("node {node} still stores a seed of {which}, which is not active")
         }));
     }
     let Some(longest) = findings.cluster.values().max_by_key(|leaves| leaves.len()) else { return found };

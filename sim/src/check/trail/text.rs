@@ -1,5 +1,5 @@
-//! A text search finds every entry whose body contains the words, once each, and no others (SPEC,
-//! section 3), whether or not the entry is indexed.
+//! Checks that a text search returns every record whose body contains the search terms exactly
+//! once, and no other records. This must be true whether or not the records have been indexed.
 
 use std::collections::BTreeSet;
 
@@ -9,28 +9,30 @@ use crate::check::Findings;
 
 /// The result of one text search on one node.
 pub struct TextSearchResult {
-    /// The node that was asked.
+    /// The node that ran the search.
     pub node: NodeId,
-    /// The words.
+    /// The search terms.
     pub text: String,
-    /// Entries that contain the words, by their bodies before and after the search.
+    /// Records that must be found, because their bodies contained the terms both before and after
+    /// the search.
     pub there: BTreeSet<DecisionId>,
-    /// Entries that contained the words before or after the search.
+    /// Records that may be found, because their bodies contained the terms before or after the
+    /// search.
     pub may_be: BTreeSet<DecisionId>,
-    /// Entries that were found, in order, or the error.
+    /// The records that the search returned, in order, or its error.
     pub found: Result<Vec<Hit>, String>,
 }
 
-/// An entry that was found.
+/// A record that a text search returned.
 pub struct Hit {
-    /// The entry's id.
+    /// The record's id.
     pub id: DecisionId,
-    /// False if its body could not be opened, so that nobody can tell whether it contains the
-    /// words.
+    /// Whether the body could be decrypted. If not, the check cannot tell whether the body contains
+    /// the terms.
     pub is_read: bool,
 }
 
-/// Finds results that contradict the bodies.
+/// Finds search results that do not match the contents of the bodies.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     findings.texts.iter().filter_map(|sought| Some(format!("{sought}: {}", differs(sought)?))).collect()
 }
@@ -42,11 +44,11 @@ fn differs(sought: &TextSearchResult) -> Option<String> {
     };
     let returned: BTreeSet<DecisionId> = found.iter().map(|returned| returned.id).collect();
     if returned.len() < found.len() {
-        return Some("an entry was given twice".to_owned());
+        return Some("a record was returned twice".to_owned());
     }
     if let Some(missed) = there.iter().find(|id| !returned.contains(id)) {
-        return Some(format!("{missed} has it and was not found, {} others were", returned.len()));
+        return Some(format!("{missed} matches but is missing from the {} results", returned.len()));
     }
     let other = found.iter().find(|returned| returned.is_read && !sought.may_be.contains(&returned.id));
-    other.map(|returned| format!("{} was found and has it not", returned.id))
+    other.map(|returned| format!("{} was returned but does not match", returned.id))
 }

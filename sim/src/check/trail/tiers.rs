@@ -1,9 +1,9 @@
-//! The warm tier loses nothing, and keeps nothing that must go (ARCHITECTURE.md 4 and 5): bodies of
-//! living subjects are never dropped, and those of erased subjects are in no warm segment.
+//! Checks that the warm tier deletes exactly the bodies that it should. Bodies that must be
+//! retained are never deleted, and no warm segment contains a body of an erased data subject.
 
 use crate::check::Findings;
 
-/// Finds bodies that were dropped or kept by mistake.
+/// Returns the bodies that were wrongly deleted or wrongly retained.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     findings.misplaced.clone()
 }
