@@ -1,4 +1,5 @@
-//! The ground of every run: time, chance, the runtimes, and the detectors that all runs share.
+//! The foundations of every run: simulated time, seeded randomness, the Tokio runtimes, and the
+//! detectors that all runs share.
 
 use std::sync::OnceLock;
 
@@ -8,8 +9,10 @@ pub mod clock;
 pub mod rng;
 pub mod runtimes;
 
-/// Returns the detectors, which the nodes share. They are compiled on a separate thread, because a
-/// run's thread counts its hash maps.
+/// Returns the detectors that all nodes share.
+///
+/// They are compiled on a separate thread. The keys of a hash map depend on how many maps its
+/// thread has already created, so compiling the detectors on a run's thread would affect the run.
 pub fn detectors() -> &'static Detectors {
     static DETECTORS: OnceLock<Detectors> = OnceLock::new();
     DETECTORS.get_or_init(|| {
@@ -17,8 +20,8 @@ pub fn detectors() -> &'static Detectors {
     })
 }
 
-/// Creates a runtime on this thread, with a paused clock. Its random numbers follow from the
-/// standard library's, which the program has seeded.
+/// Creates a current-thread Tokio runtime with a paused clock. The runtime derives its random
+/// numbers from the standard library's random state, which this program has seeded.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()
 }

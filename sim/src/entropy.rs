@@ -1,8 +1,9 @@
-//! Replaces the system's `getrandom` by a function whose bytes follow from a seed. They are the
-//! same on every thread.
+//! Replaces the system's `getrandom` with a deterministic function that derives its output from a
+//! seed. Every thread receives the same sequence of bytes.
 //!
-//! Standard hash maps take their keys from `getrandom`, and some dependencies iterate over such
-//! maps. Only the simulator may link this: everybody would know the keys of a node that did.
+//! The standard library's hash maps take their keys from `getrandom`, and some dependencies iterate
+//! over such maps. Only the simulator may link this module, because the cryptographic keys of a
+//! node that linked it would be predictable.
 
 #![allow(unsafe_code, reason = "a C symbol can be defined in no other way")]
 
@@ -10,7 +11,8 @@ use std::cell::Cell;
 use std::ffi::{c_uint, c_void};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Marks binaries that contain this file, so that a test can tell them from those that must not.
+/// Marker string that lets tests detect whether a binary contains this module. Production binaries
+/// must not contain it.
 #[used]
 static MARK: &[u8] = b"this binary answers getrandom itself";
 
@@ -23,15 +25,16 @@ pub fn seed(seed: u64) {
 }
 
 thread_local! {
-    /// Counted by thread, because each run has its own. Runs are therefore independent of each
-    /// other.
+    /// Number of `getrandom` calls on this thread. Each run has its own thread, so runs do not
+    /// influence each other.
     static CALLS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Fills `length` bytes at `buffer` from a counter.
+/// Fills `length` bytes at `buffer` with pseudorandom bytes derived from the seed and the thread's
+/// call counter.
 ///
 /// # Safety
-/// `buffer` must be valid for writes of `length` bytes, as for the system's function.
+/// `buffer` must be valid for writes of `length` bytes, as for the system's `getrandom`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uint) -> isize {
     let call = CALLS.with(|calls| calls.replace(calls.get() + 1));

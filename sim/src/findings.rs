@@ -1,5 +1,5 @@
-//! Gathers the data for the checks: all replicas of all logs, the entries as readers of the API see
-//! them, and proofs of some decisions.
+//! Collects the input for the checks: every replica of every audit log, the audit records as the
+//! API returns them, and inclusion proofs for a sample of decisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,20 +32,22 @@ mod searches;
 mod segments;
 pub mod texts;
 
-/// Number of entries of a page.
+/// Number of audit records to request per page.
 const PAGE: usize = 1_000;
-/// Time limit for an erasure after everything has healed, in seconds.
+/// Time allowed for erasures to complete after the cluster has recovered, in seconds.
 const ERASURE_TIMEOUT_S: usize = 60;
 /// Number of decisions to request a proof for.
 const PROOFS: usize = 6;
 
-/// Reads everything from the running nodes.
+/// Collects all input for the checks from the running nodes.
 pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12Rng) -> Findings<'a> {
     let fleet = &workload.fleet;
-    // Wait before reading: waiting adds leaves, and all copies must have the same age.
+    // Do all waiting before the logs are read. Leaves are appended in the meantime, and all
+    // replicas must be read at the same point in time.
     let unfinished = unfinished(fleet).await;
     let signing = keys::gather(fleet).await;
-    // Read statements about logs before the logs, which keep growing.
+    // Read the checkpoints before the logs that they describe. The logs keep growing, so a
+    // checkpoint that was read later could cover leaves that were not read.
     let witnessed = fleet.witness().signed();
     let cluster = read_cluster_logs(fleet).await;
     let mut logs = BTreeMap::new();
@@ -115,14 +117,14 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
     }
 }
 
-/// Returns the latest log time of a group's replicas.
+/// Returns the latest log time among the replicas of a group, in nanoseconds.
 fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
     let of = |running: &RunningNode| Some(running.handles.replicas.partition(group)?.machine.lock().ledger.now_ns());
     fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
 }
 
-/// Returns the nodes whose audit log of a group has a gap, because a snapshot skipped leaves that
-/// they still have to fetch.
+/// Returns the nodes whose audit log for `group` is incomplete. A node that installs a snapshot
+/// skips leaves and has to fetch them afterwards.
 pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     let mut found = Vec::new();
     for (node, running) in fleet.running_nodes() {
@@ -134,7 +136,7 @@ pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     found
 }
 
-/// Returns the last applied entry (term, index) of each replica of a group.
+/// Returns the term and index of the last entry that each replica of a group has applied.
 pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
     let position = |handles: &NodeHandles| Some(*handles.replicas.partition(group)?.machine.lock().position().borrow());
     let running = fleet.running_nodes();
@@ -151,7 +153,8 @@ async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<Proo
     Some(ProofResponse { id, leaf_hash: response.leaf_hash, node, answer })
 }
 
-/// Reads one node's replica of a log. Returns `None` if the node has none.
+/// Reads one node's replica of an audit log. Returns `Ok(None)` if the node has no replica of the
+/// partition.
 pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, String> {
     let Some(replica) = handles.replicas.partition(group) else { return Ok(None) };
     let (size, root, ledger) = {
@@ -168,12 +171,14 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
         let at = leaves.len() as u64;
         let found = replica.store.read(at, size - at).await.map_err(|error| format!("leaf {at} of {size}: {error}"))?;
         if found.is_empty() {
-            return Err(format!("leaf {at} of {size} is not there"));
+            return Err(format!("leaf {at} of {size} is missing"));
         }
         for (bytes, body) in &found {
             let leaf = LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?;
             if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
-                // After a restore, all partitions count as bootstrapped ones.
+                // A partition that was added later starts from a copy of the control state. After a
+                // restore, the topology lists all partitions as bootstrapped, so any partition may
+                // have started that way.
                 if facts.is_empty() && (handles.topology.was_added(group) || handles.topology.now().era() > 1) {
                     copied_rev = from_rev;
                 }
@@ -181,7 +186,7 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
                 let recorded = FactsV2::from_stored(body).map(|body| body.facts).unwrap_or_default();
                 facts.extend(recorded.into_iter().filter(|fact| fact.revision.0 > known));
                 if copied_rev + facts.len() as u64 != to_rev {
-                    return Err(format!("leaf {} lacks control facts up to revision {to_rev}", leaves.len()));
+                    return Err(format!("leaf {} is missing control updates up to revision {to_rev}", leaves.len()));
                 }
             }
             leaves.push(leaf);
@@ -193,7 +198,7 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
     Ok(Some(Log { leaves, copied_rev, facts, hashes, root, recomputed: frontier.root(), ledger }))
 }
 
-/// Reads the cluster log of each node that keeps it.
+/// Reads the cluster log from every node that stores it.
 async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
     let mut found = BTreeMap::new();
     for (node, running) in fleet.running_nodes() {
@@ -206,7 +211,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
     found
 }
 
-/// Reads all entries of a group through one node's API.
+/// Reads all audit records of a group through one node's API.
 pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut cursor = None;
@@ -232,8 +237,10 @@ fn entry_of(view: EntryView) -> Entry {
     Entry { id: view.decision_id, decision, body_state: view.body_state }
 }
 
-/// Names the requests of decisions whose bodies are not shown. A leaf only holds its request's
-/// keyed id, so all requests of clients are looked up by theirs.
+/// Fills in the request ids of decisions whose bodies are unreadable.
+///
+/// A leaf contains only the keyed id of its request. This function therefore computes the keyed id
+/// of every client request and matches it against the leaves.
 fn name_erased(
     fleet: &Fleet,
     entries: &mut [Entry],
@@ -265,7 +272,8 @@ fn keyed_request(logs: &BTreeMap<(GroupId, NodeId), Log>, id: &DecisionId) -> Op
     }
 }
 
-/// Finds erasures that are incomplete, although every node is running and they had time.
+/// Waits for erasures to complete and describes any that do not complete in time. Returns an empty
+/// list if a node is down.
 async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let running = fleet.running_nodes();
     let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else { return Vec::new() };
@@ -278,5 +286,5 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
         }
         fleet.clock().sleep(Duration::from_secs(1)).await;
     }
-    left.iter().map(|view| format!("erasure {} is {} and awaits {:?}", view.id, view.state, view.awaiting)).collect()
+    left.iter().map(|view| format!("erasure {} is {}, awaiting {:?}", view.id, view.state, view.awaiting)).collect()
 }

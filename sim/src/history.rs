@@ -1,7 +1,7 @@
-//! The clients' record of a run: their requests and answers. The checks compare it with the audit
-//! logs.
+//! Records the requests that clients send during a run and the responses that they receive. The
+//! checks compare this history with the audit logs.
 //!
-//! It only holds what an outside client can know.
+//! The history contains only information that is visible to an external client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,21 +21,21 @@ mod retention;
 
 pub use retention::LegalHoldRecord;
 
-/// The parts of a decision that must never change.
+/// The fields of a decision that must be identical every time the decision is returned or read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecisionResponse {
-    /// Id of the decision, and so its place.
+    /// Id of the decision, which also gives its position in the audit log.
     pub id: DecisionId,
     /// The verdict.
     pub verdict: Verdict,
-    /// RFC 6962 leaf hash, hex.
+    /// The RFC 6962 leaf hash, hex-encoded.
     pub leaf_hash: String,
-    /// Limits that refused the action.
+    /// Ids of the limits that the action exceeded.
     pub violated: Vec<String>,
 }
 
 impl DecisionResponse {
-    /// Creates the record of a decision.
+    /// Extracts the fields from a decision.
     pub fn of(decision: &Decision) -> Self {
         let violated = decision.quota.iter().filter(|quota| quota.violated).map(|quota| quota.limit.clone());
         Self {
@@ -47,7 +47,7 @@ impl DecisionResponse {
     }
 }
 
-/// A client's request with all its attempts.
+/// A client request, including all of its retries.
 #[derive(Debug, Clone)]
 pub struct Operation {
     /// Tenant of the action.
@@ -58,51 +58,52 @@ pub struct Operation {
     pub session: String,
     /// Region of the action.
     pub region: String,
-    /// The content that a person would approve.
+    /// The content of the action that an approver would review: its name, resource and arguments.
     pub content: String,
     /// Credits requested.
     pub credits: u64,
-    /// True if the request may use the reserve of limits.
+    /// Whether the request is critical, which allows it to use the reserve of a limit.
     pub is_critical: bool,
     /// Cost requested, in millionths of a dollar.
     pub coins: u64,
-    /// Tokens reserved, and the duration in seconds.
+    /// The number of tokens to reserve, and the reservation's time to live in seconds.
     pub tokens: (u64, u64),
     /// Start of the first attempt.
     pub invoked: Duration,
-    /// Time of the first answer.
+    /// Time at which the client first received a decision.
     pub answered: Option<Duration>,
-    /// The first answer.
+    /// The first decision that the client received.
     pub response: Option<DecisionResponse>,
-    /// The refusal that ended the request without a decision.
+    /// The error code, if the request was definitively refused without a decision.
     pub refused: Option<Code>,
     /// Number of attempts so far.
     pub attempts: u32,
 }
 
-/// A client's report on a reservation.
+/// A client's attempt to settle a reservation.
 #[derive(Debug, Clone)]
 pub struct SettleAttempt {
     /// The reported outcome.
     pub outcome: ActionOutcome,
-    /// True if a node confirmed it as the final outcome.
+    /// Whether a node confirmed this outcome as final.
     pub settled: bool,
 }
 
-/// A hold as its administrator saw it.
+/// A hold as observed by the administrator who placed it.
 #[derive(Debug, Clone)]
 pub struct Quarantine {
-    /// The held agent; empty for the whole tenant, or `session` or `region` with a name.
+    /// The scope of the hold: an agent name, an empty string for the whole tenant, `session <name>`
+    /// or `region <name>`.
     pub agent: String,
-    /// Earliest time at which the hold may end by itself, if it does.
+    /// Earliest time at which the hold may expire, or `None` if it does not expire.
     pub lapses: Option<Duration>,
-    /// Time of the acknowledgement.
+    /// Time at which the hold was acknowledged, or `None` if it never was.
     pub placed: Option<Duration>,
-    /// Start of the first call to release.
+    /// Time at which the first release request was sent.
     pub release_called: Option<Duration>,
 }
 
-/// The record of all clients. Clones share it.
+/// The combined history of all clients. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct History {
     inner: Arc<Mutex<Inner>>,
@@ -124,7 +125,7 @@ struct Inner {
 }
 
 impl History {
-    /// Records the start of an attempt. Returns its number, from 1.
+    /// Records the start of an attempt and returns the attempt's number, starting at 1.
     pub fn attempt(&self, action: &Action, now: Duration) -> u32 {
         let mut inner = self.inner.lock();
         let operation = inner.operations.entry(action.request_id.clone()).or_insert_with(|| Operation {
@@ -144,38 +145,40 @@ impl History {
             attempts: 0,
         });
         operation.attempts += 1;
-        // The earlier refusal concerned earlier attempts, not this one.
+        // An earlier refusal does not apply to this attempt, which may still be decided.
         operation.refused = None;
         operation.attempts
     }
 
-    /// Records a decision. All decisions of one request must be equal.
+    /// Records a decision that a client received. A decision that differs from an earlier response
+    /// to the same request is recorded as a contradiction.
     pub fn decided(&self, decision: &Decision, now: Duration) {
         let response = DecisionResponse::of(decision);
         let mut inner = self.inner.lock();
         inner.replays += u64::from(decision.replayed);
         inner.receipts.extend(decision.audit.receipt.clone().map(|receipt| (response.clone(), receipt)));
         let Some(operation) = inner.operations.get_mut(&decision.request_id) else {
-            let phantom = format!("{} was decided and nobody asked for it", decision.request_id);
+            let phantom = format!("{} was decided, but no client sent it", decision.request_id);
             return inner.contradictions.push(phantom);
         };
         match &operation.response {
             None => (operation.response, operation.answered) = (Some(response), Some(now)),
             Some(first) if *first == response => {}
             Some(first) => {
-                let contradiction = format!("{}: told {first:?}, then {response:?}", decision.request_id);
+                let contradiction = format!("{}: client received {first:?}, then {response:?}", decision.request_id);
                 inner.contradictions.push(contradiction);
             }
         }
     }
 
-    /// Returns the tokens that a request reserved; `None` if there are none.
+    /// Returns the number of tokens that a request reserved, or `None` if it reserved no tokens.
     pub fn tokens(&self, request_id: &str) -> Option<u64> {
         let inner = self.inner.lock();
         inner.operations.get(request_id).map(|operation| operation.tokens.0).filter(|tokens| *tokens > 0)
     }
 
-    /// Records the start of a report on a reservation. Returns the report's number.
+    /// Records the start of an attempt to settle a reservation. Returns the number to pass to
+    /// `settled`.
     pub fn settle_called(&self, decision: DecisionId, outcome: ActionOutcome) -> usize {
         let mut inner = self.inner.lock();
         let settlements = inner.settlements.entry(decision).or_default();
@@ -183,7 +186,7 @@ impl History {
         settlements.len() - 1
     }
 
-    /// Records the answer to a report.
+    /// Records the response to a settlement attempt.
     pub fn settled(&self, decision: DecisionId, number: usize, answer: Result<Settlement, Problem>) {
         sometimes!(answer.as_ref().is_ok_and(|settled| settled.replayed), "a settlement was told again");
         sometimes!(answer.as_ref().is_err(), "a settlement was refused");
@@ -194,55 +197,56 @@ impl History {
         }
     }
 
-    /// Returns all reports on reservations.
+    /// Returns all settlement attempts, keyed by the decision that made the reservation.
     pub fn settlements(&self) -> BTreeMap<DecisionId, Vec<SettleAttempt>> {
         self.inner.lock().settlements.clone()
     }
 
-    /// Returns true if a request has received its decision.
+    /// Returns `true` if the client has received a decision for the request.
     pub fn is_answered(&self, request_id: &str) -> bool {
         self.inner.lock().operations.get(request_id).is_some_and(|operation| operation.response.is_some())
     }
 
-    /// Returns the approval that a request opened, if it was escalated.
+    /// Returns the id of the approval that a request created, if the request was escalated.
     pub fn escalated(&self, request_id: &str) -> Option<DecisionId> {
         let inner = self.inner.lock();
         let response = inner.operations.get(request_id)?.response.as_ref()?;
         (response.verdict == Verdict::Escalate).then_some(response.id)
     }
 
-    /// Returns true if a request was allowed.
+    /// Returns `true` if the request was allowed.
     pub fn is_allowed(&self, request_id: &str) -> bool {
         let inner = self.inner.lock();
         let response = inner.operations.get(request_id).and_then(|operation| operation.response.as_ref());
         response.is_some_and(|response| response.verdict.is_allowed())
     }
 
-    /// Records the acknowledged decision of a person on an approval.
+    /// Records that the cluster acknowledged an approver's answer to an approval.
     pub fn approval_resolved(&self, id: DecisionId, approves: bool) {
         self.inner.lock().resolutions.push((id, approves));
     }
 
-    /// Returns all acknowledged decisions of people.
+    /// Returns all acknowledged answers of approvers, where `true` means approved.
     pub fn resolutions(&self) -> Vec<(DecisionId, bool)> {
         self.inner.lock().resolutions.clone()
     }
 
-    /// Records an answer that contradicts its request.
+    /// Records a response that is inconsistent with its request or with the earlier history.
     pub fn contradicted(&self, what: String) {
         self.inner.lock().contradictions.push(what);
     }
 
-    /// Records a final refusal.
+    /// Records that a request was refused with an error that is not retryable.
     pub fn refused(&self, request_id: &str, code: Code) {
-        // An earlier attempt without an answer may have succeeded, and this one be refused as its
-        // repetition.
+        // Only the refusal of a first attempt is conclusive. An earlier attempt may have succeeded
+        // without a response, and this attempt may have been refused as its duplicate.
         if let Some(operation) = self.inner.lock().operations.get_mut(request_id).filter(|one| one.attempts == 1) {
             operation.refused = Some(code);
         }
     }
 
-    /// Records a hold, acknowledged or not. Returns its number.
+    /// Records a hold, whether or not it was acknowledged. Returns the number to pass to
+    /// `release_called`.
     pub fn quarantined(&self, agent: String, placed: Option<Duration>, lapses: Option<Duration>) -> usize {
         let mut inner = self.inner.lock();
         inner.quarantines.push(Quarantine { agent, lapses, placed, release_called: None });
@@ -251,38 +255,39 @@ impl History {
         inner.quarantines.len() - 1
     }
 
-    /// Records the first call to release a hold.
+    /// Records the time of the first request to release a hold.
     pub fn release_called(&self, number: usize, now: Duration) {
         if let Some(quarantine) = self.inner.lock().quarantines.get_mut(number) {
             quarantine.release_called = Some(now);
         }
     }
 
-    /// Records whether an order was carried out.
+    /// Records whether an administrative operation succeeded.
     pub fn ordered(&self, done: bool) {
         let mut inner = self.inner.lock();
         inner.orders += u64::from(done);
         inner.failed_orders += u64::from(!done);
     }
 
-    /// Returns the numbers of orders that were carried out, and that were not.
+    /// Returns the numbers of successful and failed administrative operations.
     pub fn orders(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.orders, inner.failed_orders)
     }
 
-    /// Records the erasure of an agent with these decisions. Returns the newly erased ones.
+    /// Marks the given decisions of an erased agent as erased. Returns the decisions that were not
+    /// already marked.
     pub fn erased(&self, decisions: &[DecisionId]) -> Vec<DecisionId> {
         let mut inner = self.inner.lock();
         decisions.iter().copied().filter(|id| inner.erased.insert(*id)).collect()
     }
 
-    /// Returns all decisions whose agent was erased after the client had received them.
+    /// Returns all decisions that a client received before their agent was erased.
     pub fn all_erased(&self) -> BTreeSet<DecisionId> {
         self.inner.lock().erased.clone()
     }
 
-    /// Returns all operations by request id.
+    /// Returns all client requests, keyed by request id.
     pub fn operations(&self) -> BTreeMap<String, Operation> {
         self.inner.lock().operations.clone()
     }
@@ -292,17 +297,17 @@ impl History {
         self.inner.lock().quarantines.clone()
     }
 
-    /// Returns all contradictions.
+    /// Returns a description of every inconsistent response.
     pub fn contradictions(&self) -> Vec<String> {
         self.inner.lock().contradictions.clone()
     }
 
-    /// Returns the proofs that came with decisions.
+    /// Returns the receipts (inclusion proofs) that were attached to decisions.
     pub fn receipts(&self) -> Vec<(DecisionResponse, String)> {
         self.inner.lock().receipts.clone()
     }
 
-    /// Returns the number of decisions that were returned again.
+    /// Returns the number of responses that repeated a recorded decision for a duplicate request.
     pub fn replays(&self) -> u64 {
         self.inner.lock().replays
     }

@@ -1,30 +1,32 @@
-//! Renders the timeline of a run as one HTML page, which needs no network.
+//! Renders the timeline of a run as a self-contained HTML page that works offline.
 //!
-//! `timeline.html` and `timeline.js` draw. This file chooses the events and limits the page's size.
-//! It must never write a string of the run into markup: all data goes into one JSON element with
-//! every `<` escaped, and the script displays it as text.
+//! `timeline.html` and `timeline.js` do the drawing. This module selects the events and limits the
+//! size of the page. To prevent HTML injection, it must never write a string from the run into
+//! markup. All data goes into one JSON element with every `<` escaped, and the script displays the
+//! data as text.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-/// The page without its script and data, and the script.
+/// The page template, into which the data and the script below are inserted.
 const PAGE: &str = include_str!("html/timeline.html");
 const SCRIPT: &str = include_str!("html/timeline.js");
 /// Placeholders for the data and for the script.
 const PLACEHOLDERS: [&str; 2] = ["@@RUN@@", "@@SCRIPT@@"];
 /// Maximum size of a page, in bytes.
 const PAGE_MAX: usize = 5_000_000;
-/// Messages are kept within this distance of a violation, in seconds.
+/// A network message is shown only if it is within this many seconds of a violation.
 const NEAR: f64 = 0.5;
-/// Maximum number of messages, those nearest to a violation first.
+/// Maximum number of network messages on a page. The messages closest to a violation are preferred.
 const MESSAGES_MAX: usize = 2_000;
-/// Maximum number of listed violations, and maximum length of each.
+/// Maximum number of listed violations, and maximum length of each in characters.
 const LISTED_MAX: (usize, usize) = (500, 4_000);
 
-/// Events by rank. If the page gets too long, the last rank is dropped first.
+/// Event categories, from highest to lowest priority. If the page would be too large, events of the
+/// lowest priority are dropped first.
 const RANKS: [&str; 6] =
-    ["faults, crashes and violations", "changes of leader", "messages", "operations", "other events", "ticks"];
+    ["faults, crashes and violations", "leader changes", "messages", "operations", "other events", "ticks"];
 const MESSAGE: usize = 2;
 const OPERATION: usize = 3;
 
@@ -36,15 +38,15 @@ pub struct Page<'a> {
     pub replay: &'a str,
     /// Commit of the code.
     pub commit: &'a str,
-    /// Results of the run, as label and value.
+    /// Summary of the run, as pairs of label and value.
     pub summary: &'a [(String, String)],
-    /// Events in the order of time.
+    /// The trace events, sorted by time.
     pub events: &'a [Value],
-    /// Violations; empty for a good run.
+    /// Descriptions of the violations. The list is empty if the run passed.
     pub violations: &'a [String],
 }
 
-/// Events that are kept or dropped together: all of one request, or a single one.
+/// Events that are kept or dropped together: either all events of one request, or a single event.
 struct Unit {
     rank: usize,
     far: f64,
@@ -70,8 +72,8 @@ pub fn page(run: &Page<'_>) -> String {
     format!("{head}{fields},\"events\":[{}]}}{middle}{SCRIPT}{tail}", events.join(",\n"))
 }
 
-/// Formats JSON that cannot end its HTML element. `<` occurs only in strings, which allow the
-/// escape.
+/// Serializes JSON so that it cannot close the surrounding `<script>` element. In JSON, `<` can
+/// only occur inside strings, where it is safe to replace it with a Unicode escape.
 fn escaped(value: &Value) -> String {
     value.to_string().replace('<', "\\u003c")
 }
@@ -87,7 +89,8 @@ fn rank(event: &Value) -> usize {
     }
 }
 
-/// Returns the events that the page may show, and the number of messages that it drops.
+/// Groups the events that may appear on the page into units. Also returns the number of network
+/// messages that were dropped for being too far from a violation.
 fn units(events: &[Value]) -> (Vec<Unit>, usize) {
     let at = |event: &Value| event["at"].as_f64().unwrap_or(0.0);
     let mut wrong: Vec<f64> = events.iter().filter(|event| event["kind"] == "violation").map(at).collect();
@@ -107,7 +110,7 @@ fn units(events: &[Value]) -> (Vec<Unit>, usize) {
             distant += 1;
             continue;
         }
-        // In a run without violations, its beginning matters most.
+        // Prefer events close to a violation. If the run has no violations, prefer early events.
         let far = near.unwrap_or_else(|| at(event));
         let request = event["request"].as_str().filter(|_| rank == OPERATION);
         let unit = request.map_or(units.len(), |request| *requests.entry(request).or_insert(units.len()));
@@ -122,8 +125,8 @@ fn units(events: &[Value]) -> (Vec<Unit>, usize) {
     (units, distant)
 }
 
-/// Returns the JSON of the events that fit into `capacity` bytes, and the page's remarks about
-/// missing ones.
+/// Returns the JSON of the events that fit into `capacity` bytes, and notes that tell the reader
+/// which events were omitted.
 fn fitting(mut units: Vec<Unit>, mut distant: usize, capacity: usize) -> (Vec<String>, Vec<String>) {
     units.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.far.total_cmp(&b.far)));
     let mut used = 0;
@@ -151,14 +154,12 @@ fn fitting(mut units: Vec<Unit>, mut distant: usize, capacity: usize) -> (Vec<St
     if distant > 0 {
         let most = format!("at most {MESSAGES_MAX}");
         notes.push(format!(
-            "{distant} messages are left out: the page keeps those within {NEAR} s of a violation, {most}."
+            "{distant} messages were omitted. The page shows only messages within {NEAR} s of a violation ({most})."
         ));
     }
     for (name, count) in RANKS.iter().zip(dropped).filter(|(_, count)| *count > 0) {
         let mb = PAGE_MAX / 1_000_000;
-        notes.push(format!(
-            "{count} events ({name}) were dropped to keep the page under {mb} MB; the drawing lacks them."
-        ));
+        notes.push(format!("{count} events ({name}) were dropped to keep the page under {mb} MB and are not shown."));
     }
     (kept.into_iter().map(|(_, text)| text).collect(), notes)
 }
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_tag_in_a_string_stays_a_string() {
+    fn a_script_tag_in_a_string_is_escaped() {
         let evil = "</script><script>alert(1)</script><!-- @@SCRIPT@@ @@RUN@@";
         let event = json!({"at": 1.0, "node": null, "kind": "violation", "check": evil, "what": evil});
         let (page, data) = shown(std::slice::from_ref(&event), &[evil.to_owned()]);
@@ -202,14 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn no_events_still_give_a_page() {
+    fn a_run_without_events_renders_a_page() {
         let (page, data) = shown(&[], &[]);
         assert!(page.starts_with("<!doctype html>") && page.trim_end().ends_with("</html>") && page.contains(SCRIPT));
         assert_eq!((&data["events"], &data["notes"]), (&json!([]), &json!([])));
     }
 
     #[test]
-    fn a_long_run_loses_its_ticks_first_and_no_half_of_an_operation() {
+    fn a_long_run_drops_ticks_first_and_never_splits_an_operation() {
         let mut events = vec![json!({"at": 0.0, "node": null, "kind": "fleet", "regions": {}, "length": 60.0})];
         for i in 0..30_000 {
             let at = f64::from(i) / 500.0;

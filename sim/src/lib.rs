@@ -1,16 +1,16 @@
-//! Runs the cluster's code in a simulated world: time, network and disks, on one thread and from
-//! one seed.
+//! Deterministic simulation testing for the cluster. Time, network and disks are simulated on one
+//! thread, and all randomness comes from one seed.
 //!
-//! A run starts the real nodes of `nethical-cluster` on the simulated `world`. Clients work while
-//! the network is cut, machines crash, disks fail and clocks jump. Afterwards the clients' answers
-//! are compared with the audit logs. The same plan gives the same trace, byte for byte, in every
-//! process.
+//! A run starts real `nethical-cluster` nodes in the simulated `world`. Clients send requests while
+//! the simulator partitions the network, crashes machines, fails disks and makes clocks jump.
+//! Afterwards, the responses that the clients received are compared with the audit logs. The same
+//! plan produces the same trace, byte for byte, in every process.
 
 // The simulated world.
 pub mod probes;
 pub mod world;
 
-// Plans, and their execution.
+// Plans and the code that executes them.
 pub mod administrator;
 pub mod engine;
 pub mod nemesis;
@@ -20,7 +20,7 @@ pub mod runner;
 pub mod scenario;
 pub mod workload;
 
-// The evaluation of runs.
+// Checks and reports that evaluate a run.
 pub mod catalog;
 pub mod check;
 pub mod findings;

@@ -1,7 +1,7 @@
-//! The simulator's command line.
+//! The simulator's command-line interface.
 //!
-//! It needs the probes of the production code, which an optimised build has only with the feature
-//! `probes`. `just sim …` enables it.
+//! The simulator depends on the probes in production code. An optimised build includes them only
+//! with the `probes` feature, which `just sim …` enables.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,22 +15,24 @@ mod command;
 #[cfg(not(test))]
 mod entropy;
 
-/// Memory addresses must not influence a run, so the allocator can be chosen for speed.
+/// A run must not depend on memory addresses, so the allocator is chosen purely for speed.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Run the cluster's code in a simulated world: time, network, disks and clocks, all from one seed.
+/// Test the cluster in a deterministic simulation.
+///
+/// Time, network, disks and clocks are simulated, and a single seed determines the whole run.
 #[derive(Parser)]
 #[command(
     name = "nethical-sim",
     version,
     after_help = "Examples:
-  nethical-sim run --seed 42                       one run, its verdict
-  nethical-sim run --seed 42 --html run.html       the same, to look at
-  nethical-sim fuzz --seeds 500 --jobs 2           many seeds; every failure with its replay command
-  nethical-sim shrink --seed 42                    the fewest faults that still fail
-  nethical-sim scenarios                           everything that has a name
-  nethical-sim mutants                             prove that planted bugs are found"
+  nethical-sim run --seed 42                       run one seed and print the result
+  nethical-sim run --seed 42 --html run.html       also write an HTML timeline
+  nethical-sim fuzz --seeds 500 --jobs 2           run many seeds and print a replay command per failure
+  nethical-sim shrink --seed 42                    reduce a failing run to the fewest faults
+  nethical-sim scenarios                           run all named scenarios
+  nethical-sim mutants                             check that every injected bug is detected"
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -39,45 +41,48 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one seed, or one named scenario.
+    /// Run one seed or one named scenario.
     Run(RunArguments),
-    /// Run many seeds. Print one line for each failure, with the command that replays it.
+    /// Run many seeds and print a replay command for each failure.
     Fuzz(FuzzArguments),
     /// Run a plan from a file.
     Replay {
-        /// Plan file that `run --plan` or `shrink` wrote.
+        /// Plan file written by `run --plan` or `shrink`.
         plan: PathBuf,
         #[command(flatten)]
         show: Show,
     },
-    /// Find the fewest faults with which a failing run still fails, and write them as a plan.
+    /// Reduce a failing plan to the fewest faults that still make it fail.
     Shrink {
-        /// Plan file; without one, the plan is drawn from the seed.
+        /// Plan file to shrink. If omitted, the plan is generated from the seed.
         plan: Option<PathBuf>,
         #[command(flatten)]
         run: RunArguments,
-        /// File for the smaller plan.
+        /// File to write the reduced plan to.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// Stop after this many minutes, with the best result so far.
+        /// Stop after this many minutes and write the smallest failing plan found so far.
         #[arg(long, default_value_t = 10)]
         minutes: u64,
     },
-    /// Run each seed in two processes, and compare the digests. Print the first event that differs.
+    /// Check that each seed produces the same trace in two processes.
+    ///
+    /// If the trace digests differ, the first differing event is printed.
     VerifyDeterminism(FuzzArguments),
-    /// Verify that the checks find every planted bug, and find nothing in the same seeds without
-    /// it.
+    /// Check that every injected bug is detected (mutation testing).
+    ///
+    /// A detection counts only if the same seed passes all checks without the bug.
     Mutants(MutantArguments),
-    /// Count the runs that reach each goal that must be reached sometimes.
+    /// Count how many runs reach each coverage goal.
     Coverage(FuzzArguments),
-    /// Run the named scenarios, and compare each with its expected result.
+    /// Run the named scenarios and check their expected results.
     Scenarios(command::scenarios::Arguments),
-    /// Measure the speed of runs, on one thread and under fixed conditions.
+    /// Measure simulation speed on one thread under fixed conditions.
     Bench(command::bench::BenchArguments),
-    /// Run the plan on the standard input, and write its result as JSON.
+    /// Run the plan from standard input and print the result as JSON.
     #[command(hide = true)]
     One,
-    /// Print the digests of some seeds, one a line.
+    /// Print the trace digest of each given seed, one per line.
     #[command(hide = true)]
     Digests {
         #[arg(long)]
@@ -90,58 +95,57 @@ enum Command {
     },
 }
 
-/// The options of `mutants`.
+/// Options of the `mutants` command.
 #[derive(Args, Clone)]
 struct MutantArguments {
-    /// Look only for this planted bug.
+    /// Test only this injected bug.
     #[arg(long, value_name = "BUG")]
     bug: Option<String>,
-    /// List all planted bugs and exit.
+    /// List all injected bugs and exit.
     #[arg(long)]
     list: bool,
-    /// First seed.
+    /// First seed to run.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Number of seeds in which each bug must be found.
+    /// Maximum number of seeds to try for each bug.
     #[arg(long, default_value_t = 300)]
     seeds: u64,
-    /// Number of runs at the same time.
+    /// Number of runs to execute in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Simulated seconds of each run.
+    /// Length of each run, in simulated seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(SECONDS_MIN..=SECONDS_MAX))]
     seconds: u64,
-    /// Format of the output.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
-/// The options of campaigns.
+/// Options of the commands that run a range of seeds (a campaign).
 #[derive(Args, Clone)]
 struct FuzzArguments {
-    /// First seed. If omitted, a new one is drawn and printed.
+    /// First seed to run. If omitted, a random seed is chosen and printed.
     #[arg(long)]
     from: Option<u64>,
-    /// Number of seeds.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// Number of runs at the same time.
+    /// Number of runs to execute in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Stop after this many minutes, even if seeds are left.
+    /// Stop after this many minutes, even if not all seeds have run.
     #[arg(long)]
     minutes: Option<u64>,
-    /// Simulated seconds of each run.
+    /// Length of each run, in simulated seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(SECONDS_MIN..=SECONDS_MAX))]
     seconds: u64,
-    /// Transport of calls between nodes.
+    /// Transport for calls between nodes.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Runtimes of the nodes: one for all, or one for each incarnation of a node as a second
-    /// opinion.
+    /// Whether all nodes share one Tokio runtime, or each node gets its own as a cross-check.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
-    /// Format of the output.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -157,36 +161,36 @@ impl FuzzArguments {
     }
 }
 
-/// The options that select a run.
+/// Options that select a single run.
 #[derive(Args, Clone)]
 struct RunArguments {
-    /// Seed of the run, from which everything follows.
+    /// Seed that determines the whole run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Simulated seconds of the run.
+    /// Length of the run, in simulated seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(SECONDS_MIN..=SECONDS_MAX))]
     seconds: u64,
-    /// Transport of calls between nodes.
+    /// Transport for calls between nodes.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Runtimes of the nodes: one for all, or one for each incarnation of a node as a second
-    /// opinion.
+    /// Whether all nodes share one Tokio runtime, or each node gets its own as a cross-check.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
-    /// Planted bug to activate; `mutants --list` names them.
+    /// Injected bug to enable. Use `mutants --list` to see the available bugs.
     #[arg(long, value_name = "BUG")]
     planted: Option<String>,
-    /// Named scenario to run instead of the seed's own plan; `scenarios --list` names them.
+    /// Run this scenario instead of a plan generated from the seed. Use `scenarios --list` to see
+    /// the available scenarios.
     #[arg(long, value_name = "NAME", conflicts_with = "seconds")]
     scenario: Option<String>,
     #[command(flatten)]
     show: Show,
 }
 
-/// The outputs of a run.
+/// Options that control the output of a run.
 #[derive(Args, Clone)]
 struct Show {
-    /// Write the trace to this file, as one JSON event a line.
+    /// Write the trace to this file, with one JSON event per line.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
     /// Write a timeline of the run to this HTML file.
@@ -195,21 +199,21 @@ struct Show {
     /// Write the plan to this file.
     #[arg(long = "plan", id = "plan-file", value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// Format of the output.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
-    /// Print the nodes' logs to standard error with simulated times. Takes a filter: `warn`,
-    /// `info,nethical_raft=debug` …
+    /// Print the nodes' logs to standard error, with simulated timestamps. The value is a filter
+    /// such as `warn` or `info,nethical_raft=debug`.
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }
 
-/// The format of the output.
+/// Output format.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
@@ -229,10 +233,10 @@ impl RunArguments {
 fn main() -> anyhow::Result<ExitCode> {
     anyhow::ensure!(
         nethical_protocol::probe::ENABLED,
-        "this simulator has no probes; build it with `--features probes`"
+        "this simulator was built without probes; rebuild it with `--features probes`"
     );
-    // Disable huge pages. The kernel would clear each one completely, which takes a third of a
-    // short run's time.
+    // Disable transparent huge pages. The kernel would zero each huge page in full, which takes a
+    // third of the time of a short run.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     match Arguments::parse().command {
         Command::Run(arguments) => command::run::run(&arguments.plan()?, &arguments.show),

@@ -1,8 +1,11 @@
-//! Observes the running nodes: the leader of each group, and the length and root of each log.
+//! Periodically samples the running nodes to record the leader of each group and the size and root
+//! of each audit log.
 //!
-//! Three invariants must always hold: no term of a group has two leaders, logs of equal length have
-//! equal roots on all nodes, whatever power losses happened in between, and no group has a majority
-//! on drained nodes.
+//! The monitor checks three invariants:
+//!
+//! - A group has at most one leader per term.
+//! - Replicas of a log that have the same size have the same root, even across power losses.
+//! - No group loses its quorum to drained nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +27,10 @@ pub mod members;
 pub mod placement;
 pub mod residency;
 
-/// Interval between two observations.
+/// Interval between two samples.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// The observations so far. Clones share them.
+/// Samples the nodes and stores the results. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Monitor {
     inner: Arc<Mutex<Inner>>,
@@ -45,7 +48,7 @@ struct Inner {
 }
 
 impl Monitor {
-    /// Observes the nodes repeatedly, until it is stopped from outside.
+    /// Samples the nodes periodically until the task is cancelled.
     pub async fn watch(self, fleet: Fleet) {
         loop {
             self.sample(&fleet);
@@ -53,7 +56,7 @@ impl Monitor {
         }
     }
 
-    /// Observes the nodes once.
+    /// Samples all running nodes once.
     pub fn sample(&self, fleet: &Fleet) {
         let mut inner = self.inner.lock();
         for (node, running) in fleet.running_nodes() {
@@ -79,7 +82,7 @@ impl Monitor {
         }
     }
 
-    /// Returns how often a node became the leader of a group.
+    /// Returns the number of times that any node became the leader of a group.
     pub fn leader_changes(&self) -> u64 {
         self.inner.lock().leader_changes
     }
@@ -112,8 +115,8 @@ impl Inner {
         }
     }
 
-    /// Checks that each group can decide without all nodes that are drained: they may be restarted
-    /// at any time.
+    /// Checks that each group still has a quorum without its drained nodes, because a drained node
+    /// may be restarted at any time.
     fn note_topology(&mut self, fleet: &Fleet, topology: &Topology) {
         if topology.epoch <= self.epoch {
             return;
@@ -148,7 +151,7 @@ impl Inner {
     }
 }
 
-/// Returns the leader of each group, as one node knows it.
+/// Returns one node's view of the leadership of each group that it has a replica of.
 pub fn leaderships(running: &RunningNode) -> Vec<(GroupId, Leadership)> {
     let handles = &running.handles;
     let meta = handles.replicas.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));

@@ -1,5 +1,5 @@
-//! Injects a plan's faults: starts and ends each at its time. The random numbers of a fault depend
-//! only on its id.
+//! The nemesis (a term from Jepsen) injects a plan's faults, starting and ending each at its
+//! scheduled time. The random choices of a fault depend only on the run's seed and the fault's id.
 
 use std::time::Duration;
 
@@ -19,12 +19,14 @@ use crate::world::links::Effect;
 use crate::world::objects::{ObjectDamage, StoreFault};
 use crate::world::{CrashKind, Fleet};
 
-/// First id of power losses at a place of the code, beyond the ids of faults.
+/// First id assigned to power losses that are triggered at fault injection points. It is higher
+/// than the ids of the faults in a plan.
 const STOPS_FROM: u32 = 1 << 30;
-/// Time after a machine's return in which a damaged file may still end its node.
+/// Period after a machine restarts during which a corrupt file may still make its node exit without
+/// causing a violation.
 const CORRUPTION_GRACE: Duration = Duration::from_secs(10);
 
-/// Injects faults into a fleet. Clones share it.
+/// Injects faults into a fleet. Clones share the same state.
 #[derive(Clone)]
 pub struct Nemesis {
     fleet: Fleet,
@@ -51,7 +53,7 @@ impl Nemesis {
         for (position, entry) in faults.iter().enumerate() {
             moments.extend([(entry.at_ms, true, position), (entry.at_ms + entry.for_ms, false, position)]);
         }
-        // End faults before starting others at the same time.
+        // If several moments coincide, this order ends faults before it starts new ones.
         moments.sort_unstable();
         for (at_ms, begins, position) in moments {
             self.fleet.clock().reach(Duration::from_millis(at_ms)).await;
@@ -183,7 +185,8 @@ impl Nemesis {
                 fleet.recover(NodeId(*node), id);
             }
             Fault::LyingDisk { nodes } => nodes.iter().for_each(|node| {
-                // Reveal the lie: power fails, and only truly synced data is left.
+                // Cut the power to expose the ignored syncs. Only data that was really synced
+                // survives.
                 fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.disk(NodeId(*node)).ignore_syncs(false);
                 fleet.power_on(NodeId(*node), id);
@@ -191,7 +194,7 @@ impl Nemesis {
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {
                 fleet.backup().recover(id);
             }
-            // Only the cluster itself repairs this.
+            // These faults have no end. The cluster must repair the object itself.
             Fault::LostObject { .. } | Fault::ChangedObject { .. } => {}
             Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => self.sim_probes.end(id),
         }
@@ -203,7 +206,8 @@ impl Nemesis {
         }
     }
 
-    /// Restarts the machines one after another, within a second after the fault.
+    /// Powers on the machines of a fault at staggered times, all within one second of the fault's
+    /// end.
     fn power_on_all(&self, entry: &Entry) {
         let nodes = entry.fault.nodes(self.fleet.spec());
         let mut rng = rng::fork(self.seed, &format!("fault {} end", entry.id));
@@ -215,7 +219,8 @@ impl Nemesis {
         }
     }
 
-    /// Powers a machine off, and damages one of its durable files meanwhile.
+    /// Powers off a machine and corrupts a random durable file of the given kind while the machine
+    /// is off.
     fn damage_file(&self, node: NodeId, id: u32, kind: &str, damage: FileDamage) {
         let fleet = &self.fleet;
         fleet.begin_fault(node, id);
@@ -235,7 +240,7 @@ impl Nemesis {
         }
     }
 
-    /// Loses or changes one object of the store.
+    /// Deletes or corrupts one object in the backup's object store.
     fn damage_object(&self, id: u32, part: &str, damage: ObjectDamage) {
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
         let harmed = self.fleet.backup().damage(part, damage, &mut rng);
@@ -250,11 +255,12 @@ impl Nemesis {
     }
 }
 
-/// Damages a file of a disk. Returns false if that is impossible.
+/// A function that corrupts a file on a disk. It returns `false` if the file cannot be corrupted in
+/// that way.
 type FileDamage = fn(&MemoryDisk, &str, &mut ChaCha12Rng) -> bool;
 
-/// Returns the durable files of a kind. An audit segment is closed if its directory holds a later
-/// one.
+/// Returns the paths of all durable files of the given kind. The kind `segment` selects closed
+/// audit segments, which are recognised by a later segment in the same directory.
 fn files_of(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     let all: Vec<String> = disk.durable_files().into_iter().map(|(path, _)| path).collect();
     if kind == crate::plan::fault::WARM {
@@ -270,7 +276,7 @@ fn files_of(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     pairs.map(|pair| pair[0].clone()).collect()
 }
 
-/// Returns the kind of a file by its path, in the terms of plans.
+/// Returns the kind of the file at `path`, using the names that plans use for file kinds.
 fn kind_of(path: &str) -> &'static str {
     match path.split('/').next() {
         Some("wal") => "wal",

@@ -1,8 +1,11 @@
-//! A run as data: the machines, the work, and all faults with their times. Plans are drawn from a
-//! seed, stored as JSON, shrunk and replayed.
+//! A plan describes a run as data: its machines, its workload, and every fault with its timing.
+//! Plans are generated from a seed and can be stored as JSON, shrunk and replayed.
 //!
-//! Each fault is an interval with its own end and its own random numbers. Any fault can therefore
-//! be removed without changing the others.
+//! Each fault has its own start, duration and random number generator. Any fault can therefore be
+//! removed without affecting the others.
+//!
+//! Every run has two tenants. The agents of the multi-partition tenant are spread over all
+//! partitions, and the agents of the single-partition tenant share one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,31 +33,31 @@ pub mod tenants;
 pub use homes::TenantHomes;
 pub use limits::{HouseSpec, SharedSpec};
 
-/// The first field of every plan. Plans of other versions are refused, because their faults have
-/// other meanings.
+/// Value of the `format` field, which comes first in every plan. Plans of other versions are
+/// rejected, because their faults have different meanings.
 pub const FORMAT: &str = "nethical-sim-plan/1";
-/// Time at the end of a run in which nothing fails.
+/// Length of the fault-free period at the end of a run.
 pub const CALM: Duration = Duration::from_secs(8);
 /// Minimum length of a run, in seconds.
 pub const SECONDS_MIN: u64 = 30;
-/// Maximum length of a run, in seconds: a day.
+/// Maximum length of a run, in seconds (one day).
 pub const SECONDS_MAX: u64 = 86_400;
-/// Maximum number of faults of a plan.
+/// Maximum number of faults in a plan.
 pub const FAULTS_MAX: usize = 10_000;
 
-/// The transport of calls between nodes.
+/// The transport used for calls between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Net {
-    /// Complete messages without encryption: fast.
+    /// Deliver whole messages without encryption. This is the faster option.
     #[default]
     Message,
-    /// quinn and rustls over simulated datagrams.
+    /// Use real QUIC (quinn and rustls) over simulated datagrams.
     Quic,
 }
 
 impl Net {
-    /// Returns the name on the command line.
+    /// Returns the value used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Message => "message",
@@ -69,52 +72,53 @@ impl Net {
 pub struct Plan {
     /// The plan's format, [`FORMAT`].
     pub format: String,
-    /// Seed of all random numbers that are not in the plan.
+    /// Seed for all random choices that the plan does not specify.
     pub seed: u64,
-    /// Transport of calls.
+    /// Transport used for calls between nodes.
     #[serde(default)]
     pub net: Net,
-    /// Runtimes of the nodes.
+    /// Whether the nodes share one runtime.
     #[serde(default, skip_serializing_if = "Runtime::is_one")]
     pub runtime: Runtime,
-    /// Length of the run without its convergence, in milliseconds.
+    /// Length of the run in milliseconds, excluding the time to converge afterwards.
     pub length_ms: u64,
-    /// Seconds for which a swarm drew the plan, if it then had to make the run longer.
+    /// The requested length in seconds, if the plan generator had to make the run longer than
+    /// requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drawn_for_s: Option<u64>,
     /// The machines.
     pub fleet: FleetSpec,
-    /// The clients.
+    /// The workload of clients and administrators.
     pub work: WorkSpec,
-    /// Constants of the code that this run changes, by name.
+    /// Overrides for constants in production code, keyed by knob name.
     #[serde(default)]
     pub knobs: BTreeMap<String, u64>,
-    /// The active planted bug, if any.
+    /// Name of the injected bug to enable, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
-    /// Faults in the order of time.
+    /// The faults to inject, sorted by start time.
     pub faults: Vec<Entry>,
-    /// The disaster that follows all other checks. A cluster has a backup if it awaits one, or if
+    /// The disaster to simulate after all other checks. The cluster has a backup if this field or
     /// the knob `cold.after-ms` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disaster: Option<Disaster>,
 }
 
-/// The kinds of disasters. A restore follows each.
+/// The kinds of disaster. Each is followed by a restore from backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Disaster {
     /// All disks are lost.
     DisksLost,
-    /// All machines lose their power, and some disks can be saved.
+    /// All machines lose power, but the data on some disks can be recovered.
     Survivors,
-    /// All disks are put back from a copy.
+    /// All disks are rolled back to an earlier copy.
     Rollback,
-    /// All machines lose their power, and return after the restore.
+    /// All machines lose power and start again with their old data after the restore.
     DeadReturn,
 }
 
-/// The machines of a run, and their network.
+/// The machines of a run and the network between them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FleetSpec {
@@ -123,17 +127,19 @@ pub struct FleetSpec {
     /// Availability zone of each node. Empty if zones are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<String>,
-    /// The home of each region, named after it. Without any, the fleet has one home that has no
-    /// region, and whose leaders are on all nodes.
+    /// One home per region, named after the region. If the list is empty, the cluster has a single
+    /// home without a region, whose leaders are spread over all nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<HomeSpec>,
-    /// Seconds of silence after which other nodes take a member's replicas. Absent for never.
+    /// Seconds for which a member must be unreachable before its replicas move to other nodes. If
+    /// absent, members are never replaced automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_after_s: Option<u64>,
-    /// Number of nodes that are not there at bootstrap, the last ones. Orders invite them.
+    /// Number of spare nodes, which have the highest ids. They are not part of the cluster at
+    /// bootstrap and join later through `Join` operations.
     #[serde(default, skip_serializing_if = "fleet::is_zero")]
     pub spares: usize,
-    /// Number of partitions at bootstrap, over all homes.
+    /// Total number of partitions in all homes at bootstrap.
     pub partitions: u32,
     /// Number of replicas of each partition.
     pub replicas: usize,
@@ -149,7 +155,7 @@ pub struct FleetSpec {
     pub wall_off_ms: Vec<i64>,
 }
 
-/// The clients of a run.
+/// The workload of a run: its clients, limits and administrative operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WorkSpec {
@@ -159,56 +165,58 @@ pub struct WorkSpec {
     pub pause_ms: (u64, u64),
     /// Maximum number of actions in one call.
     pub batch_max: u32,
-    /// Number of agents of the tenant that is spread over all partitions.
+    /// Number of agents of the multi-partition tenant.
     pub spread_agents: u32,
-    /// Number of agents of the tenant that is in a single partition.
+    /// Number of agents of the single-partition tenant.
     pub single_agents: u32,
-    /// Rate (requests per second) and burst of each agent of the spread tenant.
+    /// Rate (requests per second) and burst for each agent of the multi-partition tenant.
     pub pace: (u64, u64),
-    /// Credits that all agents of the single tenant together may spend in a day.
+    /// Daily budget of the single-partition tenant, in credits, shared by all of its agents.
     pub purse: u64,
-    /// Requests that all agents of the spread tenant together may make in each window, and the
+    /// Shared budget of the multi-partition tenant: the number of requests per window, and the
     /// window's length in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<(u64, u64)>,
-    /// Further limits that the spread tenant's agents share.
+    /// Additional limits that the agents of the multi-partition tenant share.
     #[serde(default, skip_serializing_if = "SharedSpec::is_nothing")]
     pub shared: SharedSpec,
-    /// Further limits of the single tenant.
+    /// Additional limits of the single-partition tenant.
     #[serde(default, skip_serializing_if = "HouseSpec::is_nothing")]
     pub house: HouseSpec,
-    /// Requests of a thousand that are repeated after their answer.
+    /// Fraction of requests that are sent again after their response, in thousandths.
     pub again_permille: u32,
-    /// Requests of a thousand that contain something for the detectors.
+    /// Fraction of requests with content that triggers the detectors, in thousandths.
     pub suspicious_permille: u32,
-    /// Requests of a thousand that contain some kilobytes of data.
+    /// Fraction of requests that carry several kilobytes of data, in thousandths.
     #[serde(default)]
     pub large_permille: u32,
-    /// Number of concurrent agents whose actions need approval. Two people decide on them.
+    /// Number of concurrent agents whose actions require approval. Two simulated approvers review
+    /// the actions.
     #[serde(default, skip_serializing_if = "WorkSpec::asks_nobody")]
     pub approvals: u32,
-    /// True if the cluster has a webhook that gets all events.
+    /// Whether the cluster has a webhook channel that receives all events.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub channel: bool,
     /// Homes of the tenants and of their agents, if the fleet has homes.
     #[serde(default, skip_serializing_if = "TenantHomes::is_nothing")]
     pub homes: TenantHomes,
-    /// Orders of administrators.
+    /// Administrative operations to perform during the run.
     pub orders: Vec<AdminOp>,
 }
 
-/// An administrator's order.
+/// An administrative operation and the time at which to perform it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdminOp {
-    /// Time of the order, in milliseconds.
+    /// Start time of the operation, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// The order.
+    /// The operation to perform.
     pub order: AdminOpKind,
 }
 
 impl AdminOp {
-    /// Draws rules for automatic quarantine, at some time.
+    /// Generates an operation that sets random automatic quarantine rules at a random time within
+    /// `at_ms`.
     pub fn any_rules(rng: &mut ChaCha12Rng, at_ms: std::ops::Range<u64>) -> Self {
         let count = rng.random_range(1..4);
         let within_s = rng.random_range(5..40);
@@ -217,179 +225,191 @@ impl AdminOp {
     }
 }
 
-/// The kinds of administrators' orders.
+/// The kinds of administrative operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminOpKind {
-    /// Block an agent of the spread tenant for some time.
+    /// Quarantine an agent of the multi-partition tenant for some time.
     Quarantine {
         /// Number of the agent.
         agent: u32,
         /// Time until the release, in milliseconds.
         for_ms: u64,
     },
-    /// Block the whole spread tenant for some time.
+    /// Place a blocking hold on the whole multi-partition tenant for some time.
     Stop {
-        /// Time until the release, in milliseconds. Rounded up to seconds if the hold ends by
-        /// itself.
+        /// Duration of the hold, in milliseconds. It is rounded up to whole seconds if the hold
+        /// expires automatically.
         for_ms: u64,
-        /// True if the hold ends by itself, and nobody releases it.
+        /// Whether the hold expires automatically instead of being released.
         lapses: bool,
     },
-    /// Change the rate of the spread tenant's agents, never above that of the [`WorkSpec`].
+    /// Change the per-agent rate limit of the multi-partition tenant. The new values must not
+    /// exceed the values in the [`WorkSpec`].
     Pace {
         /// Requests per second.
         rate: u64,
-        /// Requests at once.
+        /// Burst size, in requests.
         burst: u64,
     },
-    /// Change the budget of the single tenant, never above that of the [`WorkSpec`].
+    /// Change the budget of the single-partition tenant. The new cap must not exceed the cap in the
+    /// [`WorkSpec`].
     Purse {
-        /// Credits a day.
+        /// Credits per day.
         cap: u64,
     },
-    /// Activate another policy: the first one, or a stricter one.
+    /// Activate either the initial policy or the stricter policy.
     Policy {
-        /// True for the stricter one.
+        /// Whether to activate the stricter policy.
         strict: bool,
     },
-    /// Activate a bundle of the spread tenant's own.
+    /// Activate a tenant-specific bundle for the multi-partition tenant.
     TenantPolicy {
-        /// True for one that blocks access to data.
+        /// Whether to use the bundle that blocks data access.
         strict: bool,
     },
-    /// Start a canary of the stricter policy, or end it.
+    /// Start or end a canary rollout of the stricter policy.
     Canary {
         /// Percentage of agents; 0 ends the canary.
         percent: u8,
     },
-    /// Show an agent of the spread tenant an address, to which it then tries to send mail.
+    /// Simulate a prompt injection: an agent of the multi-partition tenant observes an email
+    /// address and then tries to send email to it.
     Hijack {
         /// Number of the agent.
         agent: u32,
-        /// For how long it tries.
+        /// How long the agent keeps trying, in milliseconds.
         for_ms: u64,
     },
-    /// Block an agent of the spread tenant, whose release needs two people.
+    /// Quarantine an agent of the multi-partition tenant with a hold that needs two approvers to
+    /// release.
     Guarded {
         /// Number of the agent.
         agent: u32,
-        /// Time until the first person asks for the release, in milliseconds.
+        /// Time until the first approver requests the release, in milliseconds.
         for_ms: u64,
     },
-    /// Block the session of the agents that ask for approvals.
+    /// Place a hold on the session of the agents whose actions require approval.
     HoldSession {
-        /// Time until somebody asks for the release, in milliseconds.
+        /// Time until the release is requested, in milliseconds.
         for_ms: u64,
-        /// Number of required approvers: 0 for anybody, or 2.
+        /// Number of approvers required for the release: 2, or 0 if any administrator may release
+        /// the hold.
         approvers: u8,
     },
-    /// Block the region of the agents that ask for approvals, for all tenants.
+    /// Place a hold, across all tenants, on the region of the agents whose actions require
+    /// approval.
     HoldRegion {
-        /// Time until somebody asks for the release, in milliseconds.
+        /// Time until the release is requested, in milliseconds.
         for_ms: u64,
-        /// Number of required approvers: 0 for anybody, or 2.
+        /// Number of approvers required for the release: 2, or 0 if any administrator may release
+        /// the hold.
         approvers: u8,
     },
-    /// Quarantine agents of all tenants after some blocked actions within some time.
+    /// Set an automatic quarantine rule for all tenants. It quarantines an agent that has `count`
+    /// blocked actions within `within_s` seconds.
     Rules {
-        /// Number of violations; 0 ends the rules.
+        /// Number of violations that triggers a quarantine. 0 removes the rule.
         count: u8,
-        /// Length of that time, in seconds.
+        /// Window in which violations are counted, in seconds.
         within_s: u64,
-        /// Duration of a quarantine in seconds; 0 for no end.
+        /// Duration of a quarantine, in seconds. With 0, the quarantine does not expire.
         ttl_s: u64,
     },
-    /// Give a program a key, and revoke it later.
+    /// Issue an API key and revoke it later.
     Key {
         /// Time until the revocation, in milliseconds.
         for_ms: u64,
     },
     /// Invite the next spare node.
     Join,
-    /// Let a node leave for ever.
+    /// Remove a node from the cluster gracefully and permanently.
     Leave {
-        /// The node.
+        /// Id of the node.
         node: u64,
     },
-    /// Declare a node lost that may still run.
+    /// Declare a node lost, although it may still be running.
     Forget {
-        /// The node.
+        /// Id of the node.
         node: u64,
     },
-    /// Let a node begin to leave, and call that off.
+    /// Start removing a node from the cluster, and then cancel the removal.
     Waver {
-        /// The node.
+        /// Id of the node.
         node: u64,
-        /// Time until it takes part again, in milliseconds.
+        /// Time until the removal is cancelled, in milliseconds.
         for_ms: u64,
     },
     /// Drain a node for some time.
     Drain {
-        /// The node.
+        /// Id of the node.
         node: u64,
-        /// Time until it takes part again, in milliseconds.
+        /// Time until the node returns to service, in milliseconds.
         for_ms: u64,
     },
-    /// Let a node leave, and give its replicas to another one.
+    /// Remove a node from the cluster and move its replicas to another node.
     Replace {
-        /// The node.
+        /// Id of the node to remove.
         node: u64,
-        /// The other one.
+        /// Id of the node that receives the replicas.
         with: u64,
     },
     /// Move a replica of a group to a node.
     Move {
-        /// The group.
+        /// Id of the Raft group.
         group: u32,
-        /// The node.
+        /// Id of the destination node.
         to: u64,
     },
-    /// Create a home. One in which a tenant has agents is created before the tenant already.
+    /// Create a home. If a tenant has agents in the home, the home is already created during setup,
+    /// before the tenant.
     CreateHome(HomeSpec),
     /// Add a region to the residency of a home.
     Widen {
         /// Name of the home.
         home: String,
-        /// The region.
+        /// The region to add.
         region: String,
     },
-    /// Erase an agent of the spread tenant, and wait until all of its keys are destroyed.
+    /// Erase an agent of the multi-partition tenant, and wait until all of its keys are destroyed.
     Erase {
         /// Number of the agent.
         agent: u32,
     },
-    /// Read the oldest entries with their bodies, again and again.
+    /// Repeatedly read the oldest audit records, including their bodies.
     Read {
         /// Duration, in milliseconds.
         for_ms: u64,
     },
-    /// Change the retention times of the spread tenant's bodies.
+    /// Change how long the multi-partition tenant's bodies are retained.
     Keep {
         /// Retention time of routine actions, in seconds.
         routine_s: u64,
         /// Retention time of all other actions, in seconds.
         notable_s: u64,
     },
-    /// Set a legal hold on an agent of the spread tenant, and lift it later.
+    /// Set a legal hold on an agent of the multi-partition tenant, and lift it later.
     LegalHold {
         /// Number of the agent.
         agent: u32,
         /// Time until the hold is lifted, in milliseconds.
         for_ms: u64,
     },
-    /// Rotate signing keys, and watch the published checkpoints meanwhile.
+    /// Rotate a signing key and monitor the published checkpoints during the rotation.
     RotateKeys {
-        /// Time in which the cluster's old key signs beside the new one, in seconds.
+        /// Period during which both the old and the new cluster key sign, in seconds.
         overlap_s: u64,
-        /// Node whose own key is rotated; 0 for the cluster's key.
+        /// Id of the node whose cosigning key is rotated, or 0 to rotate the cluster's key.
         node: u64,
     },
 }
 
 impl AdminOpKind {
-    /// Returns a change of policy for all agents, or a canary. The time decides between the two, so
-    /// that the seed's other random numbers are the same as before canaries existed.
+    /// Returns an operation that either changes the policy for all agents or starts or ends a
+    /// canary.
+    ///
+    /// The choice depends on the parity of `at_ms` instead of on a new random number, so that each
+    /// seed draws the same random numbers as it did before canaries were added.
     pub fn of_policy(strict: bool, at_ms: u64) -> Self {
         match at_ms % 2 {
             0 => Self::Policy { strict },
@@ -404,17 +424,17 @@ impl Plan {
         (1..=self.fleet.regions.len() as u64).map(NodeId).collect()
     }
 
-    /// Returns the run's length without its convergence.
+    /// Returns the length of the run, excluding the time to converge afterwards.
     pub fn length(&self) -> Duration {
         Duration::from_millis(self.length_ms)
     }
 
-    /// Returns the end of the last fault.
+    /// Returns the time at which the last fault ends.
     pub fn healed_at(&self) -> Duration {
         Duration::from_millis(self.faults.iter().map(Entry::until_ms).max().unwrap_or(0))
     }
 
-    /// Returns the same plan with other faults.
+    /// Returns a copy of the plan with its faults replaced by `faults`.
     pub fn with_faults(&self, faults: Vec<Entry>) -> Self {
         Self { faults, ..self.clone() }
     }
@@ -424,15 +444,15 @@ impl Plan {
         serde_json::to_string_pretty(self).expect("a plan is plain data") + "\n"
     }
 
-    /// Parses a plan. Refuses invalid ones.
+    /// Parses a plan from JSON and validates it.
     pub fn from_json(text: &str) -> anyhow::Result<Self> {
-        let value: serde_json::Value = serde_json::from_str(text).context("it is not JSON")?;
+        let value: serde_json::Value = serde_json::from_str(text).context("the plan is not JSON")?;
         match value.get("format").and_then(serde_json::Value::as_str) {
             Some(FORMAT) => {}
-            Some(other) => bail!("it is a plan of format {other:?}; this simulator reads {FORMAT:?}"),
-            None => bail!("it has no \"format\"; plans begin with {FORMAT:?}"),
+            Some(other) => bail!("the plan has format {other:?}, but this simulator requires {FORMAT:?}"),
+            None => bail!("the plan has no \"format\" field; set it to {FORMAT:?}"),
         }
-        let plan: Self = serde_json::from_value(value).context("it is not a plan")?;
+        let plan: Self = serde_json::from_value(value).context("the plan has missing or invalid fields")?;
         plan.check()?;
         Ok(plan)
     }
@@ -441,17 +461,17 @@ impl Plan {
     #[allow(clippy::disallowed_methods, reason = "plans are files that a person names")]
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-        Self::from_json(&text).with_context(|| format!("{} is not a plan that can be run", path.display()))
+        Self::from_json(&text).with_context(|| format!("{} is not a valid plan", path.display()))
     }
 
     /// Checks that the plan can be run.
     pub fn check(&self) -> anyhow::Result<()> {
         let length = SECONDS_MIN * 1_000..=SECONDS_MAX * 1_000;
-        ensure!(length.contains(&self.length_ms), "length_ms is {}; {length:?} is possible", self.length_ms);
+        ensure!(length.contains(&self.length_ms), "length_ms is {}, but must be in {length:?}", self.length_ms);
         self.fleet.check()?;
         self.work.check(self.length_ms)?;
         homes::check(self)?;
-        ensure!(self.faults.len() <= FAULTS_MAX, "{} faults; {FAULTS_MAX} are allowed", self.faults.len());
+        ensure!(self.faults.len() <= FAULTS_MAX, "{} faults exceed the maximum of {FAULTS_MAX}", self.faults.len());
         let mut ids = BTreeSet::new();
         for entry in &self.faults {
             ensure!(ids.insert(entry.id), "two faults have the id {}", entry.id);
@@ -459,7 +479,7 @@ impl Plan {
         }
         if let Some(bug) = &self.planted {
             let known = crate::catalog::PLANTED.iter().any(|(name, _)| name == bug);
-            ensure!(known, "no planted bug is called {bug:?}; `nethical-sim mutants --list` names them");
+            ensure!(known, "unknown injected bug {bug:?}; run `nethical-sim mutants --list` to see all bugs");
         }
         Ok(())
     }
@@ -471,52 +491,52 @@ impl WorkSpec {
     }
 
     fn check(&self, length_ms: u64) -> anyhow::Result<()> {
-        ensure!((1..=200).contains(&self.clients), "{} clients; 1 to 200 are possible", self.clients);
-        ensure!(self.approvals <= 50, "{} agents ask for approvals; 50 are possible", self.approvals);
-        ensure!((1..=100).contains(&self.batch_max), "batch_max is {}; 1 to 100 are possible", self.batch_max);
+        ensure!((1..=200).contains(&self.clients), "clients is {}, but must be 1 to 200", self.clients);
+        ensure!(self.approvals <= 50, "approvals is {}, but must be at most 50", self.approvals);
+        ensure!((1..=100).contains(&self.batch_max), "batch_max is {}, but must be 1 to 100", self.batch_max);
         ensure!(
             self.pause_ms.0 <= self.pause_ms.1,
-            "pause_ms goes from {} down to {}",
+            "the minimum of pause_ms ({}) exceeds its maximum ({})",
             self.pause_ms.0,
             self.pause_ms.1
         );
-        ensure!(self.spread_agents > 0 && self.single_agents > 0, "both tenants need an agent");
+        ensure!(self.spread_agents > 0 && self.single_agents > 0, "each tenant needs at least one agent");
         ensure!(self.pace.0 > 0 && self.pace.1 > 0 && self.purse > 0, "pace and purse must be positive");
         let fleet = self.fleet.unwrap_or((1, 1));
-        ensure!(fleet.0 > 0 && fleet.1 > 0, "the fleet's budget and its window must be positive");
+        ensure!(fleet.0 > 0 && fleet.1 > 0, "the cap and window of the shared budget (work.fleet) must be positive");
         for AdminOp { at_ms, order } in &self.orders {
-            ensure!(*at_ms < length_ms, "an order at {at_ms} ms is after the end of the run");
+            ensure!(*at_ms < length_ms, "the operation at {at_ms} ms is after the end of the run");
             match order {
                 AdminOpKind::Quarantine { agent, .. }
                 | AdminOpKind::Guarded { agent, .. }
                 | AdminOpKind::Hijack { agent, .. }
                 | AdminOpKind::Erase { agent }
                 | AdminOpKind::LegalHold { agent, .. } => {
-                    ensure!(*agent < self.spread_agents, "there is no agent {agent}");
+                    ensure!(*agent < self.spread_agents, "agent {agent} does not exist");
                 }
                 AdminOpKind::Pace { rate, burst } => {
                     let within = (1..=self.pace.0).contains(rate) && (1..=self.pace.1).contains(burst);
-                    ensure!(within, "an order sets a pace of {rate} and {burst} above {:?}", self.pace);
+                    ensure!(within, "rate {rate} and burst {burst} must be positive and at most {:?}", self.pace);
                 }
                 AdminOpKind::Purse { cap } => {
-                    ensure!((1..=self.purse).contains(cap), "an order sets a purse of {cap} above {}", self.purse);
+                    ensure!((1..=self.purse).contains(cap), "budget cap {cap} must be 1 to {}", self.purse);
                 }
                 AdminOpKind::Canary { percent } => {
-                    ensure!(*percent <= 100, "an order sets a canary of {percent} percent");
+                    ensure!(*percent <= 100, "canary percent is {percent}, but must be at most 100");
                 }
                 AdminOpKind::HoldSession { approvers, .. } | AdminOpKind::HoldRegion { approvers, .. } => {
-                    ensure!([0, 2].contains(approvers), "{approvers} people release; 0 and 2 are possible");
+                    ensure!([0, 2].contains(approvers), "approvers is {approvers}, but must be 0 or 2");
                 }
                 AdminOpKind::Rules { count, within_s, .. } => {
-                    ensure!(*count <= 10 && *within_s > 0, "an order counts {count} violations within {within_s} s");
+                    ensure!(*count <= 10 && *within_s > 0, "count {count} exceeds 10, or within_s {within_s} is 0");
                 }
                 AdminOpKind::Keep { routine_s, notable_s } => {
-                    ensure!(*routine_s > 0 && *notable_s > 0, "an order keeps bodies for no time");
+                    ensure!(*routine_s > 0 && *notable_s > 0, "routine_s and notable_s must be positive");
                 }
                 AdminOpKind::RotateKeys { overlap_s, .. } => {
-                    ensure!(*overlap_s <= 600, "an order has two keys overlap for {overlap_s} s");
+                    ensure!(*overlap_s <= 600, "overlap_s is {overlap_s}, but must be at most 600");
                 }
-                AdminOpKind::Read { for_ms } => ensure!(*for_ms < length_ms, "an order reads for {for_ms} ms"),
+                AdminOpKind::Read { for_ms } => ensure!(*for_ms < length_ms, "a read of {for_ms} ms outlasts the run"),
                 AdminOpKind::Policy { .. }
                 | AdminOpKind::TenantPolicy { .. }
                 | AdminOpKind::Stop { .. }
@@ -542,7 +562,7 @@ mod tests {
     use crate::plan::swarm;
 
     #[test]
-    fn a_plan_survives_its_file() {
+    fn a_plan_round_trips_through_json() {
         for seed in 0..200 {
             let plan = swarm::draw(seed, 60);
             plan.check().unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
@@ -551,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_run_can_be_made_of_is_refused_with_the_reason() {
+    fn invalid_plans_are_rejected_with_a_reason() {
         let text = Plan { length_ms: 60_000, ..swarm::draw(1, 60) }.to_json();
         let refused = |from: &str, to: &str| {
             assert!(text.contains(from), "{from} is not in the plan");

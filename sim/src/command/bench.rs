@@ -1,8 +1,9 @@
-//! `bench`: measures the simulated seconds for each second of CPU time, with all checks and
-//! assertions.
+//! The `bench` command measures simulated seconds per second of CPU time, with all checks and
+//! assertions enabled.
 //!
-//! It uses one thread and CPU time, so that other programs have little influence. The shape of the
-//! runs is fixed, so that two commits can be compared. The conditions are printed with the results.
+//! It uses one thread and measures CPU time, so other programs have little influence on the result.
+//! The cluster size and workload are fixed, so that two commits can be compared. The conditions are
+//! printed with the results.
 
 use std::process::ExitCode;
 
@@ -18,9 +19,10 @@ use nethical_sim::runner;
 use super::fuzz::{Campaign, commit, progress};
 use crate::Output;
 
-/// Simulated seconds of each run, without its convergence and its restart.
+/// Length of each run in simulated seconds, excluding the final convergence and restart.
 const SECONDS: u64 = 60;
-/// Five nodes, and six partitions beside meta and control.
+/// The fixed configuration of every run: five nodes, and six partitions in addition to the meta and
+/// control groups.
 const SHAPE: Shape = Shape {
     nodes: Some(5),
     partitions: Some(6),
@@ -34,20 +36,20 @@ const SHAPE: Shape = Shape {
     runtime: Runtime::One,
 };
 
-/// The options of `bench`.
+/// Options of the `bench` command.
 #[derive(Args, Clone)]
 pub struct BenchArguments {
-    /// First seed.
+    /// First seed to run.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Number of seeds.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// Number of runs of each seed. The one with the least CPU time counts, because other programs
-    /// disturbed it least.
+    /// Number of times to run each seed. The run with the lowest CPU time is used, because other
+    /// programs disturbed it least.
     #[arg(long, default_value_t = 1)]
     repeat: u32,
-    /// Format of the output.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -61,7 +63,7 @@ struct Conditions {
     cpu: String,
     threads: u32,
     seeds: (u64, u64),
-    /// Number of runs of each seed; the fastest one counts.
+    /// Number of times that each seed was run. Only the fastest run is used.
     repeat: u32,
     seconds: u64,
     nodes: usize,
@@ -69,7 +71,8 @@ struct Conditions {
     heartbeat_ms: u64,
 }
 
-/// The results. All rates are for simulated seconds, including convergence.
+/// The benchmark results. Rates are per simulated second, including convergence, unless their name
+/// says that they are per CPU second.
 #[derive(Serialize)]
 struct Figures {
     conditions: Conditions,
@@ -80,7 +83,7 @@ struct Figures {
     faults_per_s: f64,
     events_per_s: f64,
     events_per_cpu_s: f64,
-    /// Shares of all runs.
+    /// This field and the next three are fractions of all runs, from 0 to 1.
     limits_reached: f64,
     snapshots_written: f64,
     actors_passivated: f64,
@@ -88,7 +91,7 @@ struct Figures {
     failures: Vec<(u64, String)>,
 }
 
-/// Runs the seeds on one thread, and prints the measurements. Fails if a run failed.
+/// Runs the seeds on one thread and prints the measurements. The exit code is 1 if any run failed.
 pub fn bench(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let bar = progress(arguments.seeds, arguments.output);
@@ -108,7 +111,8 @@ pub fn bench(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!figures.failures.is_empty())))
 }
 
-/// Returns a plan's report with the least CPU time of its runs. Fails if the runs differ.
+/// Runs a plan `repeat` times and returns its report with the lowest CPU time, in nanoseconds.
+/// Returns an error if the runs have different digests.
 fn fastest(plan: &Plan, repeat: u32) -> anyhow::Result<(Report, u64)> {
     let first = runner::execute(plan)?;
     let mut least_ns = first.cpu_ns;
@@ -169,15 +173,15 @@ fn print(figures: &Figures) {
     let percent = |share: f64| format!("{:.0} %", share * 100.0);
     row("simulated s", format!("{:.0}", figures.simulated_s));
     row("CPU s", format!("{:.2}", figures.cpu_s));
-    row("simulated s a CPU s", format!("{:.1}", figures.simulated_s_per_cpu_s));
-    row("decisions a simulated s", format!("{:.1}", figures.decisions_per_s));
-    row("faults a simulated s", format!("{:.2}", figures.faults_per_s));
-    row("events a simulated s", format!("{:.0}", figures.events_per_s));
-    row("events a CPU s", format!("{:.0}", figures.events_per_cpu_s));
+    row("simulated s per CPU s", format!("{:.1}", figures.simulated_s_per_cpu_s));
+    row("decisions per simulated s", format!("{:.1}", figures.decisions_per_s));
+    row("faults per simulated s", format!("{:.2}", figures.faults_per_s));
+    row("events per simulated s", format!("{:.0}", figures.events_per_s));
+    row("events per CPU s", format!("{:.0}", figures.events_per_cpu_s));
     row("runs that reached a limit", percent(figures.limits_reached));
     row("runs that wrote a snapshot", percent(figures.snapshots_written));
     row("runs that passivated an actor", percent(figures.actors_passivated));
-    row("void runs", percent(figures.void));
+    row("runs with too few decisions", percent(figures.void));
     row("failed runs", figures.failures.len().to_string());
     figures.failures.iter().for_each(|(seed, what)| println!("  FAILED  seed {seed}: {what}"));
 }

@@ -1,5 +1,5 @@
-//! `coverage`: counts the runs in which each goal was reached. A goal that no seed reaches is not
-//! tested.
+//! The `coverage` command counts the runs that reach each coverage goal. If no seed reaches a goal,
+//! the simulator does not test that situation.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,8 @@ use nethical_sim::check::sometimes::GOALS;
 use super::fuzz::{progress, seeds, sweep};
 use crate::{FuzzArguments, Output};
 
-/// Runs seeds, and counts the runs that reached each goal. Fails if a goal was never reached.
+/// Runs the seeds and counts the runs that reached each goal. The exit code is 1 if any goal was
+/// never reached.
 pub fn coverage(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
     let seeds = seeds(arguments, "coverage");
     let bar = progress(arguments.seeds, arguments.output);
@@ -29,7 +30,7 @@ pub fn coverage(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
         Output::Text => {
             let mut table = Table::new();
             table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-            table.set_header(["seen in", "what must be seen sometimes"]);
+            table.set_header(["runs", "coverage goal"]);
             let mut sorted = goals.clone();
             sorted.sort_by_key(|goal| runs_of(goal));
             for goal in sorted {

@@ -1,5 +1,5 @@
-//! `fuzz`: runs many seeds on many threads. Prints one line for each failure, with the command that
-//! replays it.
+//! The `fuzz` command runs many seeds in parallel. It prints one line per failure, including the
+//! command that replays the failure.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,18 +18,18 @@ use nethical_sim::runner;
 
 use crate::{FuzzArguments, Output};
 
-/// The results of a campaign.
+/// The combined results of a campaign, which runs a range of seeds.
 #[derive(Default, Serialize)]
 pub struct Campaign {
     /// Commit of the code.
     pub commit: String,
     /// Number of runs.
     pub runs: u64,
-    /// Number of runs with too few decisions.
+    /// Number of void runs, which made too few decisions to be meaningful.
     pub void: u64,
-    /// Simulated seconds.
+    /// Total simulated time, in seconds.
     pub simulated_s: f64,
-    /// Seconds of CPU.
+    /// Total CPU time, in seconds.
     pub cpu_s: f64,
     /// Number of decisions that clients received.
     pub decided: u64,
@@ -37,16 +37,16 @@ pub struct Campaign {
     pub faults: u64,
     /// Number of events in all traces.
     pub events: u64,
-    /// Number of runs in which a limit refused something.
+    /// Number of runs in which a limit denied at least one action.
     pub limited: u64,
-    /// Number of runs that reached each goal.
+    /// Number of runs that reached each coverage goal.
     pub seen: BTreeMap<String, u64>,
-    /// Seeds that failed, with the first violation.
+    /// The seeds that failed, each with its first violation.
     pub failures: Vec<(u64, String)>,
 }
 
 impl Campaign {
-    /// Adds a run.
+    /// Adds the results of one run.
     pub fn add(&mut self, report: &Report, cpu_ns: u64) {
         self.runs += 1;
         self.void += u64::from(report.is_void);
@@ -63,13 +63,14 @@ impl Campaign {
         }
     }
 
-    /// Returns the simulated seconds for each second of CPU time.
+    /// Returns the number of simulated seconds per second of CPU time.
     pub fn speed(&self) -> f64 {
         self.simulated_s / self.cpu_s.max(1e-9)
     }
 }
 
-/// Runs seeds until there are enough or the time is up. Fails if a run failed.
+/// Runs seeds until all have run or the time limit is reached. The exit code is 1 if any run
+/// failed.
 pub fn fuzz(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
     let seeds = seeds(arguments, "fuzz");
     let bar = progress(arguments.seeds, arguments.output);
@@ -82,8 +83,8 @@ pub fn fuzz(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!campaign.failures.is_empty())))
 }
 
-/// Returns the seeds to run. Without a given first seed, draws one and prints the command that
-/// repeats the runs.
+/// Returns the seeds to run. If no first seed was given, chooses one at random and prints the
+/// command that repeats the campaign.
 pub fn seeds(arguments: &FuzzArguments, command: &str) -> Range<u64> {
     let first = arguments.from.unwrap_or_else(|| {
         let first = drawn();
@@ -92,22 +93,24 @@ pub fn seeds(arguments: &FuzzArguments, command: &str) -> Range<u64> {
         let options = options(arguments.net, arguments.runtime);
         let again = format!("nethical-sim {command} --from {first} --seeds {count} --seconds {seconds}{options}");
         match arguments.output {
-            Output::Json => eprintln!("seeds from {first} on; again with: {again}"),
-            Output::Text => println!("seeds from {first} on; again with: {again}"),
+            Output::Json => eprintln!("starting at seed {first}; repeat with: {again}"),
+            Output::Text => println!("starting at seed {first}; repeat with: {again}"),
         }
         first
     });
     first..first + arguments.seeds
 }
 
-/// Draws a seed from the clock, because this program makes `getrandom` deterministic.
+/// Derives a seed from the system clock. The usual source of randomness cannot be used, because
+/// this program makes `getrandom` deterministic.
 #[allow(clippy::disallowed_methods, reason = "a new seed each time is what is wanted")]
 fn drawn() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     since.as_micros() as u64 % 1_000_000_000
 }
 
-/// Runs the plans of some seeds, `jobs` at a time. Prints the replay command of each failure.
+/// Runs the plan of each seed, with up to `jobs` runs in parallel. Prints the replay command for
+/// each failure.
 pub fn sweep(
     seeds: Range<u64>,
     jobs: usize,
@@ -160,7 +163,7 @@ pub fn replay(plan: &Plan) -> String {
     command
 }
 
-/// Returns the options of a replay command besides its seeds.
+/// Returns the `--net` and `--runtime` flags for a replay command, omitting default values.
 fn options(net: Net, runtime: Runtime) -> String {
     let mut options = String::new();
     if net != Net::Message {
@@ -178,7 +181,8 @@ pub(super) fn shortened(text: &str) -> String {
     if text.chars().count() <= WIDTH { text.to_owned() } else { text.chars().take(WIDTH).collect::<String>() + "…" }
 }
 
-/// Returns the commit of the program, if it runs inside its repository.
+/// Returns the output of `git describe` in the working directory, or `unknown` if that command
+/// fails.
 pub fn commit() -> String {
     let asked = std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output();
     let output = asked
@@ -188,7 +192,8 @@ pub fn commit() -> String {
     output.unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Returns a progress bar with seeds a second, if the output is for people.
+/// Returns a progress bar that shows seeds per second. The bar is hidden if the output format is
+/// JSON.
 pub fn progress(length: u64, output: Output) -> ProgressBar {
     if output == Output::Json {
         return ProgressBar::hidden();
@@ -199,7 +204,7 @@ pub fn progress(length: u64, output: Output) -> ProgressBar {
     bar
 }
 
-/// Returns the real time, which limits campaigns.
+/// Returns the current real time, which is used for the time limits of campaigns.
 #[allow(clippy::disallowed_methods, reason = "how long a campaign takes is real time")]
 pub fn now() -> Instant {
     Instant::now()
@@ -207,7 +212,7 @@ pub fn now() -> Instant {
 
 fn print(campaign: &Campaign) {
     println!(
-        "{} runs, {:.0} simulated s in {:.1} s of CPU ({:.0} simulated s a CPU s), commit {}",
+        "{} runs, {:.0} simulated s in {:.1} s of CPU ({:.0} simulated s per CPU s), commit {}",
         campaign.runs,
         campaign.simulated_s,
         campaign.cpu_s,
@@ -215,7 +220,7 @@ fn print(campaign: &Campaign) {
         campaign.commit
     );
     println!(
-        "  {:.1} decisions and {:.2} faults a simulated s; limits reached in {} runs; {} void",
+        "  {:.1} decisions and {:.2} faults per simulated s; {} runs reached a limit; {} had too few decisions",
         campaign.decided as f64 / campaign.simulated_s.max(1.0),
         campaign.faults as f64 / campaign.simulated_s.max(1.0),
         campaign.limited,
@@ -223,6 +228,6 @@ fn print(campaign: &Campaign) {
     );
     match campaign.failures.len() {
         0 => println!("  no violations"),
-        failed => println!("  {failed} seeds FAILED; each line above is a command that shows one again"),
+        failed => println!("  {failed} seeds FAILED; each FAILED line above has the command to replay it"),
     }
 }

@@ -1,8 +1,8 @@
-//! `mutants`: verifies that the checks find every planted bug within a number of seeds, and find
-//! nothing in the same seeds without the bug.
+//! The `mutants` command performs mutation testing. It verifies that the checks detect every
+//! injected bug within a given number of seeds, and that the detecting seed passes without the bug.
 //!
-//! Only a violated invariant or check of the clients' record counts. A node that ended, did not
-//! heal or panicked does not.
+//! A bug counts as detected only if it violates an invariant or a check of the client history. A
+//! node that exits, panics or fails to recover does not count.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -20,10 +20,11 @@ use nethical_sim::runner;
 use super::fuzz::{now, progress};
 use crate::{MutantArguments, Output};
 
-/// Checks that show that something went wrong but not what. They do not count.
+/// Checks that indicate a failure without identifying its cause. Their violations do not count as
+/// detecting a bug.
 const NOT_COUNTED: [&str; 7] = ["no-panic", "no-exit", "no-leak", "liveness", "convergence", "restart", "furnish"];
 
-/// The result for one planted bug.
+/// The result for one injected bug.
 #[derive(Debug, Clone, Serialize)]
 struct Verdict {
     bug: &'static str,
@@ -34,12 +35,12 @@ struct Verdict {
     what: Option<String>,
     /// Number of seeds that were run.
     runs: u64,
-    /// Seeds that failed even without the bug. They do not count.
+    /// Seeds that also failed without the bug, and therefore do not count as detections.
     unclean: Vec<u64>,
     seconds: f64,
 }
 
-/// Looks for every planted bug. Fails if one is not found.
+/// Tests every selected injected bug. The exit code is 1 if any bug is not detected.
 pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     if arguments.list {
         PLANTED.iter().for_each(|(bug, what)| println!("{bug:<30} {what}"));
@@ -47,7 +48,7 @@ pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     }
     if let Some(bug) = &arguments.bug {
         let known = PLANTED.iter().any(|(name, _)| name == bug);
-        anyhow::ensure!(known, "no planted bug is called {bug:?}; `mutants --list` names them");
+        anyhow::ensure!(known, "unknown injected bug {bug:?}; run `mutants --list` to see all bugs");
     }
     let wanted =
         PLANTED.iter().map(|(bug, _)| *bug).filter(|bug| arguments.bug.as_deref().is_none_or(|only| only == *bug));
@@ -68,7 +69,8 @@ pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(verdicts.iter().any(|verdict| verdict.seed.is_none()))))
 }
 
-/// The results of seeds without a bug. Each is run once and used for all bugs.
+/// Caches whether each seed passes without an injected bug, so that the result can be reused for
+/// all bugs.
 #[derive(Default)]
 struct Clean {
     seeds: Mutex<BTreeMap<u64, bool>>,
@@ -102,7 +104,7 @@ fn find_planted_bug(bug: &'static str, arguments: &MutantArguments, clean: &Clea
             let plan = nethical_sim::plan::swarm::draw(seed, arguments.seconds);
             let planted = Plan { planted: Some(bug.to_owned()), ..plan.clone() };
             runs.fetch_add(1, Ordering::Relaxed);
-            // A bug that ends the whole run does not count either.
+            // A bug that aborts the whole run does not count as detected.
             let Ok(done) = runner::execute(&planted) else { continue };
             let Some((check, what)) = detection(&done.report) else { continue };
             if !clean.is_clean(&plan) {
@@ -137,7 +139,7 @@ fn detection(report: &Report) -> Option<(String, String)> {
 fn print(verdicts: &[Verdict]) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    table.set_header(["planted bug", "found by", "seed", "runs", "s", "what was found"]);
+    table.set_header(["injected bug", "found by", "seed", "runs", "seconds", "violation"]);
     for verdict in verdicts {
         let what: String = verdict.what.as_deref().unwrap_or("NOT FOUND").chars().take(120).collect();
         let seed = verdict.seed.map_or_else(|| "-".to_owned(), |seed| seed.to_string());
@@ -148,5 +150,5 @@ fn print(verdicts: &[Verdict]) {
     }
     println!("{table}");
     let found = verdicts.iter().filter(|verdict| verdict.seed.is_some()).count();
-    println!("{found} of {} planted bugs were found by a check; the same seeds are clean without them", verdicts.len());
+    println!("{found} of {} injected bugs were detected; the same seeds pass without the bugs", verdicts.len());
 }

@@ -1,4 +1,5 @@
-//! `run` and `replay`: run one plan, print its verdict, and write its trace, page or plan.
+//! The `run` and `replay` commands execute one plan and print its result. They can also write the
+//! trace, an HTML timeline or the plan to a file.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,10 +16,11 @@ use nethical_sim::runner::{self, Done};
 
 use crate::{Output, Show};
 
-/// Maximum number of violations printed for people. Further ones are mostly consequences.
+/// Maximum number of violations printed in text output. Later violations are usually consequences
+/// of the earlier ones.
 const VIOLATIONS_SHOWN: usize = 20;
 
-/// Runs a plan and prints its verdict. Fails if there is a violation.
+/// Runs a plan and prints its result. The exit code is 1 if there is a violation.
 pub fn run(plan: &Plan, show: &Show) -> anyhow::Result<ExitCode> {
     start_logging(show.log.as_deref());
     if let Some(path) = &show.plan {
@@ -39,14 +41,14 @@ pub fn run(plan: &Plan, show: &Show) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!done.report.violations.is_empty())))
 }
 
-/// Runs a plan in this process, with random numbers that follow from its seed.
+/// Seeds this process's source of randomness from the plan, and runs the plan in this process.
 fn here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
     #[cfg(not(test))]
     crate::entropy::seed(plan.seed);
     runner::execute_here(plan, keep)
 }
 
-/// Runs the plan on the standard input, and writes its result as JSON.
+/// Reads a plan from standard input, runs it, and prints the result as JSON.
 pub fn one() -> anyhow::Result<ExitCode> {
     let plan = std::io::read_to_string(std::io::stdin()).context("reading a plan from the standard input")?;
     let done = here(&Plan::from_json(&plan)?, false)?;
@@ -54,7 +56,7 @@ pub fn one() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the run as an HTML page.
+/// Renders the run as an HTML timeline.
 fn page(plan: &Plan, done: &Done) -> String {
     let report = &done.report;
     let summary = [
@@ -84,7 +86,8 @@ fn page(plan: &Plan, done: &Done) -> String {
     html::page(&page)
 }
 
-/// Returns the events in order of time, with the fleet in the page's format.
+/// Returns the events sorted by time, with the `fleet` event converted to the format that the HTML
+/// page expects.
 fn events_of(plan: &Plan, done: &Done) -> Vec<Value> {
     let at = |event: &Value| event["at"].as_f64().unwrap_or(0.0);
     let mut events: Vec<Value> = done.events.iter().filter(|event| event["kind"] != "fleet").cloned().collect();
@@ -103,7 +106,7 @@ fn events_of(plan: &Plan, done: &Done) -> Vec<Value> {
     events
 }
 
-/// Prints the digests of some seeds in the given order, one a line.
+/// Prints the trace digest of each seed in the given order, one per line.
 pub fn digests(seconds: u64, (net, runtime): (Net, Runtime), seeds: &[u64]) -> anyhow::Result<ExitCode> {
     for seed in seeds {
         let shape = Shape { net, runtime, ..Shape::default() };
@@ -123,25 +126,25 @@ fn print(plan: &Plan, report: &Report, cpu_ns: u64) {
     println!("  digest     {}", report.digest);
     let (nodes, partitions) = report.fleet;
     println!(
-        "  fleet      {nodes} nodes, {partitions} partitions of {}, {} faults",
+        "  fleet      {nodes} nodes, {partitions} partitions with {} replicas each, {} faults",
         plan.fleet.replicas, report.faults
     );
     println!(
-        "  requests   {}: {} decided ({} allowed), {} unanswered, {} answered again",
+        "  requests   {}: {} decided ({} allowed), {} unanswered, {} replayed",
         report.requests, report.decided, report.allowed, report.unanswered, report.replays
     );
     println!(
-        "  logs       {} leaves, {} leader changes; all partitions led again {healed}",
+        "  logs       {} leaves, {} leader changes; all partitions had leaders again: {healed}",
         report.leaves, report.leader_changes
     );
     if report.is_void {
-        println!("  VOID       too little was decided for the checks to mean much");
+        println!("  VOID       too few decisions were made for the checks to be meaningful");
     }
     for violation in report.violations.iter().take(VIOLATIONS_SHOWN) {
         println!("  VIOLATION  {:.3} s {}: {}", violation.at_ms as f64 / 1e3, violation.check, violation.what);
     }
     if report.violations.len() > VIOLATIONS_SHOWN {
-        println!("  … and {} more; `-o json` lists all", report.violations.len() - VIOLATIONS_SHOWN);
+        println!("  … and {} more; use `-o json` to list all", report.violations.len() - VIOLATIONS_SHOWN);
     }
     if report.violations.is_empty() {
         println!("  no violations");
@@ -169,7 +172,7 @@ fn start_logging(filter: Option<&str>) {
     format.with_env_filter(filter).init();
 }
 
-/// Writes a file that the user named.
+/// Writes an output file that the user requested on the command line.
 #[allow(clippy::disallowed_methods, reason = "the command line writes the file that it was told to write")]
 pub fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))

@@ -1,5 +1,5 @@
-//! `scenarios`: runs every named scenario and compares it with its expected result, which
-//! `nethical_sim::scenario` defines.
+//! The `scenarios` command runs the named scenarios and compares each outcome with the expected
+//! result defined in `nethical_sim::scenario`.
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -15,10 +15,11 @@ use nethical_sim::scenario::{self, Scenario};
 use super::fuzz;
 use crate::Output;
 
-/// Maximum number of reasons printed for a run. Further ones are mostly consequences.
+/// Maximum number of reasons printed for a failed run. Later reasons are usually consequences of
+/// the earlier ones.
 const REASONS_SHOWN: usize = 3;
 
-/// The options of `scenarios`.
+/// Options of the `scenarios` command.
 #[derive(Args, Clone)]
 pub struct Arguments {
     /// Run only scenarios whose names contain one of these words.
@@ -27,16 +28,16 @@ pub struct Arguments {
     /// List the scenarios without running them.
     #[arg(long)]
     list: bool,
-    /// First seed.
+    /// First seed to run.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Number of seeds for each scenario.
+    /// Number of seeds to run for each scenario.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Number of runs at the same time.
+    /// Number of runs to execute in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Format of the output.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -65,18 +66,19 @@ struct Failure {
     wrong: Vec<String>,
 }
 
-/// Finds a scenario by name. The error lists similar names.
+/// Finds a scenario by name. If there is no such scenario, the error suggests similar names.
 pub fn find(name: &str) -> anyhow::Result<&'static Scenario> {
     scenario::named(name).ok_or_else(|| {
         let words: Vec<&str> = name.split('-').filter(|word| word.len() > 3).collect();
         let alike = scenario::all().iter().map(|known| known.name);
         let alike: Vec<&str> = alike.filter(|known| words.iter().any(|word| known.contains(word))).collect();
-        let hint = if alike.is_empty() { String::new() } else { format!(" (alike: {})", alike.join(", ")) };
-        anyhow::anyhow!("no scenario is called {name:?}{hint}; `nethical-sim scenarios --list` names them")
+        let hint = if alike.is_empty() { String::new() } else { format!(" (similar: {})", alike.join(", ")) };
+        anyhow::anyhow!("unknown scenario {name:?}{hint}; run `nethical-sim scenarios --list` to see all scenarios")
     })
 }
 
-/// Runs scenarios and prints their results. Fails if one is not as expected.
+/// Runs the selected scenarios and prints their results. The exit code is 1 if any result is not as
+/// expected.
 pub fn scenarios(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let chosen: Vec<&'static Scenario> = scenario::all().iter().filter(|one| arguments.wants(one.name)).collect();
     anyhow::ensure!(!chosen.is_empty(), "no scenario's name contains {}", arguments.names.join(" or "));
@@ -167,7 +169,7 @@ fn list(chosen: &[&Scenario], output: Output) -> anyhow::Result<()> {
         println!("{:<34} {}", scenario.name, scenario.expected.words());
         println!("    {}", scenario.what);
     }
-    println!("{} scenarios; `nethical-sim run --scenario NAME` runs one", chosen.len());
+    println!("{} scenarios; run one with `nethical-sim run --scenario NAME`", chosen.len());
     Ok(())
 }
 

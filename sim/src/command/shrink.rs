@@ -1,5 +1,5 @@
-//! `shrink`: finds the fewest faults with which a failing run still fails, and writes them as a
-//! plan.
+//! The `shrink` command reduces a failing plan to the fewest faults that still make it fail, and
+//! writes the reduced plan to a file.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,15 +14,15 @@ use nethical_sim::runner;
 use super::fuzz::{now, replay};
 use super::run::write;
 
-/// Shrinks a plan for at most `timeout`, then writes and prints the result. Fails if the plan does
-/// not fail.
+/// Shrinks a plan for at most `timeout`, then writes and prints the result. Returns an error if the
+/// original plan has no violation.
 pub fn run(plan: &Plan, out: Option<PathBuf>, timeout: Duration) -> anyhow::Result<ExitCode> {
     let begun = now();
     let done = runner::execute(plan)?;
     let Some(first) = done.report.violations.first().cloned() else {
-        anyhow::bail!("{} finds nothing, so there is nothing to shrink", replay(plan));
+        anyhow::bail!("`{}` finds no violation, so there is nothing to shrink", replay(plan));
     };
-    println!("{} faults fail: {}: {}", plan.faults.len(), first.check, first.what);
+    println!("the plan with {} faults fails: {}: {}", plan.faults.len(), first.check, first.what);
     let bar = bar();
     let shrunk = shrink(plan, |candidate| {
         bar.inc(1);
@@ -31,7 +31,7 @@ pub fn run(plan: &Plan, out: Option<PathBuf>, timeout: Duration) -> anyhow::Resu
     });
     bar.finish_and_clear();
     let seconds = now().duration_since(begun).as_secs_f64();
-    println!("{} faults are left after {} runs in {seconds:.1} s:", shrunk.plan.faults.len(), shrunk.runs);
+    println!("{} faults remain after {} runs in {seconds:.1} s:", shrunk.plan.faults.len(), shrunk.runs);
     for entry in &shrunk.plan.faults {
         println!("  {:>8.3} s for {:>6} ms  {}", entry.at_ms as f64 / 1e3, entry.for_ms, entry.fault.words());
     }

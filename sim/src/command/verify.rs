@@ -1,5 +1,5 @@
-//! `verify-determinism`: runs each seed in two processes, and compares the digests. Prints the
-//! first event that differs.
+//! The `verify-determinism` command runs each seed in two processes and compares the trace digests.
+//! If they differ, it prints the first differing event.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::fuzz::{progress, replay, seeds};
 use crate::{FuzzArguments, Output};
 
-/// Runs every seed in two new processes. Fails if two digests differ.
+/// Runs every seed in two new processes. The exit code is 1 if the digests of any seed differ.
 pub fn verify(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
     let seeds: Vec<u64> = seeds(arguments, "verify-determinism").collect();
     let bar = progress(arguments.seeds, arguments.output);
@@ -49,27 +49,27 @@ pub fn verify(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!different.is_empty())))
 }
 
-/// Number of seeds for each process.
+/// Number of seeds passed to each subprocess.
 const BATCH: usize = 10;
 
-/// Returns the digests of some seeds from a new process.
+/// Runs the seeds in a subprocess and returns their trace digests.
 fn digests(arguments: &FuzzArguments, seeds: &[u64]) -> anyhow::Result<Vec<String>> {
     let seeds: Vec<String> = seeds.iter().map(u64::to_string).collect();
-    let program = std::env::current_exe().context("finding this program")?;
+    let program = std::env::current_exe().context("locating the simulator executable")?;
     let mut command = Command::new(program);
     command
         .args(["digests", "--seconds", &arguments.seconds.to_string(), "--net", arguments.net.as_str()])
         .args(["--runtime", arguments.runtime.as_str()])
         .args(&seeds);
-    let done = command.output().context("running this program again")?;
+    let done = command.output().context("starting a simulator subprocess")?;
     let stderr = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "seeds {} ended with {}: {stderr}", seeds.join(", "), done.status);
+    ensure!(done.status.success(), "seeds {} failed with {}: {stderr}", seeds.join(", "), done.status);
     let digests: Vec<String> = String::from_utf8_lossy(&done.stdout).lines().map(str::to_owned).collect();
-    ensure!(digests.len() == seeds.len(), "{} digests for {} seeds", digests.len(), seeds.len());
+    ensure!(digests.len() == seeds.len(), "received {} digests for {} seeds", digests.len(), seeds.len());
     Ok(digests)
 }
 
-/// Runs a seed twice with its events, and returns the first difference.
+/// Runs a seed twice with full traces and describes the first event that differs.
 fn first_difference(arguments: &FuzzArguments, seed: u64) -> anyhow::Result<String> {
     let directory = std::env::temp_dir().join(format!("nethical-sim-{}", std::process::id()));
     let first = trace(arguments, &directory, "first", seed)?;
@@ -77,18 +77,18 @@ fn first_difference(arguments: &FuzzArguments, seed: u64) -> anyhow::Result<Stri
     let mut lines = first.lines().zip(second.lines()).zip(1u64..);
     let found = match lines.find(|((one, two), _)| one != two) {
         Some(((one, two), number)) => format!("seed {seed}, event {number}:\n  first   {one}\n  second  {two}"),
-        None => format!("seed {seed}: one trace is the beginning of the other, or both are equal this time"),
+        None => format!("seed {seed}: one trace is a prefix of the other, or the difference did not recur"),
     };
-    // Ignore errors: remaining traces do no harm.
+    // Ignore errors, because leftover trace files are harmless.
     let _ = std::fs::remove_dir_all(directory);
     Ok(found)
 }
 
 #[allow(clippy::disallowed_methods, reason = "the command line keeps traces in a directory of its own")]
 fn trace(arguments: &FuzzArguments, directory: &Path, name: &str, seed: u64) -> anyhow::Result<String> {
-    std::fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
+    std::fs::create_dir_all(directory).with_context(|| format!("creating {}", directory.display()))?;
     let path: PathBuf = directory.join(format!("{seed}-{name}.ndjson"));
-    let program = std::env::current_exe().context("finding this program")?;
+    let program = std::env::current_exe().context("locating the simulator executable")?;
     let seed = seed.to_string();
     let seconds = arguments.seconds.to_string();
     let net = arguments.net.as_str();
@@ -98,10 +98,10 @@ fn trace(arguments: &FuzzArguments, directory: &Path, name: &str, seed: u64) -> 
         .args(["run", "--seed", &seed, "--seconds", &seconds, "--net", net, "--runtime", runtime])
         .args(["--output", "json", "--trace"])
         .arg(&path);
-    let done = command.output().context("running this program again")?;
+    let done = command.output().context("starting a simulator subprocess")?;
     let report: Value = serde_json::from_slice(&done.stdout).with_context(|| {
-        format!("seed {seed} ended with {}: {}", done.status, String::from_utf8_lossy(&done.stderr))
+        format!("seed {seed} failed with {}: {}", done.status, String::from_utf8_lossy(&done.stderr))
     })?;
-    ensure!(report["digest"].is_string(), "seed {seed} gave no digest");
+    ensure!(report["digest"].is_string(), "the report of seed {seed} has no digest");
     std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
 }

@@ -1,7 +1,8 @@
-//! Simulated time: tokio's paused clock, which jumps to the next timer whenever no task can run.
+//! Simulated time, based on Tokio's paused clock, which advances to the next timer whenever all
+//! tasks are idle.
 //!
-//! A run has one true time. A machine's clock may be off, jump, or run too fast or too slowly, and
-//! its timers follow it.
+//! Each run has one true time. A machine's clock may have an offset, jump, or drift, and the
+//! machine's timers follow its clock.
 
 #![allow(clippy::disallowed_methods, reason = "this file is the seam to the simulated clock")]
 
@@ -16,28 +17,30 @@ use tokio::time::Instant;
 
 use nethical_env::Clock;
 
-/// Start of every run: 2026-01-01T00:00:00Z. It is the start of a UTC day, so that a daily budget
-/// has only one window in a run.
+/// Wall-clock time at which every run starts: 2026-01-01T00:00:00Z. This is the start of a UTC day,
+/// so a daily budget has only one window during a run.
 pub const EPOCH_NS: u64 = 1_767_225_600_000_000_000;
 
 const MILLION: i128 = 1_000_000;
 
 thread_local! {
-    /// The relation between the clock of the current runtime and that of the run.
+    /// Maps the clock of the current node runtime to the clock of the run's main runtime. It is
+    /// `None` outside node runtimes.
     static ALIGNED: Cell<Option<Aligned>> = const { Cell::new(None) };
 }
 
-/// The same moment on the clocks of two runtimes, which start at different values.
+/// One moment as measured by the clocks of two runtimes. The clocks start at different values, and
+/// this pair converts between them.
 #[derive(Clone, Copy)]
 pub struct Aligned {
     /// The moment on the clock of a node's runtime.
     pub here: Instant,
-    /// The moment on the clock of the run's own runtime.
+    /// The moment on the clock of the run's main runtime.
     pub there: Instant,
 }
 
 impl Aligned {
-    /// Runs `work` with this thread's time set to that of a node's runtime.
+    /// Runs `work` with this clock mapping installed on the current thread.
     pub fn during<T>(self, work: impl FnOnce() -> T) -> T {
         let before = ALIGNED.replace(Some(self));
         let done = work();
@@ -45,13 +48,14 @@ impl Aligned {
         done
     }
 
-    /// Converts a moment of the run to the clock of the node's runtime. A past moment becomes now.
+    /// Converts an instant of the main runtime to the clock of the node's runtime. An instant from
+    /// before the alignment is clamped to the moment of the alignment.
     pub fn of(self, there: Instant) -> Instant {
         self.here + there.saturating_duration_since(self.there)
     }
 }
 
-/// Returns the time on the clock of the run's own runtime.
+/// Returns the current time on the clock of the run's main runtime.
 pub fn now() -> Instant {
     match ALIGNED.get() {
         None => Instant::now(),
@@ -59,14 +63,15 @@ pub fn now() -> Instant {
     }
 }
 
-/// A simulated clock. Create it inside a runtime with a paused clock. Clones share it.
+/// A simulated clock. It must be created inside a runtime with a paused clock. Clones share the
+/// same state.
 #[derive(Clone)]
 pub struct SimClock {
     start: Instant,
     skew: Option<Arc<Mutex<Skew>>>,
 }
 
-/// The difference between a machine's clock and true time, counted from the last change.
+/// The state of a machine's clock at its last jump or rate change, and its drift since then.
 struct Skew {
     since: Duration,
     monotonic: Duration,
@@ -75,13 +80,14 @@ struct Skew {
 }
 
 impl Skew {
-    /// Returns the machine's time since the last change. Runtimes in lock-step may be one tick
-    /// behind that change.
+    /// Returns the time that has elapsed on the machine's clock since the last change. The
+    /// subtraction saturates because a per-node runtime may be one tick behind that change.
     fn counted(&self, real: Duration) -> Duration {
         scaled(real.saturating_sub(self.since), MILLION + i128::from(self.ppm), MILLION)
     }
 
-    /// Adds up the time so far, so that the rate can change.
+    /// Adds the elapsed time to the stored readings, so that a new drift rate applies only from now
+    /// on.
     fn settle(&mut self, real: Duration) {
         let passed = self.counted(real);
         self.monotonic += passed;
@@ -95,19 +101,19 @@ fn scaled(span: Duration, times: i128, over: i128) -> Duration {
 }
 
 impl SimClock {
-    /// Starts the run's own clock, which shows true time.
+    /// Creates the run's reference clock, which shows true time.
     pub fn begin() -> Self {
         Self { start: Instant::now(), skew: None }
     }
 
-    /// Returns the clock of a machine that is off by `off_ms`.
+    /// Creates a machine clock whose wall time differs from true time by `off_ms` milliseconds.
     pub fn machine(&self, off_ms: i64) -> Self {
         let wall_ns = (EPOCH_NS + self.real().as_nanos() as u64).saturating_add_signed(off_ms * 1_000_000);
         let skew = Skew { since: self.real(), monotonic: self.real(), wall_ns, ppm: 0 };
         Self { start: self.start, skew: Some(Arc::new(Mutex::new(skew))) }
     }
 
-    /// Makes the wall clock jump.
+    /// Moves the wall clock by `by_ms` milliseconds. Monotonic time is not affected.
     pub fn jump(&self, by_ms: i64) {
         if let Some(skew) = &self.skew {
             let mut skew = skew.lock();
@@ -116,7 +122,8 @@ impl SimClock {
         }
     }
 
-    /// Makes the clock run too fast by `ppm` parts per million from now on.
+    /// Makes the clock drift by `ppm` parts per million from now on. A positive value makes it run
+    /// fast.
     pub fn drift(&self, ppm: i64) {
         if let Some(skew) = &self.skew {
             let mut skew = skew.lock();
@@ -125,7 +132,8 @@ impl SimClock {
         }
     }
 
-    /// Returns the true time since the start of the run, whatever this clock shows.
+    /// Returns the true time since the start of the run, regardless of this clock's offset and
+    /// drift.
     pub fn real(&self) -> Duration {
         now() - self.start
     }
@@ -136,7 +144,7 @@ impl SimClock {
         ALIGNED.get().map_or(there, |aligned| aligned.of(there))
     }
 
-    /// Waits until `at`, counted from the start of the run.
+    /// Waits until the true time `at`, measured from the start of the run.
     pub async fn reach(&self, at: Duration) {
         tokio::time::sleep_until(self.instant(at)).await;
     }
@@ -176,7 +184,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn walls_differ_by_their_offset_and_jumps_and_monotonic_time_does_not() {
+    async fn offsets_and_jumps_affect_wall_time_but_not_monotonic_time() {
         let clock = SimClock::begin();
         let late = clock.machine(-30);
         clock.sleep(Duration::from_secs(3_600)).await;
@@ -189,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fast_clock_counts_more_and_wakes_earlier() {
+    async fn a_fast_clock_measures_more_time_and_fires_timers_earlier() {
         let clock = SimClock::begin();
         let fast = clock.machine(0);
         fast.drift(250_000);

@@ -1,17 +1,19 @@
-//! The random numbers of a run: one seed, forked by purpose.
+//! Random number generators for a run. Each purpose gets an independent generator, derived from the
+//! run's seed.
 //!
-//! Forks have names instead of numbers, so that a new purpose never changes the others.
+//! Purposes are identified by name instead of by number, so adding a purpose never changes the
+//! random numbers of the others.
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 use sha2::{Digest, Sha256};
 
-/// Returns a random number generator for one purpose of one run.
+/// Returns the random number generator for the given run seed and purpose.
 pub fn fork(seed: u64, purpose: &str) -> ChaCha12Rng {
     ChaCha12Rng::from_seed(seed_of(seed, purpose))
 }
 
-/// Returns the seed of [`fork`]'s generator.
+/// Returns the seed of the generator that [`fork`] creates for the same arguments.
 pub fn seed_of(seed: u64, purpose: &str) -> [u8; 32] {
     Sha256::new_with_prefix(seed.to_le_bytes()).chain_update(purpose).finalize().into()
 }

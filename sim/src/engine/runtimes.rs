@@ -1,10 +1,10 @@
-//! Gives each incarnation of a node its own runtime, all in lock-step. This is a second opinion on
-//! runs with one shared runtime.
+//! Runs each incarnation of a node in its own Tokio runtime, with all runtimes advancing in
+//! lockstep. This mode cross-checks the default mode, in which all nodes share one runtime.
 //!
-//! A node's death drops its runtime with all of its tasks, so that none can outlive the node and
-//! influence the verdict. Such runs are slower, and time advances in ticks of a millisecond: nodes
-//! see each other's actions one tick later. Histories therefore differ from those with one runtime,
-//! but the same plan still gives the same history.
+//! When a node crashes, its runtime is dropped with all of its tasks, so no task can outlive the
+//! node and influence the result. Such runs are slower, and time advances in ticks of one
+//! millisecond, so a node sees the actions of other nodes one tick later. The history of a plan
+//! therefore differs between the two modes, but it is deterministic within each mode.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,22 +22,23 @@ use crate::engine;
 use crate::engine::clock;
 use crate::engine::clock::Aligned;
 
-/// Interval between two turns of all nodes: the resolution of tokio's timers.
+/// Amount by which all runtimes advance in one step. It equals the resolution of Tokio's timers.
 const TICK: Duration = Duration::from_millis(1);
 
-/// The runtimes of the nodes.
+/// How nodes are assigned to Tokio runtimes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Runtime {
-    /// One runtime for all: fast, and time is exact.
+    /// All nodes share one runtime. This mode is fast, and its timing is exact.
     #[default]
     One,
-    /// One runtime for each incarnation of a node, in lock-step. It is dropped with the node.
+    /// Each node has its own runtime, which is dropped when the node crashes. All runtimes advance
+    /// in lockstep.
     PerNode,
 }
 
 impl Runtime {
-    /// Returns the name on the command line.
+    /// Returns the value used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::One => "one",
@@ -50,7 +51,7 @@ impl Runtime {
     }
 }
 
-/// The runtimes of running nodes. Clones share them.
+/// The runtimes of all running nodes. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Incarnations {
     inner: Arc<Mutex<Inner>>,
@@ -59,7 +60,8 @@ pub struct Incarnations {
 #[derive(Default)]
 struct Inner {
     running: BTreeMap<NodeId, Incarnation>,
-    /// Runtimes of dead nodes. A runtime cannot be dropped inside another one.
+    /// Runtimes of crashed nodes. They are dropped later, because Tokio does not allow a runtime to
+    /// be dropped inside another runtime.
     dead: Vec<Incarnation>,
 }
 
@@ -69,10 +71,11 @@ struct Incarnation {
 }
 
 impl Incarnations {
-    /// Runs `work` in a new runtime of a node. Its tasks run there too.
+    /// Creates a new runtime for `node` and calls `work` inside it. Tasks that `work` spawns run in
+    /// that runtime.
     ///
     /// # Errors
-    /// If the system cannot create a runtime.
+    /// Returns an error if the runtime cannot be created.
     pub fn begin<T>(&self, node: NodeId, work: impl FnOnce() -> T) -> std::io::Result<T> {
         let there = clock::now();
         let runtime = Arc::new(engine::runtime()?);
@@ -85,7 +88,7 @@ impl Incarnations {
         Ok(done)
     }
 
-    /// Ends a node's incarnation. Its runtime gets no more turns.
+    /// Ends a node's incarnation. Its runtime is never driven again.
     pub fn end(&self, node: NodeId) {
         let mut inner = self.inner.lock();
         if let Some(incarnation) = inner.running.remove(&node) {
@@ -93,7 +96,8 @@ impl Incarnations {
         }
     }
 
-    /// Runs `main` to its end in its own runtime, with all nodes in lock-step.
+    /// Runs `main` to completion on `runtime`, and advances the runtimes of all nodes in lockstep
+    /// with it.
     pub fn block_on<T>(&self, runtime: &runtime::Runtime, main: impl Future<Output = T>) -> T {
         let mut main = pin!(main);
         let mut tick = runtime.block_on(async { now_here() });
@@ -115,7 +119,7 @@ impl Incarnations {
         }
     }
 
-    /// Lets every node run until `tick`.
+    /// Drives the runtime of every node until `tick`.
     fn turn(&self, tick: Instant) {
         let running = self.inner.lock().running.keys().copied().collect::<Vec<_>>();
         for node in running {
@@ -132,8 +136,8 @@ impl Incarnations {
         }
     }
 
-    /// Drops the runtimes of dead nodes, outside of any other runtime. Does not hold the lock,
-    /// because tasks may end others.
+    /// Drops the runtimes of crashed nodes. It must be called outside any runtime. The lock is
+    /// released first, because dropping a task may end other incarnations.
     fn drop_dead_runtimes(&self) {
         let dead = std::mem::take(&mut self.inner.lock().dead);
         drop(dead);

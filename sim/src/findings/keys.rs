@@ -1,4 +1,4 @@
-//! Gathers the signing keys of all machines after everything has healed.
+//! Collects the signing keys of all machines after the cluster has recovered.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use crate::administrator::Execute;
 use crate::check::trail::signing::Keys;
 use crate::world::{CLUSTER, Fleet};
 
-/// Time limit for a rotation after everything has healed, in seconds.
+/// Time allowed for key rotations to complete after the cluster has recovered, in seconds.
 const TIMEOUT_S: usize = 60;
 
-/// Waits for running rotations if all nodes are up, then reads all disks.
+/// Waits for key rotations in progress, and then reads the signing seeds from all disks. Returns an
+/// empty result if a node is down.
 pub async fn gather(fleet: &Fleet) -> Keys {
     let running = fleet.running_nodes();
     let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else {
@@ -45,19 +46,21 @@ pub async fn gather(fleet: &Fleet) -> Keys {
 fn left(keys: &VerifierKeys) -> Vec<String> {
     let is_open = |state: &str| ["distributing", "overlapping", "retiring"].contains(&state);
     let open = keys.signing.iter().filter(|view| is_open(&view.state));
-    open.map(|view| format!("generation {} is {} and awaits {:?}", view.generation, view.state, view.awaiting_nodes))
+    open.map(|view| format!("generation {} is {}, awaiting {:?}", view.generation, view.state, view.awaiting_nodes))
         .collect()
 }
 
-/// Returns the verifier keys of a log from a node, of all generations.
+/// Requests the verifier keys of a group's audit log from a node. All key generations are included.
 pub async fn of_log(service: &dyn Service, group: GroupId) -> Vec<String> {
     let origin = LogId { group, era: 1 }.origin(CLUSTER);
     let keys = service.execute(GetVerifierKeys {}).await.unwrap_or_default();
     generations_of(&keys).keys(&origin).iter().map(ToString::to_string).collect()
 }
 
-/// Returns the keys with which nodes cosign now, and did earlier. Nobody lists those of nodes that
-/// have left, so an auditor has kept them.
+/// Returns the current and former cosigning keys of all nodes.
+///
+/// The cluster does not list the keys of nodes that have left. This function derives them from
+/// those nodes' keyrings, like an auditor who had kept a copy.
 pub fn cosigners(fleet: &Fleet) -> Vec<String> {
     let gone = (1..=fleet.spec().regions.len() as u64).map(NodeId).filter(|node| !fleet.nodes().contains(node));
     let first = |node| {

@@ -1,4 +1,4 @@
-//! Searches each replica page by page, with filters made from the entries in its log.
+//! Runs paginated searches on each replica, with filters derived from the records in its audit log.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,13 @@ use crate::check::Log;
 use crate::check::trail::search::SearchResult;
 use crate::world::Fleet;
 
-/// Number of leaves of each log to make filters from.
+/// Number of leaves per log from which filters are derived.
 const SAMPLES: usize = 4;
-/// Maximum size of a page; small, so that pages end early.
+/// Maximum size of a result page, in bytes. It is small so that some pages end before they reach
+/// their record limit.
 const BYTES_MAX: usize = 16 * 1024;
 
-/// Searches every replica's own log.
+/// Runs the searches on the local log of every replica.
 pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> Vec<SearchResult> {
     let mut searches = Vec::new();
     for (node, running) in fleet.running_nodes() {
@@ -33,7 +34,7 @@ pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> V
     searches
 }
 
-/// Returns filters that find something, some of them few entries.
+/// Returns a mix of broad and narrow filters, derived from a sample of the log's leaves.
 fn filters(log: &Log) -> Vec<Filter> {
     let step = (log.leaves.len() / SAMPLES).max(1);
     let mut all = vec![Filter::default()];
@@ -45,7 +46,8 @@ fn filters(log: &Log) -> Vec<Filter> {
     all
 }
 
-/// Returns a filter that matches the leaf by some of its properties.
+/// Returns a filter that matches `leaf`. `number` selects which properties of the leaf the filter
+/// uses.
 fn filter_like(leaf: &LeafV1, number: usize) -> Filter {
     let (tenant, agent) = owner_of(&leaf.event);
     let named = |id: nethical_protocol::ids::KeyedId| (!id.is_none()).then_some(id);
@@ -75,7 +77,7 @@ async fn pages(
     ascending: bool,
     number: usize,
 ) -> Result<Vec<u64>, String> {
-    let replica = handles.replicas.partition(group).ok_or("the replica is gone")?;
+    let replica = handles.replicas.partition(group).ok_or("the replica no longer exists")?;
     let order = if ascending { Order::Ascending } else { Order::Descending };
     let limit = [1_000, 7, 50][number % 3];
     let mut from = if ascending { 0 } else { size };
@@ -89,7 +91,7 @@ async fn pages(
             return Ok(found);
         }
         if page.reached == from {
-            return Err(format!("a page from {from} came no further"));
+            return Err(format!("the page starting at leaf {from} made no progress"));
         }
         from = page.reached;
     }

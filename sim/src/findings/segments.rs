@@ -1,5 +1,5 @@
-//! Gathers the closed audit segments of all nodes: their content in any tier, and the files that
-//! must be equal.
+//! Collects the closed audit segments of all nodes. It hashes the contents of the segments in every
+//! tier, and also the files that must be identical on all replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use nethical_protocol::settings::retention::Age;
 use crate::check::{Copy, Segments};
 use crate::world::Fleet;
 
-/// Time limit for dropping bodies once the mover's next round has begun, in seconds.
+/// Time allowed for deleting bodies once the warm-tier task has started its next round, in seconds.
 const MOVER_TIMEOUT_S: u64 = 30;
 
 /// Reads every closed segment on every node.
@@ -44,14 +44,14 @@ async fn copy_of(
     store: &AuditStore,
     first: u64,
 ) -> std::io::Result<Copy> {
-    let (name, next) = store.closed_segment(first).ok_or_else(|| std::io::Error::other("it is gone"))?;
+    let (name, next) = store.closed_segment(first).ok_or_else(|| std::io::Error::other("segment not found"))?;
     let mut records = Sha256::new();
     let mut at = first;
     let mut is_as_written = name.ends_with(".seg");
     while at < next {
         let read = store.read(at, next - at).await?;
         if read.is_empty() {
-            return Err(std::io::Error::other(format!("leaf {at} is not there")));
+            return Err(std::io::Error::other(format!("leaf {at} is missing")));
         }
         for (leaf, stored) in &read {
             records.update(leaf_hash(leaf));
@@ -63,7 +63,8 @@ async fn copy_of(
     let file = match is_as_written {
         true => {
             let bytes = read_all(&fleet.disk(node), &name).await;
-            // A segment that was moved meanwhile has no file to compare.
+            // If the segment has moved to another tier in the meantime, there is no file to
+            // compare.
             bytes.ok().map(|bytes| Sha256::digest(&bytes).into())
         }
         false => None,
@@ -71,14 +72,17 @@ async fn copy_of(
     Ok(Copy { records: records.finalize().into(), file })
 }
 
-/// Finds dropped bodies that must exist, and bodies in warm and cold segments that were to be
-/// dropped and still are there after a wait for the mover.
+/// Finds bodies that were deleted although they must be retained. Also finds bodies in warm and
+/// cold segments that should have been deleted but still exist after the warm-tier task has had
+/// time to run.
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
-    // Short retention times move segments also in plans that leave the mover at its usual interval.
+    // Wait for a full interval of the warm-tier task. Short retention periods make segments move
+    // even in plans that leave the task at its default interval.
     for _ in 0..warm_tier::pause_max().as_secs() + MOVER_TIMEOUT_S {
         let (wrong, late) = check_placement(fleet).await;
-        // Further bodies expire meanwhile.
+        // More bodies expire during the wait, so report only bodies that were overdue in every
+        // round.
         let still = left.map_or(late.clone(), |left| left.intersection(&late).cloned().collect());
         if still.is_empty() || !wrong.is_empty() {
             return wrong;
@@ -89,7 +93,8 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     left.into_iter().flatten().collect()
 }
 
-/// Returns what is gone and should not be, and what is there and should be gone.
+/// Returns two lists of messages: bodies that were wrongly deleted or offloaded, and bodies whose
+/// deletion is overdue.
 async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     let mut all_wrong = Vec::new();
     let mut all_late = BTreeSet::new();
@@ -118,7 +123,8 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
         let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| !name.ends_with(".seg")) else {
             continue;
         };
-        // An erased body may stay in an offloaded segment, as ciphertext without a key.
+        // An erased body may remain in an offloaded segment, because it is ciphertext whose key has
+        // been destroyed.
         let must_go = |reason: Reason| reason == Reason::Expired || name.ends_with(".warm");
         let mut at = first;
         while at < next {
@@ -128,20 +134,21 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
                 let gone = dropped(stored);
                 let is_wrong =
                     |rule: &Rule| gone.is_some_and(|gone| !rule.permits(&leaf, gone.sealed_for(), gone.reason));
-                // What this node applied during the read may have permitted more.
+                // Check again with the current rule. Entries that the node applied during the read
+                // may have permitted the deletion.
                 if is_wrong(&rule) && is_wrong(&handles.replicas.drop_rule(store)) {
                     wrong.push(format!(
-                        "the body of leaf {index} in {name} of partition {group} is gone and should not be"
+                        "the body of leaf {index} in {name} of partition {group} was deleted but must be retained"
                     ));
                 }
                 if name.ends_with(".stub") && leaf.event.agent().is_some_and(|(_, tenant, _)| stays(tenant)) {
                     wrong.push(format!(
-                        "leaf {index} of partition {group} is in the object store, and its tenant does not want it to"
+                        "leaf {index} of partition {group} is in the object store, against its tenant's settings"
                     ));
                 }
                 if gone.is_none() && rule.may_drop(&leaf, sealed_for(stored)).is_some_and(must_go) {
                     late.push(format!(
-                        "the body of leaf {index} in {name} of partition {group} is there and should be gone"
+                        "the body of leaf {index} in {name} of partition {group} should have been deleted by now"
                     ));
                 }
             }

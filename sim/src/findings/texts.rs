@@ -1,6 +1,8 @@
-//! Searches for words on every node, as a person would who does not know where they are.
+//! Runs text searches on every node, like a user who does not know which partition contains the
+//! words.
 //!
-//! The expected results come from the bodies that readers see, independently of the nodes' indexes.
+//! The expected results are computed from the bodies that the API returns, independently of the
+//! nodes' text indexes.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +20,12 @@ use crate::world::Fleet;
 
 /// Number of words to search for on each node.
 const WORDS: usize = 3;
-/// Number of entries of a page; small, so that results have several pages.
+/// Number of records per page. It is small so that results span several pages.
 const PAGE: usize = 40;
-/// Maximum number of pages of a result.
+/// Maximum number of pages to fetch for one search.
 const PAGES_MAX: usize = 2_000;
 
-/// Searches on every node.
+/// Runs the text searches on every node. Returns an empty list if text search is disabled.
 pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
     let mut all = Vec::new();
     if !has_text_search() {
@@ -36,8 +38,8 @@ pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
             let found = pages(&running.service, Some(text.clone()), number % 2 == 0).await.map(hits_of);
             answers.push((text, found));
         }
-        // Bodies that expire meanwhile, or could not be opened before or after, may be found or
-        // not.
+        // Read all records again. If a body was readable only before or only after the searches,
+        // for example because it expired, the searches may or may not return it.
         let Ok(after) = pages(&running.service, None, true).await else { continue };
         for (text, found) in answers {
             let there = matching(&before, &text).intersection(&matching(&after, &text)).copied().collect();
@@ -49,7 +51,7 @@ pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
     all
 }
 
-/// Returns frequent and rare words, beginnings of words, and one word that does not occur.
+/// Returns search terms: frequent and rare words, a prefix query, and one word that does not occur.
 fn search_terms(entries: &[EntryView]) -> Vec<String> {
     let step = (entries.len() / WORDS).max(1);
     let words: Vec<String> =
@@ -68,7 +70,7 @@ fn matching(entries: &[EntryView], text: &str) -> BTreeSet<DecisionId> {
     entries.iter().filter(has).map(|entry| entry.decision_id).collect()
 }
 
-/// Returns the entries found, and whether their bodies could be opened.
+/// Returns the id of each record found, and whether its body could be decrypted.
 fn hits_of(entries: Vec<EntryView>) -> Vec<Hit> {
     entries.into_iter().map(|entry| Hit { id: entry.decision_id, is_read: entry.body.is_some() }).collect()
 }
@@ -112,7 +114,7 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
         };
         let page = service.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
         if !page.missing_partitions.is_empty() {
-            return Err(format!("partitions {:?} did not answer", page.missing_partitions));
+            return Err(format!("partitions {:?} did not respond", page.missing_partitions));
         }
         entries.extend(page.entries);
         if !page.more {
@@ -120,10 +122,10 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
         }
         cursor = Some(page.cursor);
     }
-    Err("there was no end of pages".to_owned())
+    Err("pagination did not terminate".to_owned())
 }
 
-/// Names the search in reports.
+/// Formats the search terms and the node, for use in violation messages.
 impl std::fmt::Display for TextSearchResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let NodeId(node) = self.node;

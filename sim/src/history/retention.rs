@@ -1,4 +1,4 @@
-//! The clients' record of legal holds and expired bodies.
+//! The part of the client history that records legal holds and expired bodies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use nethical_protocol::ids::DecisionId;
 
 use super::History;
 
-/// A legal hold on an agent of the spread tenant.
+/// A legal hold on an agent of the multi-partition tenant.
 #[derive(Debug, Clone)]
 pub struct LegalHoldRecord {
-    /// The held agent.
+    /// The agent that the legal hold covers.
     pub agent: String,
-    /// Time of the first call to set the hold.
+    /// Time of the first request to set the hold.
     pub called: Duration,
     /// Time at which the hold was acknowledged.
     pub stands: Option<Duration>,
-    /// Time of the first call to lift the hold.
+    /// Time of the first request to lift the hold.
     pub lift_called: Option<Duration>,
-    /// Time at which the lifting was acknowledged.
+    /// Time at which the request to lift the hold was acknowledged.
     pub lifted: Option<Duration>,
 }
 
@@ -29,7 +29,8 @@ pub(super) struct RetentionHistory {
 }
 
 impl History {
-    /// Records the first call to set a legal hold. Returns its number.
+    /// Records the first request to set a legal hold. Returns the number that identifies the hold
+    /// in later calls.
     pub fn legally_held(&self, agent: String, called: Duration) -> usize {
         let holds = &mut self.inner.lock().kept.holds;
         holds.push(LegalHoldRecord { agent, called, stands: None, lift_called: None, lifted: None });
@@ -41,12 +42,12 @@ impl History {
         self.change(number, |hold| hold.stands = Some(now));
     }
 
-    /// Records the first call to lift a legal hold.
+    /// Records the first request to lift a legal hold.
     pub fn legal_hold_lift_called(&self, number: usize, now: Duration) {
         self.change(number, |hold| hold.lift_called = Some(now));
     }
 
-    /// Records that the lifting of a legal hold was acknowledged.
+    /// Records that the request to lift a legal hold was acknowledged.
     pub fn legal_hold_lifted(&self, number: usize, now: Duration) {
         self.change(number, |hold| hold.lifted = Some(now));
     }
@@ -57,15 +58,15 @@ impl History {
         }
     }
 
-    /// Returns true if a legal hold on the agent was in force all the time from `begun` until now.
+    /// Returns `true` if a legal hold on the agent has certainly been active from `begun` until
+    /// now.
     pub fn is_legally_held(&self, agent: &str, begun: Duration) -> bool {
         let held =
             |hold: &LegalHoldRecord| hold.stands.is_some_and(|stands| stands <= begun) && hold.lift_called.is_none();
         self.inner.lock().kept.holds.iter().any(|hold| hold.agent == agent && held(hold))
     }
 
-    /// Returns true if a legal hold on the agent may have been in force at some time from `begun`
-    /// until now.
+    /// Returns `true` if a legal hold on the agent may have been active at any time since `begun`.
     pub fn may_be_legally_held(&self, agent: &str, begun: Duration) -> bool {
         let holds = &self.inner.lock().kept.holds;
         holds.iter().any(|hold| hold.agent == agent && hold.lifted.is_none_or(|lifted| lifted >= begun))
@@ -81,7 +82,8 @@ impl History {
         self.inner.lock().kept.expired.clone()
     }
 
-    /// Returns false if nobody ever asked for a legal hold on the decision's agent.
+    /// Returns `true` if a legal hold was ever requested for the decision's agent, or if the
+    /// history does not contain the decision.
     pub fn was_ever_held(&self, id: DecisionId) -> bool {
         let inner = self.inner.lock();
         let mut matching = inner

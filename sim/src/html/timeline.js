@@ -1,5 +1,5 @@
-// Draws a run on the page of timeline.html, from the JSON element that html.rs puts there. Everything in it comes from
-// outside: it reaches the screen as text (textContent, fillText) and never as markup. Nothing here asks a network.
+// Draws the timeline of a run from the JSON element that html.rs inserts into timeline.html. The data is untrusted, so
+// it is only displayed as text (textContent, fillText) and never as markup. The script makes no network requests.
 'use strict';
 (() => {
 const $ = id => document.getElementById(id), run = JSON.parse($('run').textContent);
@@ -9,7 +9,7 @@ const put = (map, key, make) => map.get(key) ?? (map.set(key, make()), map.get(k
 const clamp = (x, least, most) => Math.max(least, Math.min(most, x));
 const add = (to, tag, text, cls) => Object.assign(to.appendChild(document.createElement(tag)), { textContent: text ?? '', className: cls ?? '' });
 
-// Colours, after Okabe and Ito. Every meaning has a shape, a hatch or a word besides its colour.
+// Colour-blind-safe colours, based on Okabe and Ito. Every meaning also has its own shape, hatching or label.
 const THEMES = {
   light: { bg: '#f6f7f7', panel: '#ffffff', fg: '#1c2227', quiet: '#616b74', line: '#dfe3e6', good: '#00734f', wrong: '#c4122f',
     up: '#b5c4bf', starting: '#8b979b', down: '#41474d', leader: '#0072b2', follower: '#b9d5e8', unknown: '#8c949b',
@@ -22,16 +22,17 @@ const THEMES = {
     allow: '#14b88a', restrict: '#6cc0f0', escalate: '#f0b32e', block: '#e8732a', terminate: '#c983b4', problem: '#929ca3',
     open: '#e4e8ea', deliver: '#93a4b3', answer: '#35c9a0', lost: '#f0556b', 'answer-lost': '#f0a04b' },
 };
-// How an area is filled where it is not plain: how strongly, and with which hatch.
+// Opacity and hatch pattern of the areas that do not have a solid fill.
 const STYLES = { net: [.1, '/'], disk: [.22], clock: [.16, '.'], power: [.14, 'x'], other: [.14, '-'], starting: [.18, '/'], unknown: [.08, '/'] };
 const FAULTS = [['disk', /disk|rot|misdirect/], ['clock', /clock|drift/], ['power', /power|crash|kill|wipe|stop/],
   ['net', /cut|flap|loss|lost|duplicate|reorder|gray|slow|delay|bandwidth|net|partition/], ['other', /^/]];
-// The rare and grave ones last: they are drawn over others that share their pixels.
+// Rare and severe verdicts come last, so that they are drawn on top when operations overlap.
 const VERDICTS = ['allow', 'restrict', 'escalate', 'problem', 'block', 'terminate', 'open'];
 const MESSAGES = ['deliver', 'answer', 'answer-lost', 'lost'];
 const ADMIN = { hold: 'H', policy: 'P', limit: 'L', release: 'R' };
 
-// What the events say, as lives, leaders, operations and faults: spans from t0 to t1, null where they have no end.
+// Convert the events into spans for node states, leadership, operations and faults. A span lasts from t0 to t1, and t1
+// is null if the span never ends.
 const events = (Array.isArray(run.events) ? run.events : []).filter(e => e && typeof e === 'object');
 for (const e of events) e.at = num(e.at);
 events.sort((a, b) => a.at - b.at);
@@ -88,7 +89,7 @@ const byNumber = (a, b) => a - b || String(a).localeCompare(String(b));
 const nodeList = [...nodes.values()].sort((a, b) => byNumber(a.n, b.n));
 const mostLed = nodeList.reduce((most, n) => n.led.reduce((most, l) => Math.max(most, l.groups.length), most), 1);
 const groupName = g => `g${g}` + ({ 0: ' meta', 1: ' control' }[g] ?? '');
-// Puts spans that overlap into rows of their own, as long as there are rows; answers how many there are.
+// Assigns overlapping spans to separate rows, using at most `most` rows. Returns the number of rows used.
 const pack = (spans, most, until) => {
   const ends = [];
   for (const s of spans) {
@@ -102,7 +103,7 @@ const faultRows = pack(faults, 12, f => f.t1 ?? end);
 const clientList = [...clients].sort((a, b) => byNumber(a[0], b[0]))
   .map(([name, list]) => ({ name, list, rows: pack(list, 8, o => o.t1 ?? o.again ?? o.t0 + end / 200) }));
 
-// The view. The address can ask for one: #zoom=20-25&expand=2,3 (or all)&cursor=22.5&messages=0&dark (or light)
+// The view state. The URL fragment can set it: #zoom=20-25&expand=2,3 (or all)&cursor=22.5&messages=0&dark (or light)
 const hash = new Map(location.hash.slice(1).split('&').map(part => part.split('=')));
 const expanded = new Set(), least = Math.max(.001, end / 1e6);
 let v0 = low, v1 = high, cursor = null, W = 0, H = 0, T = THEMES.light, hits = [], flags = [], lanes = [];
@@ -146,7 +147,7 @@ const fill = (c, key, px, py, w, h, weak = 1) => {
 };
 const operation = (c, o, x0, x1, y, h) => {
   const left = x0 + .5, top = y + .5, low = y + h - .5;
-  if (o.verdict === 'open') { // Hollow, and without an end where no other attempt follows.
+  if (o.verdict === 'open') { // An outline, left open at the end if the request was never retried.
     lines(c, T.open, [[x1, top, left, top, left, low, x1, low, ...(o.again != null ? [x1, top] : [])]], [3, 2]);
     if (o.again == null) lines(c, T.open, [[x1 - 3, top, x1 + 1, y + h / 2, x1 - 3, low]]);
   } else if (o.verdict === 'problem') {
@@ -194,7 +195,7 @@ function layout() {
     const made = add(box, l.n ? 'button' : 'div', l.label);
     made.style.top = l.y + (l.n ? 7 : clamp((l.h - 15) / 2, 1, 6)) + 'px';
     if (!l.n) continue;
-    Object.assign(made, { title: 'Show or hide its groups', onclick: () => expand(l.n.n) });
+    Object.assign(made, { title: 'Show or hide the Raft groups of this node', onclick: () => expand(l.n.n) });
     made.dataset.node = l.n.n; made.setAttribute('aria-expanded', String(l.groups.length > 0)); add(made, 'small', l.n.region);
     if (focused === String(l.n.n)) made.focus();
     l.groups.forEach((g, i) => { add(box, 'div', groupName(g), 'sub').style.top = l.y + 48 + i * 15 + 'px'; });
@@ -205,7 +206,7 @@ const expand = n => { if (!expanded.delete(n)) expanded.add(n); layout(); };
 const expandAll = () => { const all = nodeList.every(n => expanded.has(n.n)); expanded.clear(); if (!all) for (const n of nodeList) expanded.add(n.n); layout(); };
 let waiting = false;
 const redraw = () => { if (!waiting) { waiting = true; requestAnimationFrame(() => { waiting = false; draw(); }); } };
-// Those of a list that are in view, with their place on the screen.
+// Yields the spans of a list that are in view, each with its x position, width and end time.
 const seen = function* (list, wide = 1) {
   for (const s of list) if (s.t0 <= v1 && (s.t1 ?? end) >= v0) yield [s, x(s.t0), Math.max(wide, x(s.t1 ?? end) - x(s.t0)), s.t1 ?? end];
 };
@@ -292,7 +293,7 @@ function drawMessages(c) {
   const alpha = clamp(W / (v1 - v0) / messages.length * .8, .14, .8);
   for (const kind of MESSAGES) for (const e of some) {
     if (e.message !== kind) continue;
-    // A lost one ends on its way, in a cross; one that arrived ends in a dot.
+    // A lost message ends partway in a cross. A delivered message ends in a dot.
     const lost = kind.endsWith('lost'), part = lost ? .7 : 1, x1 = x(e.at) - 5 * (1 - part), y0 = middle.get(e.from), y1 = y0 + (middle.get(e.to) - y0) * part;
     c.globalAlpha = alpha; lines(c, T[kind], [[x(e.at) - 5, y0, x1, y1]], lost ? [4, 3] : []);
     if (lost) lines(c, T[kind], [[x1 - 3, y1 - 3, x1 + 3, y1 + 3], [x1 - 3, y1 + 3, x1 + 3, y1 - 3]]);
@@ -301,7 +302,7 @@ function drawMessages(c) {
   }
   c.globalAlpha = 1;
 }
-// Above the lanes: the whole run with the part in view, the axis, and a flag for every violation.
+// The header shows an overview of the run with the visible range marked, the time axis, and a flag per violation.
 const OVER = 34, AXIS = 54;
 function drawHead(times, step) {
   const rows = Math.min(3, violations.length), c = prepare($('over'), W, AXIS + rows * 17), all = t => (t - low) / (high - low) * W;
@@ -330,7 +331,7 @@ function drawHead(times, step) {
   });
 }
 
-// Words for what is under the pointer.
+// Tooltips for the item under the pointer.
 const span = (t0, t1) => `${seconds(t0)} – ${t1 == null ? 'end' : `${seconds(t1)} (${(t1 - t0).toFixed(3)} s)`}`;
 const FIRST = ['request', 'check', 'phase', 'fault', 'what', 'message', 'from', 'to', 'group', 'leader', 'verdict', 'code'], LAST = FIRST.length;
 const place = k => FIRST.includes(k) ? FIRST.indexOf(k) : LAST;
@@ -340,10 +341,10 @@ const tips = {
   life: ([n, s, t1]) => [`Node ${n.n} ${s.state}`, [['time', span(s.t0, t1)], ['region', n.region]]],
   led: ([n, s, t1]) => [`Node ${n.n} leads ${s.groups.length} groups`,
     [['groups', s.groups.map(groupName).join(', ') || 'none'], ['time', span(s.t0, t1)]]],
-  role: ([n, g, s, t1]) => [`Node ${n.n}, ${groupName(g)}: ${s.here ? 'leader' : s.leader == null ? 'knows no leader' : `follower of ${s.leader}`}`,
+  role: ([n, g, s, t1]) => [`Node ${n.n}, ${groupName(g)}: ${s.here ? 'leader' : s.leader == null ? 'no known leader' : `follower of ${s.leader}`}`,
     [['term', str(s.term)], ['time', span(s.t0, t1)]]],
   op: ({ e, answer, verdict, t0, t1, again }) => [
-    `${str(e.request)}: ` + (!answer ? again != null ? 'no answer, tried again' : 'never answered' : verdict === 'problem' ? `problem ${str(answer.code ?? answer.verdict)}` : verdict),
+    `${str(e.request)}: ` + (!answer ? again != null ? 'no response, retried' : 'no response' : verdict === 'problem' ? `error ${str(answer.code ?? answer.verdict)}` : verdict),
     [['called', `node ${str(e.node)}, attempt ${str(e.attempt)}`], ['time', span(t0, t1 ?? again)], ['id', str(answer?.id)], ['replayed', answer?.replayed ? 'yes' : '']]],
   message: e => [`${str(e.message)}: ${str(e.from)} → ${str(e.to)}`, [['at', seconds(e.at, 1e-6)], ['lane', str(e.lane)], ['bytes', str(e.bytes)]]],
   violation: e => [`Violation: ${str(e.check)}`, [['at', seconds(e.at, 1e-6)], ['node', str(e.node)], ['what', str(e.what)]]],
@@ -433,13 +434,13 @@ addEventListener('keydown', e => {
   e.preventDefault(); keys[e.key](e);
 });
 
-// The legend is painted by what paints the lanes.
-const LEGEND = { Node: { up: 'up', starting: 'starting', down: 'down', '': '│ something rare happened' },
-  Groups: { leader: 'leads', follower: 'follows', unknown: 'knows no leader', term: 'new term' },
+// The legend is drawn with the same functions as the lanes.
+const LEGEND = { Node: { up: 'up', starting: 'starting', down: 'down', '': '│ coverage goal reached' },
+  Groups: { leader: 'leader', follower: 'follower', unknown: 'no known leader', term: 'new term' },
   Faults: { net: 'network', disk: 'disk', clock: 'clock', power: 'power, crash', other: 'other' },
-  Operations: { ...Object.fromEntries(VERDICTS.map(v => [v, v])), open: 'no answer', replayed: 'replayed' },
+  Operations: { ...Object.fromEntries(VERDICTS.map(v => [v, v])), problem: 'error', open: 'no response', replayed: 'replayed' },
   Administrator: { '': 'H hold · P policy · L limit · R release' },
-  Messages: { deliver: 'delivered', answer: 'answered', lost: 'lost', 'answer-lost': 'answer lost' } };
+  Messages: { deliver: 'delivered', answer: 'response delivered', lost: 'lost', 'answer-lost': 'response lost' } };
 const swatch = (c, key) => {
   const as = { replayed: { verdict: 'allow', answer: { replayed: true } } }[key] ?? { verdict: key };
   if (VERDICTS.includes(as.verdict)) operation(c, as, 1, 19, 2, 8);
@@ -465,7 +466,7 @@ function theme() {
   redraw();
 }
 
-// The rest of the page. A violation is listed once: by its event where it has one, else by its sentence.
+// Fill in the rest of the page. Each violation is listed once, using its trace event if it has one and its message if not.
 document.title = $('title').textContent = str(run.title) || 'Timeline';
 $('commit').textContent = str(run.commit); $('replay').textContent = str(run.replay);
 $('copy').onclick = async () => {
@@ -475,7 +476,7 @@ $('copy').onclick = async () => {
 };
 const sentences = (run.violations ?? []).map(str).filter(text => !violations.some(e => str(e.what) && text.includes(str(e.what))));
 const wrongs = Math.max(num(run.bad), violations.length + sentences.length);
-$('verdict').textContent = wrongs ? `✕ Bad: ${wrongs} violation${wrongs > 1 ? 's' : ''}` : '✓ Good: no violation';
+$('verdict').textContent = wrongs ? `✕ Failed: ${wrongs} violation${wrongs > 1 ? 's' : ''}` : '✓ Passed: no violations';
 $('verdict').classList.toggle('bad', wrongs > 0);
 const list = (tag, when, what) => { const made = add(add($('wrong'), 'li'), tag); add(made, 'b', when); add(made, 'span', what); return made; };
 violations.forEach((e, i) => {

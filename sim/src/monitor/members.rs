@@ -1,17 +1,18 @@
-//! Checks decisions about the members of groups as they are made, against what all nodes really
-//! have at that moment.
+//! Checks voter promotions and log purges as they happen, by comparing them with the actual state
+//! of all replicas at that moment.
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::Group;
 
 use crate::world::Fleet;
 
-/// Number of log entries that a replica may lack when it gets a vote.
+/// Maximum number of log entries by which a replica may lag when it is promoted to voter.
 const BEHIND_MAX: u64 = 256;
-/// Number of log segments from which a leader waits for no new replica.
+/// Once a group pins this many WAL segments, its leader may purge entries without waiting for new
+/// replicas.
 const HELD_SEGMENTS_MAX: u64 = 64;
 
-/// Takes an observation from production code on a node.
+/// Processes an observation from production code on `node`, and records any violation.
 pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
     let found = match (name, facts) {
         ("members.voter", [group, replica, on, last]) => {
@@ -27,25 +28,26 @@ pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
     }
 }
 
-/// Returns a node's replica of a group if it has this id.
+/// Returns the node's replica of `group`, provided that its id is `replica`.
 fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Option<Group> {
     fleet.node(node)?.handles.replicas.replica(group).filter(|found| found.replica().0 == replica)
 }
 
-/// Checks that a replica gets its vote only with its log and its audit trail.
+/// Checks that a replica is promoted to voter only after it has caught up on both the Raft log and
+/// the audit log.
 fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last: u64) -> Option<String> {
     let found = replica_of(fleet, group, replica, node)?.log().last_index();
     if found + BEHIND_MAX < last {
-        return Some(format!("node {node} gets a vote in partition {group}, and has {found} of {last} entries"));
+        return Some(format!("node {node} became a voter in partition {group} with {found} of {last} entries"));
     }
     let store = fleet.node(node)?.handles.replicas.audit(group)?;
     let stored = store.stored().0;
     let wanted = store.trail.first();
     (stored < wanted)
-        .then(|| format!("node {node} gets a vote in partition {group}, and has {stored} of {wanted} leaves"))
+        .then(|| format!("node {node} became a voter in partition {group} with {stored} of {wanted} leaves"))
 }
 
-/// Checks that a leader keeps the entries that a new replica within its reach still needs.
+/// Checks that a leader does not purge entries that a reachable new replica still needs.
 fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<String> {
     let running = fleet.node(leader)?;
     let handles = &running.handles;
@@ -62,5 +64,5 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
         (found < up_to).then_some((node, found))
     });
     let (node, found) = lacking.next()?;
-    Some(format!("the leader of partition {group} drops entries up to {up_to}, and node {node} has {found} of them"))
+    Some(format!("the leader of partition {group} purges entries up to {up_to}, but node {node} has only {found}"))
 }

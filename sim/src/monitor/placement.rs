@@ -1,7 +1,9 @@
-//! Checks that a cluster at rest has what its nodes allow: all voters, in as many regions and zones
-//! as possible, and leaders in the regions of their homes.
+//! Checks that a converged cluster has the best placement that its nodes allow. Each group must
+//! have its full number of voters, spread over as many regions and zones as possible, and its
+//! leader must be in its home's region.
 //!
-//! It counts regions and zones by itself, and does not ask the planner whose result it judges.
+//! The check counts regions and zones itself, so that it is independent of the placement planner
+//! that it verifies.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,8 @@ use nethical_protocol::topology::{Member, MemberState, Placement, Topology};
 use super::leaderships;
 use crate::world::Fleet;
 
-/// Returns one sentence for each group that could be placed better, or is led from abroad.
+/// Returns one message for each group that could be placed better or whose leader is outside its
+/// home's region.
 pub fn flaws(fleet: &Fleet) -> Vec<String> {
     let topology = fleet.newest_topology().unwrap_or_default();
     let mut found = Vec::new();
@@ -33,7 +36,8 @@ pub fn flaws(fleet: &Fleet) -> Vec<String> {
     found
 }
 
-/// Says what a group lacks although the members could give it.
+/// Describes how a group's placement could be improved with the available members. Returns `None`
+/// if there is no improvement.
 fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
     let home = topology.home(&placement.home).map_or_else(HomeSpec::default, |home| home.spec.clone());
     let allowed: Vec<&Member> = topology.members.iter().filter(|one| is_up(one) && home.allows(&one.region)).collect();
@@ -42,7 +46,8 @@ fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
     if voters.len() < replicas && allowed.len() >= replicas {
         return Some(format!("has fewer than {replicas} voters"));
     }
-    // An administrator has chosen the nodes, or a single voter gains nothing from moving.
+    // Skip groups that an administrator has pinned to specific nodes, and groups with a single
+    // voter, which gain nothing from moving.
     if placement.is_pinned || voters.len() == 1 {
         return None;
     }
@@ -83,7 +88,8 @@ mod tests {
 
     use super::*;
 
-    /// Judges voters for a home in `eu`. Nodes 1 to 4 are there, in the zones a, a, b and c.
+    /// Returns the placement flaw, if any, of the voters `wanted` for a home in region `eu`. Nodes
+    /// 1 to 4 are in that region, in the zones a, a, b and c.
     fn judged(survive: Option<SurvivalGoal>, wanted: &[u64]) -> String {
         let places = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("eu", "c"), ("us", "a"), ("ap", "a"), ("sa", "a")];
         let nodes: Vec<RingNode> = (1..)
@@ -100,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_that_could_be_more_diverse_or_nearer_to_their_home_are_found() {
+    fn voters_that_could_be_spread_wider_or_closer_to_their_home_are_detected() {
         assert_eq!(judged(None, &[1, 5, 6]), "");
         assert_eq!(judged(None, &[1]), "has fewer than 3 voters");
         assert_eq!(judged(None, &[1, 3, 5]), "could be in more regions");

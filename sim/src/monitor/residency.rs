@@ -1,7 +1,8 @@
-//! Checks that nothing of a home was ever on a node outside of the residency that was then in force
-//! (ARCHITECTURE.md G8): no message, no answer to a client, no file and no object.
+//! Checks data residency (guarantee G8 in ARCHITECTURE.md). No message, client response, file or
+//! object that belongs to a home may ever be on a node outside the home's residency at that time.
 //!
-//! Residencies come from the plan. The cluster only tells to which home a partition belongs.
+//! The residencies are taken from the plan. The check relies on the cluster only to map partitions
+//! to homes.
 
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use nethical_env::Clock;
 use crate::world::Fleet;
 use crate::world::sightings::{Owner, ResidencyObservation};
 
-/// Interval between two looks at all disks.
+/// Interval between two scans of all disks.
 const EVERY: Duration = Duration::from_millis(250);
 
-/// Notes the files of all machines repeatedly, until it is stopped from outside.
+/// Periodically records which files each machine stores, until the task is cancelled. Returns
+/// immediately if no home has a residency.
 pub async fn watch_disks(fleet: Fleet) {
     while fleet.homes().have_residency() {
         for node in fleet.nodes() {
@@ -23,7 +25,8 @@ pub async fn watch_disks(fleet: Fleet) {
     }
 }
 
-/// Returns one sentence for each home or partition that was seen on a node outside.
+/// Returns one message for each home or partition whose data was observed on a node outside its
+/// residency.
 pub fn breaches(fleet: &Fleet) -> Vec<String> {
     let topology = fleet.newest_topology().unwrap_or_default();
     let breaches =
@@ -34,7 +37,7 @@ pub fn breaches(fleet: &Fleet) -> Vec<String> {
             };
             let is_outside = !fleet.homes().is_inside(home, node, at);
             is_outside
-                .then(|| format!("node {node} is outside of home {home}, and had {what} at {} ms", at.as_millis()))
+                .then(|| format!("node {node} is outside of home {home}, but had {what} at {} ms", at.as_millis()))
         });
     breaches.collect()
 }
