@@ -1,8 +1,9 @@
-//! Answers the probes in production code during a run: planted bugs and constants of the plan,
-//! places at which a machine is delayed or loses power, and observations for the invariants.
+//! Implements the probes in production code for the duration of a run. The probes enable injected
+//! bugs, override constants, delay or crash machines at fault injection points, and pass
+//! observations to the invariant checks.
 //!
-//! The answers apply to the run's thread. A build without the feature `probes` has no probes, so
-//! its runs are equally safe but cannot use these.
+//! The implementation is installed only on the run's thread. A build without the `probes` feature
+//! has no probes, so its runs are equally safe but cannot use these features.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,12 +24,12 @@ use crate::plan::fault::Fault;
 use crate::trace::{Field, Trace};
 use crate::watch::Invariants;
 
-/// Powers a machine off at once, for a number of milliseconds.
+/// Callback that immediately powers off a machine for the given number of milliseconds.
 type PowerOffHook = Box<dyn Fn(NodeId, u64) + Send + Sync>;
-/// Takes an observation from a node: its name and its facts.
+/// Callback that receives an observation from a node, with the observation's name and values.
 type ObserveHook = Box<dyn Fn(NodeId, &str, &[u64]) + Send + Sync>;
 
-/// The probes' answers in one run. Clones share them.
+/// The probe implementation for one run. Clones share the same state.
 #[derive(Clone)]
 pub struct SimProbes {
     inner: Arc<Inner>,
@@ -46,7 +47,7 @@ struct Inner {
     onlooker: Mutex<Option<ObserveHook>>,
 }
 
-/// An active fault at a place of the code.
+/// An active fault that triggers at a fault injection point in the code.
 struct Active {
     fault: Fault,
     rng: ChaCha12Rng,
@@ -54,7 +55,7 @@ struct Active {
 }
 
 impl SimProbes {
-    /// Creates the answers that a plan asks for from the start.
+    /// Creates the probes with the plan's injected bug and knobs. No fault is active initially.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Invariants) -> Self {
         let planted = plan.planted.clone();
         let knobs = plan.knobs.clone();
@@ -67,36 +68,36 @@ impl SimProbes {
         *self.inner.stopper.lock() = Some(Box::new(stopper));
     }
 
-    /// Sets the function that gets all observations.
+    /// Sets a callback that receives all observations.
     pub fn on_observe(&self, onlooker: impl Fn(NodeId, &str, &[u64]) + Send + Sync + 'static) {
         *self.inner.onlooker.lock() = Some(Box::new(onlooker));
     }
 
-    /// Answers the probes of this thread from now on.
+    /// Installs this implementation for all probes on the current thread.
     pub fn install(&self) {
         nethical_protocol::probe::install(Some(std::rc::Rc::new(self.clone())));
     }
 
-    /// Stops answering the probes of this thread.
+    /// Uninstalls this implementation from the current thread and clears its callbacks.
     pub fn remove(&self) {
         *self.inner.stopper.lock() = None;
         *self.inner.onlooker.lock() = None;
         nethical_protocol::probe::install(None);
     }
 
-    /// Starts a fault at a place of the code.
+    /// Activates a fault that triggers at a fault injection point.
     pub fn begin(&self, seed: u64, id: u32, fault: Fault) {
         let rng = rng::fork(seed, &format!("fault {id}"));
         self.inner.active.lock().insert(id, Active { fault, rng, passes: 0 });
     }
 
-    /// Ends a fault at a place of the code.
+    /// Deactivates the fault with the given id.
     pub fn end(&self, id: u32) {
         self.inner.active.lock().remove(&id);
     }
 
-    /// Returns the counts of `sometimes!`, of unusual paths, and of places at which a machine lost
-    /// power.
+    /// Returns how often the run reached each `sometimes!` goal, took each `buggify!` path, and
+    /// lost power at each fault injection point.
     pub fn seen(&self) -> BTreeMap<&'static str, u64> {
         self.inner.seen.lock().clone()
     }
@@ -107,7 +108,7 @@ impl SimProbes {
     }
 }
 
-/// Returns the node whose task is running.
+/// Returns the node that owns the current task, or `None` if the task does not belong to a node.
 fn current() -> Option<NodeId> {
     Scope::current().map(|scope| NodeId(scope.label())).filter(|node| node.0 != 0)
 }

@@ -1,9 +1,12 @@
-//! Runs a plan and returns a report.
+//! Executes a plan and returns a report.
 //!
-//! The first phase tests safety: faults come and go while clients work. The second phase tests
-//! liveness after all faults have ended: every group must have a leader, every node must decide,
-//! all replicas must become equal, and a restart must restore the same state. Some plans then end
-//! in a disaster and a restore. Everything runs on one thread with paused time, and nothing may depend on the process.
+//! The first phase tests safety by injecting faults while clients send requests. The second phase
+//! tests liveness after all faults have ended: every group must have a leader, every node must
+//! return decisions, all replicas must converge, and a restart must recover the same state. Some
+//! plans then end with a disaster and a restore from backup.
+//!
+//! Everything runs on one thread with a paused clock, and no result may depend on the process that
+//! executes the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,29 +42,34 @@ use crate::world::{CrashKind, Fleet};
 mod disaster;
 mod offload;
 
-/// Time between the end of the clients' work and the end of the run.
+/// Clients stop sending new requests this long before the end of the run.
 const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
-/// Time limit after the run for the last client. Longer than any client is patient.
+/// Maximum time to wait for the last client after the end of the run. It exceeds every client's own
+/// timeout.
 const CLIENTS_MAX: Duration = Duration::from_secs(360);
-/// Time limit after the run for all groups to have leaders and for all replicas to become equal.
+/// Maximum time to wait for the cluster to converge, for example for all groups to elect leaders or
+/// for all replicas to catch up.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
-/// Number of such limits that a cluster may use while its topology keeps changing.
+/// Maximum number of `CONVERGENCE_MAX` periods to wait while the cluster's topology is still
+/// changing.
 const GROWTH_ROUNDS_MAX: usize = 12;
-/// Time limit after that for the last notification. Retries of old events have long pauses.
+/// Maximum time to wait for the last notification after the cluster has converged. Deliveries of
+/// old events are retried with a long backoff.
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
-/// Interval between two checks of an awaited condition.
+/// Polling interval used while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Minimum number of decisions a second. A run with fewer is void, because it shows too little.
+/// Minimum number of decisions per simulated second. A run with fewer decisions tests too little
+/// and is reported as void.
 const DECIDED_PER_S_MIN: u64 = 3;
-/// Fault id of the restart of the whole fleet.
+/// Fault id used for the final restart of all machines.
 const RESTART: u32 = u32::MAX;
 
 /// The results of a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Report {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// Simulated seconds, including convergence.
+    /// Length of the run in simulated seconds, including the time to converge.
     pub seconds: f64,
     /// SHA-256 over the trace.
     pub digest: String,
@@ -73,34 +81,37 @@ pub struct Report {
     pub faults: usize,
     /// Number of requests.
     pub requests: u64,
-    /// Number of requests with a decision that the client received.
+    /// Number of requests for which the client received a decision.
     pub decided: u64,
     /// Number of allowed requests.
     pub allowed: u64,
-    /// Number of requests without an answer when the client gave up.
+    /// Number of requests that had no response when the client timed out.
     pub unanswered: u64,
-    /// Number of decisions that were returned again.
+    /// Number of responses that repeated a recorded decision for a duplicate request.
     pub replays: u64,
-    /// Numbers of administrators' orders that were carried out, and that were not.
+    /// Numbers of successful and failed administrative operations.
     pub orders: (u64, u64),
     /// Number of times that a node became the leader of a group.
     pub leader_changes: u64,
-    /// Number of leaves in all logs together.
+    /// Total number of leaves in all audit logs.
     pub leaves: u64,
-    /// Time from the end of the last fault until every group had a leader that decides, in
-    /// milliseconds.
+    /// Time from the end of the last fault until every group had a leader that could make
+    /// decisions, in milliseconds. `None` if the cluster did not recover in time.
     pub healed_after_ms: Option<u64>,
-    /// True if there were too few decisions for the checks to mean much.
+    /// Whether the run made too few decisions for the checks to be meaningful.
     pub is_void: bool,
-    /// Counts of the goals that must be reached sometimes, of places at which a machine lost power,
-    /// and of unusual paths.
+    /// How often the run reached each coverage goal, lost power at each fault injection point, and
+    /// took each `buggify!` path.
     pub seen: BTreeMap<String, u64>,
-    /// Violations; empty for a good run.
+    /// The violations found. The list is empty if the run passed.
     pub violations: Vec<Violation>,
 }
 
-/// Runs a plan. Call this in a single-threaded runtime whose paused clock has not moved yet. With
-/// `incarnations`, nodes have their own runtimes, which the caller runs beside this one.
+/// Executes a plan and returns its report.
+///
+/// Call this function in a current-thread runtime whose paused clock has not advanced yet. If
+/// `incarnations` is set, each node gets its own runtime, and the caller must drive these runtimes
+/// together with the current one.
 pub async fn run(plan: &Plan, trace: Trace, incarnations: Option<Incarnations>) -> Report {
     let tasks_before = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let clock = SimClock::begin();
@@ -132,7 +143,8 @@ pub async fn run(plan: &Plan, trace: Trace, incarnations: Option<Incarnations>) 
     Report { digest: trace.digest(), events: trace.events(), ..report }
 }
 
-/// Checks that no task of the simulated world is left in the runtime.
+/// Returns a violation if tasks of the simulation are still alive. `before` is the number of tasks
+/// that were alive before the run.
 async fn leaked(before: usize) -> Option<Violation> {
     const YIELDS_MAX: usize = 2_000;
     let metrics = tokio::runtime::Handle::current().metrics();
@@ -142,11 +154,11 @@ async fn leaked(before: usize) -> Option<Violation> {
         }
         tokio::task::yield_now().await;
     }
-    let what = format!("{} tasks are alive after the end of the world", metrics.num_alive_tasks() - before);
+    let what = format!("{} tasks are still alive after the run ended", metrics.num_alive_tasks() - before);
     Some(Violation { check: "no-leak", at_ms: 0, what })
 }
 
-/// Name of the readiness check of a node's clock.
+/// Name of the readiness check that reports whether a node's clock is accurate.
 const CLOCK: &str = "clock";
 
 struct Run {
@@ -154,7 +166,7 @@ struct Run {
     nemesis: Nemesis,
     sim_probes: SimProbes,
     monitor: Monitor,
-    /// Scope of the clients and the monitor, which run outside of the nodes.
+    /// Task scope for the clients and the monitor, which do not belong to any node.
     outside: Scope,
     rng: ChaCha12Rng,
 }
@@ -168,7 +180,7 @@ impl Run {
         drop(self.outside.spawn(self.workload.callers.clone().watch(fleet.clone())));
         drop(self.outside.spawn(residency::watch_disks(fleet.clone())));
         if let Err(problem) = self.workload.set_up(&mut self.rng).await {
-            self.violated("furnish", format!("tenants and limits were not made: {problem}"));
+            self.violated("furnish", format!("failed to create tenants and limits: {problem}"));
         }
         fleet.event(None, "furnished", &[]);
         let healed_after = self.work(plan).await;
@@ -192,7 +204,8 @@ impl Run {
         residency::breaches(&fleet).into_iter().for_each(|what| self.violated("residency", what));
         let mut report = self.report(plan, healed_after, &findings);
         monitor.abort();
-        // A cluster that has failed before would only fail again.
+        // Skip the disaster if a check has already failed, because the same failure would only be
+        // reported again.
         if let Some(disaster) = plan.disaster.filter(|_| report.violations.is_empty() && found.is_empty()) {
             self.outside.kill();
             Box::pin(self.check_restore(disaster, &findings)).await;
@@ -206,7 +219,8 @@ impl Run {
         report
     }
 
-    /// Writes the first event: the machines and their regions.
+    /// Writes the first trace event, which lists the region of each machine and the length of the
+    /// run.
     fn trace_fleet(&self, plan: &Plan) {
         let regions = plan.fleet.regions.join(",");
         let fields = [("regions", Field::Text(&regions)), ("length_ms", Field::Number(plan.length_ms))];
@@ -217,7 +231,8 @@ impl Run {
         self.workload.fleet.watch().violated(check, what);
     }
 
-    /// Starts everybody who asks the cluster for something, by name.
+    /// Spawns all clients, approvers, administrators and outage watchers. Returns each task with a
+    /// name for error messages.
     fn start_clients(&self, plan: &Plan) -> Vec<(String, JoinHandle<()>)> {
         let until = plan.length() - WORK_ENDS_BEFORE;
         let work = &plan.work;
@@ -241,8 +256,8 @@ impl Run {
         tasks
     }
 
-    /// Lets clients work while faults come and go. Returns the time that the groups needed to have
-    /// leaders after the last fault.
+    /// Runs the workload while faults are injected. Returns the time from the end of the last fault
+    /// until all groups had leaders, or `None` if that took too long.
     async fn work(&mut self, plan: &Plan) -> Option<Duration> {
         let tasks = self.start_clients(plan);
         self.nemesis.clone().run(&plan.faults).await;
@@ -253,7 +268,7 @@ impl Run {
         for (who, task) in tasks {
             let left = (plan.length() + CLIENTS_MAX).saturating_sub(self.now());
             if timeout(self.workload.fleet.clock(), left, task).await.is_none() {
-                self.violated("liveness", format!("{who} still waits {} s after the run", CLIENTS_MAX.as_secs()));
+                self.violated("liveness", format!("{who} is still running {} s after the run", CLIENTS_MAX.as_secs()));
             }
         }
         self.workload.fleet.clock().reach(plan.length()).await;
@@ -264,7 +279,8 @@ impl Run {
         self.workload.fleet.clock().real()
     }
 
-    /// Waits until a condition holds. Returns false after the time limit.
+    /// Waits until `condition` is true. Returns `false` if that takes longer than
+    /// `CONVERGENCE_MAX`.
     async fn until(&self, condition: impl Fn(&Self) -> bool) -> bool {
         let begun = self.now();
         while !condition(self) {
@@ -276,16 +292,18 @@ impl Run {
         true
     }
 
-    /// True if a node says that its clock is off. Faults of clocks may last to the end of a plan;
-    /// such a node refuses, and clients ask others.
+    /// Returns `true` if the node reports that its clock is wrong.
+    ///
+    /// A clock fault may last until the end of a plan. The affected node then refuses requests, and
+    /// clients retry on other nodes.
     fn has_wrong_clock(&self, node: NodeId) -> bool {
         let running = self.workload.fleet.running_nodes();
         let checks = running.iter().find(|(id, _)| *id == node).map(|(_, running)| running.handles.membership.ready());
         checks.into_iter().flatten().any(|check| !check.ok && check.name == CLOCK)
     }
 
-    /// Lists the nodes that are not ready, and the partitions without a leader that may decide. A
-    /// wrong clock counts only if it leaves a partition without a leader.
+    /// Describes every node that is not ready and every partition that has no leader able to make
+    /// decisions. A wrong clock is ignored unless it leaves a partition without such a leader.
     fn not_leading(&self) -> Vec<String> {
         let fleet = &self.workload.fleet;
         let running = fleet.running_nodes();
@@ -299,7 +317,7 @@ impl Run {
                 running.handles.membership.ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
             why.extend(unready.map(|check| format!("node {node}: {}: {}", check.name, check.detail)));
             let leaderless = leaderships(running).into_iter().filter(|(_, leadership)| leadership.leader.is_none());
-            why.extend(leaderless.map(|(group, _)| format!("node {node} knows no leader of partition {group}")));
+            why.extend(leaderless.map(|(group, _)| format!("node {node} sees no leader for partition {group}")));
         }
         for group in fleet.partitions() {
             let decides = running.iter().any(|(_, running)| {
@@ -307,13 +325,14 @@ impl Run {
                 lead.is_some_and(|lead| lead.check_may_decide().is_ok())
             });
             if !decides {
-                why.push(format!("nobody decides for partition {group}"));
+                why.push(format!("partition {group} has no leader that can make decisions"));
             }
         }
         why
     }
 
-    /// Checks that new decisions succeed through every node with one call, after healing.
+    /// Checks that, after recovery, every node returns decisions for new requests on the first
+    /// attempt.
     async fn check_new_decisions(&mut self) {
         let nodes: Vec<NodeId> =
             self.workload.fleet.nodes().into_iter().filter(|node| !self.has_wrong_clock(*node)).collect();
@@ -329,15 +348,15 @@ impl Run {
                 let decided = answers.iter().filter(|answer| is_alive(answer)).count();
                 if decided < asked {
                     let why = answers.iter().find(|answer| !is_alive(answer)).map(|answer| &answer.result);
-                    let what = format!("after healing, node {node} decided {decided} of {asked} requests: {why:?}");
+                    let what = format!("after recovery, node {node} decided {decided} of {asked} requests: {why:?}");
                     self.violated("liveness", what);
                 }
             }
         }
     }
 
-    /// Checks that all replicas reach the same position after healing, and have fetched the leaves
-    /// that they skipped. Other checks compare their content.
+    /// Checks that, after recovery, all replicas reach the same log position and fetch any leaves
+    /// that they skipped. Other checks compare the contents of the replicas.
     async fn check_convergence(&self) {
         let fleet = self.workload.fleet.clone();
         let is_equal = |_: &Self| {
@@ -347,7 +366,8 @@ impl Run {
                 here && positions.windows(2).all(|pair| pair[0].1 == pair[1].1) && lacking(&fleet, group).is_empty()
             }) && unsettled(&fleet).is_empty()
         };
-        // A growing cluster makes many changes in turn, and gets more time while it does.
+        // A growing cluster makes many topology changes one after another. Keep waiting as long as
+        // the topology epoch advances.
         let epoch = || fleet.running_nodes().iter().map(|(_, running)| running.handles.topology.now().epoch).max();
         for _ in 0..GROWTH_ROUNDS_MAX {
             let before = epoch();
@@ -363,23 +383,24 @@ impl Run {
             for group in fleet.partitions() {
                 let positions = replicas_of(&fleet, group);
                 if positions.windows(2).any(|pair| pair[0].1 != pair[1].1) || positions.len() != voters(&fleet, group) {
-                    self.violated("convergence", format!("replicas of partition {group} stay at {positions:?}"));
+                    self.violated("convergence", format!("replicas of partition {group} are stuck at {positions:?}"));
                 }
                 for node in lacking(&fleet, group) {
-                    self.violated("convergence", format!("node {node} never got all leaves of partition {group}"));
+                    self.violated("convergence", format!("node {node} is still missing leaves of partition {group}"));
                 }
             }
         }
     }
 
-    /// Checks that voters become as diverse as the nodes allow, and that leaders return home.
+    /// Checks that voters end up spread over as many regions and zones as possible, and that each
+    /// leader returns to its home's region.
     async fn check_placement(&self) {
         if !self.until(|run| placement::flaws(&run.workload.fleet).is_empty()).await {
             placement::flaws(&self.workload.fleet).into_iter().for_each(|what| self.violated("placement", what));
         }
     }
 
-    /// Checks that all damage in closed audit segments is soon repaired, after healing.
+    /// Checks that, after recovery, all corruption in closed audit segments is repaired in time.
     async fn check_segments_repair(&self) {
         let reports = |run: &Self| -> Vec<(NodeId, FsckNode)> {
             let running = run.workload.fleet.running_nodes().into_iter();
@@ -397,16 +418,16 @@ impl Run {
             for (node, node_report) in reports(self).into_iter().filter(|(_, node_report)| !is_whole(node_report)) {
                 self.violated(
                     "convergence",
-                    format!("node {node} does not repair its audit segments: {node_report:?}"),
+                    format!("node {node} has not repaired its audit segments: {node_report:?}"),
                 );
             }
         }
     }
 
-    /// Checks that the hourly sums agree with the logs.
+    /// Checks that the hourly statistics agree with the audit logs.
     async fn check_stats(&self, findings: &Findings<'_>) {
         let Some((_, running)) = self.workload.fleet.running_nodes().into_iter().next() else { return };
-        // The node's own clock may be wrong.
+        // Set the end of the range explicitly, because the node's clock may be wrong.
         let query = StatsQuery { to_ns: Some(u64::MAX / 4), ..StatsQuery::default() };
         let wrong = match running.service.execute(GetStats { query }).await {
             Ok(view) => stats::check(findings, &view),
@@ -415,7 +436,8 @@ impl Run {
         wrong.into_iter().for_each(|what| self.violated("stats", what));
     }
 
-    /// Checks that all events of the logs soon arrive, after healing.
+    /// Checks that, after recovery, a notification for every event in the audit logs is delivered
+    /// in time.
     async fn check_notifications(&self, findings: &Findings<'_>) {
         let fleet = &self.workload.fleet;
         let views = fleet.running_nodes().into_iter().map(|(_, running)| running.handles.rules.view());
@@ -431,19 +453,20 @@ impl Run {
         }
     }
 
-    /// Powers all machines off at once, and checks that the durable data restores the same state.
+    /// Powers off all machines simultaneously, restarts them, and checks that they recover the same
+    /// state from their durable data.
     async fn check_restart(&mut self, findings: &Findings<'_>) {
         let fleet = self.workload.fleet.clone();
         fleet.nodes().into_iter().for_each(|node| fleet.power_off(node, RESTART, CrashKind::Clean));
         fleet.nodes().into_iter().for_each(|node| fleet.power_on(node, RESTART));
         if !self.until(|run| run.not_leading().is_empty()).await {
-            self.violated("restart", format!("after a restart of all: {}", self.not_leading().join("; ")));
+            self.violated("restart", format!("after restarting all nodes: {}", self.not_leading().join("; ")));
             return;
         }
         for ((group, node), log) in &findings.logs {
             let replica = fleet.node(*node).and_then(|running| running.handles.replicas.partition(*group));
             let Some(replica) = replica else {
-                self.violated("restart", format!("partition {group} is gone from node {node} after a restart"));
+                self.violated("restart", format!("partition {group} is missing on node {node} after a restart"));
                 continue;
             };
             let size = log.hashes.len() as u64;
@@ -452,11 +475,11 @@ impl Run {
                 _ => None,
             };
             if root.is_some_and(|root| root != log.root) {
-                self.violated("restart", format!("partition {group} on node {node} has another root after a restart"));
+                self.violated("restart", format!("partition {group} on node {node}: root changed after a restart"));
             }
             let found = replica.store.read(0, size).await.map(|records| records.len() as u64);
             if !matches!(found, Ok(count) if count > 0 || size == 0) {
-                self.violated("restart", format!("partition {group} on node {node}: leaves do not read: {found:?}"));
+                self.violated("restart", format!("partition {group} on node {node}: cannot read leaves: {found:?}"));
             }
         }
     }
@@ -493,34 +516,36 @@ impl Run {
     }
 }
 
-/// Returns the number of nodes on which a group is wanted. A residency may allow fewer than the
-/// plan asks for.
+/// Returns the number of nodes that should have a replica of the group. A home's residency may
+/// allow fewer replicas than the plan specifies.
 fn voters(fleet: &Fleet, group: GroupId) -> usize {
     let wanted = fleet.newest_topology().and_then(|topology| Some(topology.placement(group)?.wanted.len()));
     wanted.unwrap_or(fleet.spec().replicas)
 }
 
-/// Lists the groups that still move, and nodes with an uneven share.
+/// Describes all unfinished moves and handoffs, and any topology change that is still needed to
+/// balance the nodes.
 fn unsettled(fleet: &Fleet) -> Vec<String> {
     let mut found = Vec::new();
     for (node, running) in fleet.running_nodes() {
         let topology = running.handles.topology.now();
         let open = topology.groups.iter().filter(|one| one.is_moving());
-        found.extend(open.map(|placement| format!("node {node} sees a move that does not end: {placement:?}")));
+        found.extend(open.map(|placement| format!("node {node} reports an unfinished move: {placement:?}")));
         found.extend(
-            topology.handoffs().map(|handoff| format!("node {node} sees that handoff {} does not end", handoff.id)),
+            topology.handoffs().map(|handoff| format!("node {node} reports that handoff {} is unfinished", handoff.id)),
         );
         let present = topology.active().map(|member| member.node).collect();
         found.extend(
             topology
                 .next(&present, &Default::default())
-                .map(|change| format!("node {node} sees a change to be made: {change:?}")),
+                .map(|change| format!("node {node} reports a pending topology change: {change:?}")),
         );
     }
     found
 }
 
-/// Returns true for a decision, or for a refusal that repeats a recent one from memory.
+/// Returns `true` if the response is a decision, or a recent denial that the node repeated from its
+/// cache.
 fn is_alive(answer: &ItemAnswer) -> bool {
     match &answer.result {
         Ok(_) => true,

@@ -1,8 +1,8 @@
-//! Runs a plan in a process of its own, on one thread, in a runtime with a paused clock.
+//! Executes a plan in a separate process, on one thread, in a runtime with a paused clock.
 //!
-//! tokio and the standard library count things for the whole process, such as runtimes and hash
-//! maps, and derive random numbers from the counts. In a new process, these counts begin at the
-//! same place. A plan therefore gives the same trace in every run.
+//! Tokio and the standard library keep process-wide counters, for example of runtimes and hash
+//! maps, and derive random numbers from them. These counters always start at the same values in a
+//! new process, so a plan produces the same trace every time.
 
 use std::cell::Cell;
 use std::io::Write as _;
@@ -22,23 +22,24 @@ use crate::run::{Report, run};
 use crate::trace::Trace;
 use crate::watch::Violation;
 
-/// Stack size, enough for the deepest future of an unoptimised build.
+/// Stack size of the run's thread. It is large enough for the deepest future in an unoptimised
+/// build.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
 
-/// Real time in which a started run must add an event. Most runs add thousands a second, so this
-/// only ends runs that hang.
+/// A run that adds no trace event for this much real time is considered hung. Most runs add
+/// thousands of events per second, so slow runs are not affected.
 const STILL: Duration = Duration::from_secs(120);
 
-/// Hidden command of this program that runs the plan on its standard input ([`execute_here`]) and
-/// writes the result as JSON.
+/// Name of the hidden subcommand that reads a plan from standard input, runs it with
+/// [`execute_here`] and prints the result as JSON.
 pub const ONE: &str = "one";
 
-/// The results of a plan.
+/// The result of executing a plan.
 #[derive(Serialize, Deserialize)]
 pub struct Done {
-    /// The verdict.
+    /// The report, including any violations.
     pub report: Report,
-    /// The events, if they were kept.
+    /// The trace events, or an empty list if they were not retained.
     pub events: Vec<Value>,
     /// CPU time of the run's thread, in nanoseconds.
     pub cpu_ns: u64,
@@ -47,29 +48,29 @@ pub struct Done {
 /// Runs a plan in a new process.
 ///
 /// # Errors
-/// If the plan is invalid, or the run panics or hangs.
+/// Returns an error if the plan is invalid, or if the run panics or hangs.
 pub fn execute(plan: &Plan) -> anyhow::Result<Done> {
-    plan.check().context("the plan cannot be run")?;
-    let program = std::env::current_exe().context("finding this program")?;
+    plan.check().context("the plan is invalid")?;
+    let program = std::env::current_exe().context("locating the simulator executable")?;
     let mut command = Command::new(program);
     command.arg(ONE).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().context("running this program again")?;
-    let mut input = child.stdin.take().context("the new process has no input")?;
-    input.write_all(plan.to_json().as_bytes()).context("giving the plan to the new process")?;
+    let mut child = command.spawn().context("starting a simulator subprocess")?;
+    let mut input = child.stdin.take().context("the subprocess has no standard input")?;
+    input.write_all(plan.to_json().as_bytes()).context("sending the plan to the subprocess")?;
     drop(input);
     let done = child.wait_with_output().context("waiting for the run")?;
     let stderr = String::from_utf8_lossy(&done.stderr);
     anyhow::ensure!(done.status.success(), "{}", stderr.trim().trim_start_matches("Error: "));
-    serde_json::from_slice(&done.stdout).context("the run's result does not read")
+    serde_json::from_slice(&done.stdout).context("parsing the result of the run")
 }
 
-/// Runs a plan in this process, which must not have run anything before. Keeps its events if `keep`
-/// is set.
+/// Runs a plan in the current process, which must not have run another plan before. The trace
+/// events are retained if `keep` is set.
 ///
 /// # Errors
-/// Like [`execute`]. After a run that hangs, the process must end.
+/// Returns the same errors as [`execute`]. If the run hangs, the caller must exit the process.
 pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
-    plan.check().context("the plan cannot be run")?;
+    plan.check().context("the plan is invalid")?;
     detectors();
     let plan = plan.clone();
     let trace = Trace::new(keep);
@@ -81,22 +82,22 @@ pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
         let _alive = alive;
         on_this_thread(&plan, &trace)
     });
-    let running = running.context("making a thread")?;
-    wait_while_it_moves(&watched, &ended, STILL).with_context(|| format!("{name} stands still"))?;
+    let running = running.context("spawning the run's thread")?;
+    wait_while_it_moves(&watched, &ended, STILL).with_context(|| format!("{name} is hung"))?;
     running.join().map_err(|panic| anyhow!("{name} panicked: {}", panic_message(&*panic)))?
 }
 
-/// Waits until the run's thread drops its end of `ended`.
+/// Waits until the run's thread finishes, which closes the channel `ended`.
 ///
 /// # Errors
-/// If the run adds no event to its trace for `still` of real time.
+/// Returns an error if the run adds no event to its trace for the real-time duration `still`.
 fn wait_while_it_moves(trace: &Trace, ended: &mpsc::Receiver<()>, still: Duration) -> anyhow::Result<()> {
     let mut before = 0;
     while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(still) {
-        let now = trace.events_within(still).context("it holds its trace, and nobody else can add an event")?;
+        let now = trace.events_within(still).context("the run does not release the lock on its trace")?;
         anyhow::ensure!(
             now != before,
-            "nothing more has happened after {now} events: two tasks may wait for one lock; attach a debugger meanwhile"
+            "no progress after {now} events, possibly due to a deadlock; rerun and attach a debugger while it hangs"
         );
         before = now;
     }
@@ -106,7 +107,7 @@ fn wait_while_it_moves(trace: &Trace, ended: &mpsc::Receiver<()>, still: Duratio
 fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
     let begun = cpu_ns();
     install_panic_hook();
-    let runtime = runtime().context("making the runtime")?;
+    let runtime = runtime().context("creating the runtime")?;
     let incarnations = (plan.runtime == Runtime::PerNode).then(Incarnations::default);
     let running = run(plan, trace.clone(), incarnations.clone());
     let mut report = match incarnations {
@@ -115,7 +116,8 @@ fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
     };
     drop(runtime);
     for panic in PANICS.with(Cell::take) {
-        // A panicking openraft core is restarted (ARCHITECTURE.md, 5). Our own code must not panic.
+        // A node restarts an openraft core that panics, so such a panic is only counted. A panic in
+        // our own code is a violation.
         match panic.contains("/openraft-") {
             true => *report.seen.entry("a core of openraft panicked".to_owned()).or_default() += 1,
             false => report.violations.push(Violation { check: "no-panic", at_ms: 0, what: panic }),
@@ -125,11 +127,12 @@ fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
 }
 
 thread_local! {
-    /// The panics of this thread's run. Node tasks catch their panics, so the run continues.
+    /// Messages of the panics on this thread. A panic in a node's task is caught, so the run
+    /// continues after it.
     static PANICS: Cell<Vec<String>> = const { Cell::new(Vec::new()) };
 }
 
-/// Records panics for the report instead of printing them.
+/// Installs a panic hook that records panics for the report instead of printing them.
 fn install_panic_hook() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -141,7 +144,7 @@ fn install_panic_hook() {
     });
 }
 
-/// Returns the CPU time of this thread.
+/// Returns the CPU time of the current thread, in nanoseconds.
 fn cpu_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
@@ -149,7 +152,7 @@ fn cpu_ns() -> u64 {
 
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no words".to_owned())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no panic message".to_owned())
 }
 
 #[cfg(test)]
@@ -157,12 +160,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_adds_no_event_stands_still_and_one_that_ended_does_not() {
+    fn a_run_without_new_events_is_reported_as_hung_unless_it_has_finished() {
         let trace = Trace::new(false);
         let still = Duration::from_millis(1);
         let (alive, ended) = mpsc::sync_channel(1);
         trace.event(Duration::ZERO, None, "begun", &[]);
-        let message = wait_while_it_moves(&trace, &ended, still).expect_err("it stands still").to_string();
+        let message = wait_while_it_moves(&trace, &ended, still).expect_err("the run is hung").to_string();
         assert!(message.contains("after 1 events"), "{message}");
         drop(alive);
         assert!(wait_while_it_moves(&trace, &ended, still).is_ok());

@@ -1,9 +1,11 @@
-//! Named scenarios with expected results, for the questions that operators of such a cluster ask.
+//! Named scenarios with expected results. They cover the failures that operators of such a cluster
+//! typically ask about.
 //!
-//! A scenario is a calm plan with its own faults, an expected result, and a list of events that
-//! must have been *seen*: a scenario whose crash never happened proves nothing. The seed shifts the
-//! faults slightly and determines all random numbers. Scenarios only evaluate a run's report, and
-//! no check is loosened for them.
+//! A scenario consists of an otherwise fault-free plan with specific faults added, an expected
+//! result, and a list of events that must occur. The list is needed because a scenario proves
+//! nothing if its crash never happens. The seed shifts the timing of the faults slightly and
+//! determines all other random choices. Scenarios only evaluate the report of a run, and no check
+//! is weakened for them.
 
 use std::sync::LazyLock;
 
@@ -39,15 +41,16 @@ mod witness;
 /// A named scenario.
 #[derive(Clone, Copy)]
 pub struct Scenario {
-    /// Its name, in kebab-case.
+    /// The scenario's name, in kebab-case.
     pub name: &'static str,
-    /// Description, in one sentence.
+    /// A one-sentence description.
     pub what: &'static str,
     /// Expected result.
     pub expected: Expected,
-    /// Keys of [`Report::seen`] that must be present, as proof that the scenario really happened.
+    /// Keys that must be present in [`Report::seen`], as evidence that the run exercised the
+    /// intended situation.
     pub seen: &'static [&'static str],
-    /// Further bounds on the report.
+    /// Additional bounds that the report must satisfy.
     pub bounds: Bounds,
     build: fn(seed: u64) -> Plan,
 }
@@ -55,33 +58,35 @@ pub struct Scenario {
 /// The expected result of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
-    /// No check finds anything.
+    /// All checks pass.
     Good,
-    /// The faults destroy more than a cluster can survive, and this check must detect it.
+    /// The faults destroy more data than a cluster can survive, and the named check must report a
+    /// violation.
     Violation(&'static str),
-    /// The faults destroy more memory than a group can rebuild. The group must stop and report it,
-    /// and nothing may be decided wrongly.
+    /// The faults destroy more state than a group can recover. The group must stop and report the
+    /// problem, and it must not make any incorrect decision.
     Stopped,
 }
 
-/// Bounds on a report.
+/// Bounds on the figures in a run's report.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Maximum time from the end of the last fault until every group has a leader that decides, in
-    /// milliseconds.
+    /// Maximum time from the end of the last fault until every group has a leader that can make
+    /// decisions, in milliseconds.
     pub healed_ms_max: u64,
     /// Minimum and maximum number of times that a node becomes the leader of a group.
     pub leader_changes: (u64, u64),
-    /// Maximum number of requests without an answer when the client gives up.
+    /// Maximum number of requests that have no response when the client times out.
     pub unanswered_max: u64,
-    /// Maximum number of requests that needed more than one call.
+    /// Maximum number of requests that need more than one attempt.
     pub called_again_max: u64,
-    /// Maximum number of times that an action waits for a share of a limit. Each replica counts.
+    /// Maximum number of times that an action waits for a lease on a shared limit. Each wait is
+    /// counted once per replica.
     pub lease_waits_max: u64,
 }
 
-/// The usual bounds. Clients wait for 20 s, which is longer than every fault, and healing takes
-/// seconds.
+/// The default bounds. Every request must get a response, because clients retry for 20 s, which is
+/// longer than any fault, and recovery takes only seconds.
 pub const USUAL: Bounds = Bounds {
     healed_ms_max: 8_000,
     leader_changes: (0, u64::MAX),
@@ -89,15 +94,17 @@ pub const USUAL: Bounds = Bounds {
     called_again_max: u64::MAX,
     lease_waits_max: u64::MAX,
 };
-/// The bounds of scenarios in which whole groups cannot answer for long.
+/// Relaxed bounds for scenarios in which entire groups are unavailable for a long time.
 pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MAX, ..USUAL };
 
-/// The checks that detect a stopped group. Any other one means a wrong decision.
+/// The checks that are expected to fail when a group has stopped. A violation of any other check
+/// indicates an incorrect decision.
 const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
-/// Violations that a replica without its memory causes: it has no proofs, and only a leader
-/// decrypts bodies.
+/// Violations that are expected from a replica that has lost its state, as pairs of check name and
+/// message fragment. Such a replica cannot serve proofs, and bodies are unreadable because only a
+/// leader decrypts them.
 const HAS_NOTHING: [(&str, &str); 3] =
-    [("proofs", "there is no decision"), ("erasure", "is unavailable"), ("erasure", "leader's answer")];
+    [("proofs", "there is no decision"), ("erasure", "is unavailable"), ("erasure", "report from the leader")];
 
 impl Scenario {
     /// Returns the plan for a seed.
@@ -105,11 +112,11 @@ impl Scenario {
         (self.build)(seed)
     }
 
-    /// Compares a report with the expected result. Returns one sentence for each difference.
+    /// Compares a report with the expected result and returns one message per mismatch.
     pub fn judge(&self, report: &Report) -> Vec<String> {
         let mut wrong = self.expected.judge(report);
         let unseen = self.seen.iter().filter(|goal| !report.seen.contains_key(**goal));
-        wrong.extend(unseen.map(|goal| format!("never seen: {goal}")));
+        wrong.extend(unseen.map(|goal| format!("expected event did not occur: {goal}")));
         if self.expected == Expected::Good {
             wrong.extend(self.bounds.judge(report));
         }
@@ -118,7 +125,7 @@ impl Scenario {
 }
 
 impl Expected {
-    /// Describes the expected result for a table.
+    /// Returns a short description of the expected result, for use in a table.
     pub fn words(&self) -> String {
         match self {
             Self::Good => "good".to_owned(),
@@ -133,8 +140,8 @@ impl Expected {
         match self {
             Self::Good => report.violations.iter().map(words).collect(),
             Self::Violation(check) if found(check) => Vec::new(),
-            Self::Violation(check) => vec![format!("the check {check} did not find what must be there")],
-            Self::Stopped if !found("liveness") => vec!["no partition has stopped".to_owned()],
+            Self::Violation(check) => vec![format!("the check {check} did not report the expected violation")],
+            Self::Stopped if !found("liveness") => vec!["expected a partition to stop, but none did".to_owned()],
             Self::Stopped => {
                 let says_stopped = |violation: &&Violation| {
                     let has_nothing =
@@ -151,31 +158,31 @@ impl Bounds {
     fn judge(&self, report: &Report) -> Vec<String> {
         let mut wrong = Vec::new();
         if report.is_void {
-            wrong.push(format!("only {} requests were decided: the run shows too little", report.decided));
+            wrong.push(format!("only {} requests were decided, too few for a meaningful run", report.decided));
         }
         if let Some(healed_ms) = report.healed_after_ms.filter(|healed_ms| *healed_ms > self.healed_ms_max) {
-            wrong.push(format!("healing took {healed_ms} ms; {} are allowed", self.healed_ms_max));
+            wrong.push(format!("recovery took {healed_ms} ms; the maximum is {} ms", self.healed_ms_max));
         }
         let (least, most) = self.leader_changes;
         if !(least..=most).contains(&report.leader_changes) {
-            wrong.push(format!("leadership changed {} times; {least} to {most} are expected", report.leader_changes));
+            wrong.push(format!("leadership changed {} times; expected {least} to {most}", report.leader_changes));
         }
         if report.unanswered > self.unanswered_max {
-            wrong.push(format!("{} requests have no answer", report.unanswered));
+            wrong.push(format!("{} requests received no response", report.unanswered));
         }
         let called_again = report.seen.get(CALLED_AGAIN).copied().unwrap_or_default();
         if called_again > self.called_again_max {
-            wrong.push(format!("{called_again} requests needed more than one call"));
+            wrong.push(format!("{called_again} requests needed more than one attempt"));
         }
         let lease_waits = report.seen.get(lease::TOO_SMALL).copied().unwrap_or_default();
         if lease_waits > self.lease_waits_max {
-            wrong.push(format!("replicas saw {lease_waits} waits for a share; {} are allowed", self.lease_waits_max));
+            wrong.push(format!("replicas counted {lease_waits} lease waits; the maximum is {}", self.lease_waits_max));
         }
         wrong
     }
 }
 
-/// Returns all scenarios in their usual order.
+/// Returns all scenarios, grouped by theme.
 pub fn all() -> &'static [Scenario] {
     static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         let themes = [
@@ -220,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_in_kebab_case_and_sentences_are_sentences() {
+    fn names_are_unique_and_kebab_case_and_descriptions_are_single_sentences() {
         let mut names = BTreeSet::new();
         for Scenario { name, what, .. } in all() {
             assert!(names.insert(name), "{name} is there twice");
@@ -235,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_plan_can_be_run_and_leaves_time_to_heal() {
+    fn every_plan_is_valid_and_leaves_time_to_recover() {
         for scenario in all() {
             for seed in 0..20 {
                 let plan = scenario.plan(seed);
@@ -248,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn places_unusual_ways_and_constants_are_those_of_the_code() {
+    fn scenarios_use_only_known_injection_points_buggify_paths_and_knobs() {
         use crate::plan::fault::Fault;
         for scenario in all() {
             let plan = scenario.plan(1);

@@ -1,4 +1,5 @@
-//! The kinds of faults, with their targets and severity. `nemesis` injects them.
+//! Defines the faults that a plan can contain, with their targets and severity. The `nemesis`
+//! module injects them.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -7,279 +8,287 @@ use nethical_protocol::ring::RingNode;
 
 use crate::plan::{FleetSpec, Plan};
 
-/// One fault of a plan.
+/// A fault together with the time at which the plan injects it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// Id of the fault, which seeds its random numbers.
+    /// Id of the fault. It also seeds the fault's random number generator.
     pub id: u32,
     /// Start of the fault, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// Duration of the fault, in milliseconds. A machine without power stays off that long.
+    /// Duration of the fault, in milliseconds. A machine that the fault powers off stays off for
+    /// this long.
     pub for_ms: u64,
-    /// Kind of the fault.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// The kinds of faults. Nodes are numbers from 1.
+/// A fault that the simulator can inject. Nodes are numbered from 1.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Fault {
-    /// Cut every link from one of `from` to one of `to`, in that direction only.
+    /// Cuts every link from a node in `from` to a node in `to`. The opposite direction still works.
     Cut {
-        /// The senders.
+        /// The sending nodes.
         from: Vec<u64>,
-        /// The receivers.
+        /// The receiving nodes.
         to: Vec<u64>,
     },
-    /// Like [`Fault::Cut`], but only in every other period.
+    /// Like [`Fault::Cut`], but the links alternate between being cut for one period and working
+    /// for one period.
     Flap {
-        /// The senders.
+        /// The sending nodes.
         from: Vec<u64>,
-        /// The receivers.
+        /// The receiving nodes.
         to: Vec<u64>,
         /// Length of a period, in milliseconds.
         period_ms: u64,
     },
-    /// Lose messages from one of `from` to one of `to`.
+    /// Drops some of the messages from nodes in `from` to nodes in `to`.
     Loss {
-        /// The senders.
+        /// The sending nodes.
         from: Vec<u64>,
-        /// The receivers.
+        /// The receiving nodes.
         to: Vec<u64>,
-        /// Lost messages of a thousand.
+        /// Fraction of messages that are dropped, in thousandths.
         permille: u32,
     },
-    /// Deliver messages between any two nodes twice.
+    /// Delivers some messages twice, on all links.
     Duplicate {
-        /// Duplicated messages of a thousand.
+        /// Fraction of messages that are duplicated, in thousandths.
         permille: u32,
     },
-    /// Delay each message between any two nodes randomly, so that messages overtake each other.
+    /// Adds a random delay to each message on all links, so that messages arrive out of order.
     Reorder {
         /// Maximum delay, in milliseconds.
         jitter_ms: u64,
     },
-    /// Make links slow: messages arrive, but late.
+    /// Adds latency to links without dropping messages (a gray failure).
     Gray {
-        /// The senders.
+        /// The sending nodes.
         from: Vec<u64>,
-        /// The receivers.
+        /// The receiving nodes.
         to: Vec<u64>,
         /// Additional delay, in milliseconds.
         delay_ms: u64,
     },
-    /// Limit the bandwidth of links.
+    /// Limits the bandwidth of links.
     Bandwidth {
-        /// The senders.
+        /// The sending nodes.
         from: Vec<u64>,
-        /// The receivers.
+        /// The receiving nodes.
         to: Vec<u64>,
-        /// Bytes per second, in each direction.
+        /// Bandwidth of each directed link, in bytes per second.
         bytes_per_s: u64,
     },
-    /// Power machines off at the same time. They return one by one within `for_ms`.
+    /// Powers off several machines at the same time. They restart one by one within `for_ms`.
     Power {
-        /// The machines.
+        /// The machines to power off.
         nodes: Vec<u64>,
     },
-    /// Like [`Fault::Power`], for all machines of an availability zone.
+    /// Like [`Fault::Power`], for all machines in an availability zone.
     ZoneLost {
-        /// The zone's region.
+        /// The region that contains the zone.
         region: String,
-        /// The zone.
+        /// Name of the zone.
         zone: String,
     },
-    /// Like [`Fault::Power`], for all machines of a region.
+    /// Like [`Fault::Power`], for all machines in a region.
     RegionLost {
-        /// The region.
+        /// Name of the region.
         region: String,
     },
-    /// Kill a process. The machine keeps all written data, synced or not.
+    /// Kills a node's process. Unlike a power loss, this preserves all written data, even if it was
+    /// not synced.
     Kill {
-        /// The node.
+        /// The node to kill.
         node: u64,
     },
-    /// Power a machine off, and replace its disk by an empty one.
+    /// Powers off a machine and replaces its disk with an empty one.
     Wipe {
-        /// The machine.
+        /// The affected machine.
         node: u64,
     },
-    /// Power a machine off, and start it with the disk of another cluster of the same name. Its own
-    /// disk is put back at the end.
+    /// Powers off a machine and restarts it with a disk from another cluster that has the same
+    /// name. The original disk is put back when the fault ends.
     ForeignDisk {
-        /// The machine.
+        /// The affected machine.
         node: u64,
     },
-    /// Slow down syncs.
+    /// Slows down disk syncs.
     SlowDisk {
-        /// The machine.
+        /// The affected machine.
         node: u64,
-        /// Additional duration, in milliseconds.
+        /// Additional duration of each sync, in milliseconds.
         delay_ms: u64,
     },
-    /// Block all syncs until the fault ends.
+    /// Blocks all disk syncs until the fault ends.
     StalledDisk {
-        /// The machine.
+        /// The affected machine.
         node: u64,
     },
-    /// Fail syncs with EIO.
+    /// Makes disk syncs fail with `EIO`.
     FailingDisk {
-        /// The machine.
+        /// The affected machine.
         node: u64,
     },
-    /// Fill up the disk: writes fail with ENOSPC.
+    /// Fills the disk, so that writes fail with `ENOSPC`.
     FullDisk {
-        /// The machine.
+        /// The affected machine.
         node: u64,
     },
-    /// Acknowledge syncs without doing them, and power the machine off at the end. The cluster only
-    /// promises to survive this on a minority of machines.
+    /// Makes disks acknowledge syncs without persisting the data, and powers off the machines when
+    /// the fault ends. The cluster is only guaranteed to survive this on a minority of machines.
     LyingDisk {
-        /// The machines.
+        /// The affected machines.
         nodes: Vec<u64>,
     },
-    /// Power a machine off, and flip a durable bit of a file meanwhile.
+    /// Powers off a machine and flips one bit of the synced data in a file (bit rot).
     Rot {
-        /// The machine.
+        /// The affected machine.
         node: u64,
         /// Kind of file: `wal`, `audit`, `segment` (a closed audit segment) or `snapshot`.
         file: String,
     },
-    /// Power a machine off, and copy sectors of a file to another place of it.
+    /// Powers off a machine and copies some sectors of a file to another offset in that file (a
+    /// misdirected write).
     Misdirected {
-        /// The machine.
+        /// The affected machine.
         node: u64,
         /// Kind of file.
         file: String,
     },
-    /// Power a machine off, and remove a file.
+    /// Powers off a machine and deletes a file.
     Vanished {
-        /// The machine.
+        /// The affected machine.
         node: u64,
-        /// Kind of file: `audit` or `segment`.
+        /// Kind of file, such as `audit` or `segment`.
         file: String,
     },
-    /// Power a machine off, and truncate a file.
+    /// Powers off a machine and truncates a file.
     Truncated {
-        /// The machine.
+        /// The affected machine.
         node: u64,
-        /// Kind of file: `audit` or `segment`.
+        /// Kind of file, such as `audit` or `segment`.
         file: String,
     },
-    /// Make the object store unreachable.
+    /// Makes the object store unreachable.
     AwayStore {
-        /// Affected nodes; all if empty.
+        /// The nodes that cannot reach the store. An empty list means all nodes.
         nodes: Vec<u64>,
     },
-    /// Slow down calls to the object store. Nodes wait for half a minute at most.
+    /// Slows down calls to the object store. Nodes time out after 30 seconds.
     SlowStore {
-        /// Additional duration, in milliseconds.
+        /// Additional duration of each call, in milliseconds.
         delay_ms: u64,
     },
-    /// Apply changes to the object store without acknowledging them.
+    /// Makes the object store apply some changes without acknowledging them.
     DoubtfulStore {
-        /// Affected changes of a thousand.
+        /// Fraction of changes that are not acknowledged, in thousandths.
         permille: u32,
     },
-    /// Lose an object of the object store.
+    /// Deletes an object from the object store.
     LostObject {
-        /// Part of the object's name; empty for any object.
+        /// Substring of the object's name. An empty string matches any object.
         part: String,
     },
-    /// Change a byte of an object in the object store.
+    /// Corrupts one byte of an object in the object store.
     ChangedObject {
-        /// Part of the object's name; empty for any object.
+        /// Substring of the object's name. An empty string matches any object.
         part: String,
     },
-    /// Let a wall clock jump, and jump back at the end.
+    /// Makes a machine's wall clock jump. The jump is reverted when the fault ends.
     ClockJump {
-        /// The machine.
+        /// The affected machine.
         node: u64,
-        /// Size of the jump in milliseconds; negative for backwards.
+        /// Size of the jump, in milliseconds. A negative value sets the clock back.
         by_ms: i64,
     },
-    /// Let a clock run too fast, or too slowly if negative.
+    /// Makes a machine's clock run too fast or too slowly.
     ClockDrift {
-        /// The machine.
+        /// The affected machine.
         node: u64,
-        /// Deviation in parts per million.
+        /// Drift in parts per million. A negative value slows the clock down.
         ppm: i64,
     },
-    /// Power a machine off the `nth` time that it passes a place of its code during the fault.
+    /// Powers off a machine the `nth` time that it reaches a fault injection point while the fault
+    /// is active.
     StopAt {
-        /// The machine; 0 for the first one that gets there.
+        /// The affected machine, or 0 for the first machine that reaches the point.
         node: u64,
-        /// Name of the place.
+        /// Name of the fault injection point.
         place: String,
-        /// Number of the pass, from 1.
+        /// Which visit to the point triggers the power loss, counted from 1.
         nth: u32,
-        /// Time without power, in milliseconds.
+        /// How long the machine stays off, in milliseconds.
         dark_ms: u64,
     },
-    /// Delay machines at a place of their code.
+    /// Delays machines when they reach a fault injection point.
     WaitAt {
-        /// The machine; 0 for all.
+        /// The affected machine, or 0 for all machines.
         node: u64,
-        /// Name of the place.
+        /// Name of the fault injection point.
         place: String,
-        /// Delayed passes of a thousand.
+        /// Fraction of visits to the point that are delayed, in thousandths.
         permille: u32,
         /// Maximum delay, in milliseconds.
         wait_ms: u64,
     },
-    /// Make the code take an unusual but permitted path.
+    /// Forces an unusual but valid code path, like `BUGGIFY` in FoundationDB.
     Buggify {
-        /// Name of the path.
+        /// Name of the code path.
         name: String,
-        /// Affected passes of a thousand.
+        /// Probability of taking the path, in thousandths.
         permille: u32,
     },
 }
 
-/// The kinds of files that can be damaged.
+/// The kinds of files that faults can corrupt.
 pub const FILES: [&str; 4] = ["wal", "audit", "segment", "snapshot"];
-/// The kinds of files that may be lost completely, because a start notices what is missing.
+/// The kinds of files that faults may delete or truncate, because a node detects the missing data
+/// at startup.
 pub const COPIES: [&str; 3] = ["audit", "segment", "snapshot"];
-/// Audit segments of the warm tier. They only exist if a plan shortens their age, so swarms do not
-/// draw them.
+/// File kind for audit segments in the warm tier. These files exist only if a plan lowers the age
+/// at which segments become warm, so randomly generated plans do not target them.
 pub const WARM: &str = "warm";
-/// Text indexes, which only exist if a plan has text search.
+/// File kind for text indexes. These files exist only if a plan enables text search.
 pub const TEXT: &str = "text";
-/// Kinds of files that swarms do not draw.
+/// The kinds of files that randomly generated plans never target.
 const SELDOM: [&str; 2] = [WARM, TEXT];
 
 impl Entry {
-    /// Returns the end of the fault, in milliseconds.
+    /// Returns the time at which the fault ends, in milliseconds since the start of the run.
     pub fn until_ms(&self) -> u64 {
         match &self.fault {
-            // The machine may pass the place at the last moment.
+            // The machine may reach the injection point at the very end of the fault, and then
+            // stays off for `dark_ms`.
             Fault::StopAt { dark_ms, .. } => self.at_ms + self.for_ms + dark_ms,
             _ => self.at_ms + self.for_ms,
         }
     }
 
-    /// Checks that the fault makes sense in its plan.
+    /// Validates the fault against its plan. Fails if it names an unknown node, outlasts the run or
+    /// has an invalid parameter.
     pub fn check(&self, plan: &Plan) -> anyhow::Result<()> {
         let nodes = plan.fleet.regions.len() as u64;
         let named = self.fault.nodes(&plan.fleet);
         let unknown = named.iter().find(|node| **node == 0 || **node > nodes);
         ensure!(unknown.is_none(), "there is no node {}", unknown.copied().unwrap_or_default());
-        ensure!(self.until_ms() <= plan.length_ms, "it ends at {} ms, after the run", self.until_ms());
-        ensure!(self.for_ms > 0, "for_ms is 0");
+        ensure!(self.until_ms() <= plan.length_ms, "the fault ends at {} ms, after the run ends", self.until_ms());
+        ensure!(self.for_ms > 0, "for_ms must be positive");
         match &self.fault {
             Fault::Rot { file, .. } | Fault::Misdirected { file, .. } => {
                 let is_known = SELDOM.contains(&file.as_str()) || FILES.contains(&file.as_str());
-                ensure!(is_known, "there is no kind of file {file:?}; there are {FILES:?} and {SELDOM:?}");
+                ensure!(is_known, "unknown file kind {file:?}; use one of {FILES:?} or {SELDOM:?}");
             }
             Fault::Vanished { file, .. } | Fault::Truncated { file, .. } => {
                 let is_copy = SELDOM.contains(&file.as_str()) || COPIES.contains(&file.as_str());
-                ensure!(is_copy, "no file of kind {file:?} may be lost whole; only {COPIES:?} and {SELDOM:?}");
+                ensure!(is_copy, "cannot delete or truncate {file:?} files; use one of {COPIES:?} or {SELDOM:?}");
             }
-            Fault::ZoneLost { .. } | Fault::RegionLost { .. } => ensure!(!named.is_empty(), "no node is there"),
-            Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms is 0"),
-            Fault::Bandwidth { bytes_per_s, .. } => ensure!(*bytes_per_s > 0, "bytes_per_s is 0"),
-            Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "{ppm} ppm is not a drift"),
+            Fault::ZoneLost { .. } | Fault::RegionLost { .. } => ensure!(!named.is_empty(), "location has no nodes"),
+            Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms must be positive"),
+            Fault::Bandwidth { bytes_per_s, .. } => ensure!(*bytes_per_s > 0, "bytes_per_s must be positive"),
+            Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "drift of {ppm} ppm exceeds ±500000"),
             Fault::StopAt { node: 0, .. } | Fault::WaitAt { node: 0, .. } => {}
             _ => {}
         }
@@ -287,24 +296,25 @@ impl Entry {
     }
 }
 
-/// Constructors of object store faults, for scenarios.
+/// Constructors for object store faults, used by scenarios.
 impl Fault {
-    /// Makes the object store unreachable for these nodes; for all if empty.
+    /// Returns a fault that makes the object store unreachable from `nodes`, or from all nodes if
+    /// the list is empty.
     pub fn away_store(nodes: &[u64]) -> Self {
         Self::AwayStore { nodes: nodes.to_vec() }
     }
 
-    /// Slows down calls to the object store.
+    /// Returns a fault that adds `delay_ms` to every call to the object store.
     pub fn slow_store(delay_ms: u64) -> Self {
         Self::SlowStore { delay_ms }
     }
 
-    /// Loses an object whose name contains `part`.
+    /// Returns a fault that deletes an object whose name contains `part`.
     pub fn lost_object(part: &str) -> Self {
         Self::LostObject { part: part.to_owned() }
     }
 
-    /// Changes a byte of an object whose name contains `part`.
+    /// Returns a fault that corrupts one byte of an object whose name contains `part`.
     pub fn changed_object(part: &str) -> Self {
         Self::ChangedObject { part: part.to_owned() }
     }
@@ -349,7 +359,7 @@ impl Fault {
         }
     }
 
-    /// True if the fault may cost a replica its memory.
+    /// Returns `true` if the fault can make a replica lose durable data.
     pub fn is_costly(&self) -> bool {
         matches!(
             self,
@@ -362,7 +372,8 @@ impl Fault {
         )
     }
 
-    /// Returns the nodes of a fleet that the fault names.
+    /// Returns the nodes that the fault explicitly targets. Zones and regions are resolved to their
+    /// nodes in `fleet`.
     pub fn nodes(&self, fleet: &FleetSpec) -> Vec<u64> {
         let those = |is_lost: &dyn Fn(&RingNode) -> bool| -> Vec<u64> {
             fleet.members().filter(|member| is_lost(member)).map(|member| member.node.0).collect()
@@ -400,7 +411,7 @@ impl Fault {
         }
     }
 
-    /// Describes the fault for traces and people.
+    /// Returns a human-readable description of the fault for traces and reports.
     pub fn words(&self) -> String {
         let list = |nodes: &[u64]| nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
         match self {
@@ -418,22 +429,22 @@ impl Fault {
             Self::RegionLost { region } => format!("region {region} is lost"),
             Self::Kill { node } => format!("process {node} killed"),
             Self::Wipe { node } => format!("disk of {node} replaced"),
-            Self::ForeignDisk { node } => format!("disk of {node} is another cluster's"),
+            Self::ForeignDisk { node } => format!("disk of {node} swapped with another cluster's"),
             Self::SlowDisk { node, delay_ms } => format!("disk of {node} +{delay_ms} ms"),
             Self::StalledDisk { node } => format!("disk of {node} stalls"),
             Self::FailingDisk { node } => format!("disk of {node} fails syncs"),
             Self::FullDisk { node } => format!("disk of {node} is full"),
-            Self::LyingDisk { nodes } => format!("disks of {} lie", list(nodes)),
-            Self::Rot { node, file } => format!("{file} of {node} rots"),
-            Self::Misdirected { node, file } => format!("{file} of {node} misdirected"),
-            Self::Vanished { node, file } => format!("{file} of {node} is gone"),
-            Self::Truncated { node, file } => format!("{file} of {node} ends early"),
-            Self::AwayStore { nodes } if nodes.is_empty() => "object store is away".to_owned(),
-            Self::AwayStore { nodes } => format!("object store is away from {}", list(nodes)),
+            Self::LyingDisk { nodes } => format!("disks of {} lie about syncs", list(nodes)),
+            Self::Rot { node, file } => format!("bit flip in {file} of {node}"),
+            Self::Misdirected { node, file } => format!("misdirected write in {file} of {node}"),
+            Self::Vanished { node, file } => format!("{file} of {node} deleted"),
+            Self::Truncated { node, file } => format!("{file} of {node} truncated"),
+            Self::AwayStore { nodes } if nodes.is_empty() => "object store is unreachable".to_owned(),
+            Self::AwayStore { nodes } => format!("object store is unreachable from {}", list(nodes)),
             Self::SlowStore { delay_ms } => format!("object store +{delay_ms} ms"),
-            Self::DoubtfulStore { permille } => format!("object store acknowledges nothing, {permille} ‰"),
-            Self::LostObject { part } => format!("an object like {part:?} is lost"),
-            Self::ChangedObject { part } => format!("a byte of an object like {part:?} changes"),
+            Self::DoubtfulStore { permille } => format!("object store drops {permille} ‰ of acknowledgements"),
+            Self::LostObject { part } => format!("an object matching {part:?} is lost"),
+            Self::ChangedObject { part } => format!("an object matching {part:?} is corrupted"),
             Self::ClockJump { node, by_ms } => format!("clock of {node} jumps {by_ms} ms"),
             Self::ClockDrift { node, ppm } => format!("clock of {node} drifts {ppm} ppm"),
             Self::StopAt { node, place, nth, .. } => format!("{node} stops at {place} #{nth}"),
@@ -450,7 +461,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_of_the_store_survive_a_plans_file_and_are_called_there_as_in_traces() {
+    fn object_store_faults_round_trip_through_json_under_their_trace_names() {
         for fault in [
             Fault::away_store(&[1, 3]),
             Fault::away_store(&[]),

@@ -1,5 +1,5 @@
-//! Checks the machines of a plan, and derives what follows from them: the first members, homes and
-//! topology, and the limits that depend on distances.
+//! Validates the fleet (the simulated machines) of a plan. Also derives its initial members, homes
+//! and topology, and the time limits that depend on network latency.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use nethical_protocol::topology::{RoundTrips, Topology};
 
 use super::FleetSpec;
 
-/// Time after which a call to a node that has just died fails, in milliseconds.
+/// Time after which a call to a node that has just crashed fails, in milliseconds.
 const DEAD_CALL_MS: u64 = 3_000;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
@@ -21,37 +21,37 @@ pub(super) fn is_zero(number: &usize) -> bool {
 }
 
 impl FleetSpec {
-    /// All nodes with their regions and zones, the spare ones last.
+    /// Returns all nodes with their regions and zones. Spare nodes come last.
     pub fn members(&self) -> impl Iterator<Item = RingNode> + '_ {
         (1..=self.regions.len() as u64).map(|node| self.member(NodeId(node)))
     }
 
-    /// A node of the fleet with its region and zone.
+    /// Returns the region and zone of `node`. Panics if the node is not in the fleet.
     pub fn member(&self, node: NodeId) -> RingNode {
         let at = node.0 as usize - 1;
         RingNode { node, region: self.regions[at].clone(), zone: self.zones.get(at).cloned().unwrap_or_default() }
     }
 
-    /// The nodes that bootstrap the cluster.
+    /// Returns the nodes that bootstrap the cluster.
     pub fn initial_members(&self) -> Vec<RingNode> {
         self.members().take(self.regions.len() - self.spares).collect()
     }
 
-    /// The home that the nodes of a region are configured with.
+    /// Returns the home that the nodes in `region` are configured with.
     pub fn home(&self, region: &str) -> HomeSpec {
         let own = self.homes.iter().find(|home| home.region == region).cloned();
         own.unwrap_or_else(|| HomeSpec { name: "all".to_owned(), ..HomeSpec::default() })
     }
 
-    /// The homes that exist from the bootstrap on, in the order of their first nodes.
+    /// Returns the homes that are created at bootstrap, ordered by the first node of each.
     pub fn initial_homes(&self) -> Vec<HomeSpec> {
         let mut named = BTreeSet::new();
         let homes = self.initial_members().into_iter().map(|member| self.home(&member.region));
         homes.filter(|home| named.insert(home.name.clone())).collect()
     }
 
-    /// Topology at bootstrap. The cluster measures its round trips with jitter, so a home's
-    /// followers may really be in other regions that are about as near.
+    /// Returns the expected topology at bootstrap. The cluster's round-trip measurements include
+    /// jitter, so it may actually place a home's followers in other regions with similar latency.
     pub fn bootstrapped(&self) -> Topology {
         self.first_topology().expect("plans are checked to have valid homes")
     }
@@ -66,19 +66,22 @@ impl FleetSpec {
         initial.with_homes(&self.initial_homes(), Some(self.partitions), round_trips)
     }
 
-    /// The longest round trip between two nodes without jitter, in milliseconds.
+    /// Returns the longest round-trip time between two nodes, in milliseconds and without jitter.
     pub fn round_trip_ms_max(&self) -> u64 {
         self.pairs().map(|(from, to)| self.round_trip_ms(from, to)).max().unwrap_or(0)
     }
 
-    /// The longest time for which the loss of nodes may stop an agent whose home survives it, in
-    /// milliseconds. An action may need two new leaders, those of its partition and of its lease's
-    /// parent. For each, a call to the dead one times out, an election ends, and messages travel.
+    /// Returns the longest time, in milliseconds, that an outage may stall an agent whose home is
+    /// meant to survive the outage.
+    ///
+    /// An action may have to wait for two failovers: one in its own partition and one in the parent
+    /// partition of its lease. Each failover consists of a call to the dead leader that times out,
+    /// an election, and several round trips.
     pub fn stall_ms_max(&self) -> u64 {
         2 * (DEAD_CALL_MS + self.election_ms.1 + 4 * self.round_trip_ms_max())
     }
 
-    /// All pairs of nodes, which count from 0 here.
+    /// Returns all ordered pairs of nodes, as zero-based indexes.
     fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
         let nodes = self.regions.len();
         (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)))
@@ -90,25 +93,25 @@ impl FleetSpec {
 
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let nodes = self.regions.len();
-        ensure!((3..=20).contains(&nodes), "{nodes} nodes; 3 to 20 are possible");
+        ensure!((3..=20).contains(&nodes), "the fleet has {nodes} nodes; expected 3 to 20");
         let regions: BTreeSet<&String> = self.regions.iter().collect();
-        ensure!(regions.len() <= 10, "{} regions; 10 are possible", regions.len());
-        ensure!((1..=64).contains(&self.partitions), "{} partitions; 1 to 64 are possible", self.partitions);
-        ensure!((1..=nodes).contains(&self.replicas), "{} replicas on {nodes} nodes", self.replicas);
+        ensure!(regions.len() <= 10, "the fleet has {} regions; the maximum is 10", regions.len());
+        ensure!((1..=64).contains(&self.partitions), "partitions is {}; expected 1 to 64", self.partitions);
+        ensure!((1..=nodes).contains(&self.replicas), "replicas is {}; expected 1 to {nodes}", self.replicas);
         let square = self.latency_ms.len() == nodes && self.latency_ms.iter().all(|row| row.len() == nodes);
         ensure!(square, "latency_ms must have a row and a column for each of the {nodes} nodes");
         ensure!(self.wall_off_ms.len() == nodes, "wall_off_ms must have a number for each of the {nodes} nodes");
-        ensure!(self.sync_ms.0 <= self.sync_ms.1, "sync_ms goes from {} down to {}", self.sync_ms.0, self.sync_ms.1);
-        ensure!(self.spares < nodes, "{} spare nodes of {nodes}", self.spares);
+        ensure!(self.sync_ms.0 <= self.sync_ms.1, "sync_ms has min {} above max {}", self.sync_ms.0, self.sync_ms.1);
+        ensure!(self.spares < nodes, "spares is {}; it must be less than the {nodes} nodes", self.spares);
         let (least, greatest) = self.election_ms;
         let ordered = 0 < self.heartbeat_ms && self.heartbeat_ms < least && least < greatest;
-        ensure!(ordered, "heartbeat_ms < election_ms[0] < election_ms[1] does not hold");
+        ensure!(ordered, "the timers must satisfy 0 < heartbeat_ms < election_ms[0] < election_ms[1]");
         ensure!([0, nodes].contains(&self.zones.len()), "zones must have a name for each of the {nodes} nodes");
         let has_home = |region: &&String| self.home(region).name == **region;
         let is_complete = self.homes.len() == regions.len() && regions.iter().all(has_home);
         ensure!(self.homes.is_empty() || is_complete, "each region needs one home, which is named after it");
         let homes = self.initial_homes().len();
-        ensure!(homes <= self.partitions as usize, "{} partitions for {homes} homes", self.partitions);
+        ensure!(homes <= self.partitions as usize, "{} partitions are too few for {homes} homes", self.partitions);
         self.first_topology().map(drop).map_err(|why| anyhow!(why))
     }
 }

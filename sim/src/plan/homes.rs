@@ -1,10 +1,10 @@
-//! The homes of a run as its plan alone tells them: where each agent is at home, and which nodes
-//! are inside each residency at which time. Clients and the check `residency` rely on this, and not
-//! on what the cluster says.
+//! Derives the homes of a run from its plan: which home each agent belongs to, and which nodes each
+//! residency allows at a given time. Clients and the `residency` check use this model, so that they
+//! do not have to trust the cluster.
 //!
-//! The request ids of a home's agents carry a mark of that home. An action, its answer and its
-//! entry in a query's result all contain the id as text, so the mark shows whose record a message
-//! carries.
+//! Each request id contains a marker for the agent's home. An action, its response and its audit
+//! entry in a query result all contain the id as text, so the marker reveals which home's data a
+//! message carries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,20 +19,21 @@ use nethical_protocol::topology::home::HomeSpec;
 use super::tenants::{SINGLE, SPREAD};
 use super::{AdminOpKind, Plan, WorkSpec};
 
-/// First digits of the last group of a marked request id. The home's number follows as two digits.
+/// Prefix of the last group of hex digits in a marked request id. The home's index follows as two
+/// hex digits.
 const MARK: &str = "ca5a1d";
-/// Position of the last group in the text of a UUID.
+/// Byte offset of the last group of hex digits in a UUID string.
 const MARK_AT: usize = 24;
 
-/// The homes of the two tenants. A fleet without homes has none of these.
+/// The home assignments of the two tenants. All fields are empty if the fleet has no homes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantHomes {
-    /// Home of the spread tenant.
+    /// Home of the multi-partition tenant.
     pub spread: Option<String>,
-    /// Home of the single tenant.
+    /// Home of the single-partition tenant.
     pub single: Option<String>,
-    /// Other homes of the spread tenant's agents.
+    /// Rules that assign some agents of the multi-partition tenant to other homes.
     pub agents: Vec<AgentHome>,
 }
 
@@ -41,21 +42,22 @@ impl TenantHomes {
         *self == Self::default()
     }
 
-    /// Returns the settings of a tenant with its homes, and with defaults otherwise.
+    /// Returns the settings of a tenant with its home assignments. All other settings have their
+    /// defaults.
     pub fn tenant(&self, tenant: &str) -> TenantSpec {
         let home = if tenant == SPREAD { self.spread.clone() } else { self.single.clone() };
         let agent_homes = (tenant == SPREAD && !self.agents.is_empty()).then(|| self.agents.clone());
         TenantSpec { home, agent_homes, ..TenantSpec::named(tenant) }
     }
 
-    /// Returns the names of all homes that have agents.
+    /// Returns the names of all homes to which tenants or agents are assigned.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.spread.iter().chain(&self.single).chain(self.agents.iter().map(|rule| &rule.home))
     }
 }
 
 impl WorkSpec {
-    /// Returns the homes that orders create.
+    /// Returns the homes that administrative operations create during the run.
     pub fn created_homes(&self) -> impl Iterator<Item = &HomeSpec> {
         self.orders.iter().filter_map(|order| match &order.order {
             AdminOpKind::CreateHome(spec) => Some(spec),
@@ -64,13 +66,15 @@ impl WorkSpec {
     }
 }
 
-/// All homes of a plan. Empty for a fleet whose one home has no region.
+/// All homes of a plan. It contains no homes if the fleet has only the default home, which has no
+/// region.
 pub struct Homes {
     /// Region of each node.
     regions: Vec<String>,
-    /// First settings of each home. Its position is the number in its mark.
+    /// Initial settings of each home. A home's index in this list is the number in its request id
+    /// marker.
     specs: Vec<HomeSpec>,
-    /// Time, home and region of each order that widens a residency.
+    /// Time, home and added region of each operation that widens a residency.
     widenings: Vec<(Duration, String, String)>,
     tenants: BTreeMap<&'static str, TenantSpec>,
 }
@@ -92,25 +96,25 @@ impl Homes {
         }
     }
 
-    /// True if any home has a residency.
+    /// Returns `true` if any home has a residency.
     pub fn have_residency(&self) -> bool {
         self.specs.iter().any(|spec| !spec.residency.is_empty())
     }
 
-    /// Returns the name of an agent's home. Empty if the plan names none.
+    /// Returns the name of an agent's home, or an empty string if the plan assigns none.
     pub fn of_agent(&self, tenant: &str, agent: &str) -> &str {
         self.tenants.get(tenant).map_or("", |spec| spec.home_of(agent))
     }
 
-    /// True if a home's records may be on a node at this time. A wider residency counts from the
-    /// time of its order.
+    /// Returns `true` if `node` may store the records of `home` at time `at`. A widened residency
+    /// applies from the time at which the operation is scheduled.
     pub fn is_inside(&self, home: &str, node: NodeId, at: Duration) -> bool {
         let region = &self.regions[node.0 as usize - 1];
         self.specs.iter().find(|spec| spec.name == home).is_none_or(|spec| spec.allows(region))
             || self.widenings.iter().any(|(since, of, added)| *since <= at && of == home && added == region)
     }
 
-    /// Writes the mark of an agent's home into a request id in the form of a UUID.
+    /// Writes the marker for the agent's home into `request_id`, which must be formatted as a UUID.
     pub fn mark(&self, mut request_id: String, tenant: &str, agent: &str) -> String {
         let home = self.of_agent(tenant, agent);
         if let Some(number) = self.specs.iter().position(|spec| spec.name == home) {
@@ -120,7 +124,8 @@ impl Homes {
         request_id
     }
 
-    /// Returns the name of a home for each of its marks in these bytes.
+    /// Scans `bytes` for request id markers, and returns the name of the home for each marker
+    /// found.
     pub fn marked<'a>(&'a self, bytes: &'a [u8]) -> impl Iterator<Item = &'a str> {
         bytes.split(|byte| *byte == b'-').skip(1).filter_map(|part| {
             let digits = std::str::from_utf8(part.strip_prefix(MARK.as_bytes())?.get(..2)?).ok()?;
@@ -129,21 +134,22 @@ impl Homes {
     }
 }
 
-/// Checks that tenants and orders name homes which exist when they are needed.
+/// Validates that every home that a tenant or an administrative operation refers to exists when it
+/// is needed.
 pub(super) fn check(plan: &Plan) -> anyhow::Result<()> {
     let all = Homes::of(plan).specs;
     let tenants = &plan.work.homes;
-    ensure!(all.len() <= 256, "{} homes; 256 are possible", all.len());
+    ensure!(all.len() <= 256, "the plan has {} homes; the maximum is 256", all.len());
     let are_named = tenants.spread.is_some() && tenants.single.is_some();
-    ensure!(all.is_empty() || are_named, "in a fleet with homes, both tenants must name theirs");
+    ensure!(all.is_empty() || are_named, "in a fleet with homes, both tenants must specify a home");
     let initial = plan.fleet.initial_homes();
     for name in tenants.names() {
         let exists = initial.iter().chain(plan.work.created_homes()).any(|home| home.name == *name);
-        ensure!(exists, "agents are at home in {name:?}, which neither the bootstrap nor an order creates");
+        ensure!(exists, "agents are assigned to home {name:?}, which the plan never creates");
     }
     for order in &plan.work.orders {
         if let AdminOpKind::Widen { home, .. } = &order.order {
-            ensure!(all.iter().any(|spec| spec.name == *home), "an order widens {home:?}, which is no home");
+            ensure!(all.iter().any(|spec| spec.name == *home), "cannot widen unknown home {home:?}");
         }
     }
     Ok(())
@@ -166,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_found_among_other_bytes_and_names_the_home_of_its_agent() {
+    fn a_marker_is_found_in_a_message_and_identifies_the_agents_home() {
         let homes = homes();
         let plain = "01234567-89ab-7000-8000-000000000000";
         let [one, two] = ["agent-1", "agent-2"].map(|agent| homes.mark(plain.to_owned(), SPREAD, agent));
@@ -176,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_residency_is_wider_from_the_time_of_the_order_on() {
+    fn a_widened_residency_applies_from_the_time_of_the_operation() {
         let inside =
             |home, at_s| [1, 2, 3].map(|node| homes().is_inside(home, NodeId(node), Duration::from_secs(at_s)));
         assert_eq!(inside("eu", 8), [false, true, false]);

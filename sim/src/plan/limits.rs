@@ -1,31 +1,33 @@
-//! The further limits of a plan's work, besides each agent's rate, the single tenant's budget and
-//! the shared budget.
+//! Optional limits of a plan's workload. They apply in addition to the per-agent rate limit, the
+//! budget of the single-partition tenant and the shared budget.
 
 use serde::{Deserialize, Serialize};
 
-/// Further limits that all agents of the spread tenant share, and their reservations.
+/// Optional limits that all agents of the multi-partition tenant share, and how often these agents
+/// make reservations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SharedSpec {
-    /// Rate (requests per second) and burst.
+    /// A rate limit, as requests per second and burst size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tide: Option<(u64, u64)>,
-    /// Requests in any window, and the window's length in seconds.
+    /// A rolling window, as the number of requests and the window length in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pond: Option<(u64, u64)>,
-    /// Maximum number of live reservations.
+    /// A concurrency limit, as the maximum number of open reservations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hall: Option<u64>,
-    /// Tokens that may be used in total.
+    /// A lifetime cap, as the total number of tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pot: Option<u64>,
-    /// Rate and burst of a limit in shadow mode.
+    /// A rate limit in shadow mode, as requests per second and burst size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ghost: Option<(u64, u64)>,
-    /// Requests in each calendar window, and its length in seconds, of a limit in soft mode.
+    /// A budget in soft mode, as the number of requests per calendar window and the window length
+    /// in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tally: Option<(u64, u64)>,
-    /// Requests of a thousand that reserve tokens.
+    /// Fraction of requests that reserve tokens, in thousandths.
     #[serde(default)]
     pub reserve_permille: u32,
 }
@@ -36,30 +38,32 @@ impl SharedSpec {
     }
 }
 
-/// Further limits of the single tenant, with different units and modes at one position.
+/// Optional limits of the single-partition tenant. They test that limits with different units and
+/// modes can apply to the same action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HouseSpec {
     /// Daily budget in millionths of a dollar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coins: Option<u64>,
-    /// Rate (requests per second) and burst of each agent.
+    /// A per-agent rate limit, as requests per second and burst size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stride: Option<(u64, u64)>,
-    /// True for a limit in shadow mode that is always exhausted.
+    /// Whether to add a limit in shadow mode that is always exhausted.
     #[serde(default)]
     pub shade: bool,
-    /// Credits of the purse that are reserved for critical requests. One request in five is then
-    /// critical.
+    /// Credits of the tenant's budget that are reserved for critical requests. If this is not zero,
+    /// one request in five is critical.
     #[serde(default)]
     pub keep: u64,
-    /// True if all requests of an agent are the same, as in a runaway loop.
+    /// Whether each agent repeats the same request, as in a runaway loop.
     #[serde(default)]
     pub runaway: bool,
-    /// Requests of a thousand that cost more credits than there are.
+    /// Fraction of requests that cost more credits than the entire budget, in thousandths.
     #[serde(default)]
     pub huge_permille: u32,
-    /// True if the tenant's bodies must never leave the nodes' disks.
+    /// Whether the tenant's audit record bodies must stay on the nodes' disks instead of moving to
+    /// the object store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stays: bool,
 }

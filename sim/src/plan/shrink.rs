@@ -1,7 +1,9 @@
-//! Finds the fewest faults with which a plan still fails (ddmin, Zeller and Hildebrandt 2002).
+//! Reduces a failing plan to a minimal set of faults by delta debugging (ddmin, Zeller and
+//! Hildebrandt 2002).
 //!
-//! Each fault has its own end and random numbers, so any of them can be removed. A plan fails as
-//! before if the same check finds a violation.
+//! Each fault has its own end time and random number generator, so it can be removed without
+//! changing the other faults. A smaller plan reproduces the failure if the same check reports a
+//! violation.
 
 use crate::plan::Plan;
 use crate::plan::fault::Entry;
@@ -14,8 +16,10 @@ pub struct Shrunk {
     pub runs: u64,
 }
 
-/// Shrinks a plan. `fails` runs a plan and returns true if it fails like the original one. It may
-/// return false to give up.
+/// Removes as many faults from `plan` as possible while it still fails.
+///
+/// `fails` runs a candidate plan and returns `true` if it reproduces the original failure. To stop
+/// early, it can return `false` for all remaining candidates.
 pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
     let mut faults = plan.faults.clone();
     let mut runs = 0;
@@ -23,7 +27,8 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
         runs += 1;
         fails(&plan.with_faults(faults.to_vec()))
     };
-    // Try a shorter beginning first: faults after the failure have no part in it.
+    // Try a prefix of the faults first, because faults that start after the failure cannot have
+    // caused it.
     faults = shortest_prefix(faults, &mut still_fails);
     let mut parts = 2;
     while !faults.is_empty() {
@@ -45,7 +50,7 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
     Shrunk { plan: plan.with_faults(faults), runs }
 }
 
-/// Finds the smallest number of first faults that still fail, by bisection.
+/// Finds the shortest prefix of `faults` that still fails, by binary search.
 fn shortest_prefix(faults: Vec<Entry>, still_fails: &mut impl FnMut(&[Entry]) -> bool) -> Vec<Entry> {
     let mut too_few = 0;
     let mut enough = faults.len();
@@ -65,7 +70,7 @@ mod tests {
     use crate::plan::swarm;
 
     #[test]
-    fn only_the_faults_that_matter_together_are_left() {
+    fn shrinking_keeps_only_the_faults_that_cause_the_failure() {
         let plan = swarm::draw(3, 60);
         assert!(plan.faults.len() > 40);
         let wanted = [plan.faults[7].id, plan.faults[21].id, plan.faults[33].id];

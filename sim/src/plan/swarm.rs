@@ -1,8 +1,8 @@
-//! Draws a plan from a seed. Every seed enables some kinds of faults and disables others (swarm
-//! testing, Groce et al. 2012), so that no kind always hides another one.
+//! Generates a random plan from a seed. Each seed enables only some kinds of faults, so that one
+//! kind cannot always mask the effects of another (swarm testing, Groce et al. 2012).
 //!
-//! Only faults that the cluster promises to survive are drawn. Faults that cost a replica its
-//! memory therefore all affect the same machine.
+//! Plans contain only faults that the cluster is guaranteed to survive. All faults that destroy
+//! durable data therefore target the same machine.
 
 use std::time::Duration;
 
@@ -29,18 +29,20 @@ mod tiers;
 
 pub use places::{BUGGIFIED, PLACES};
 
-/// Time in which the groups are bootstrapped, in milliseconds. Until then, only the network fails.
+/// Time allowed for bootstrapping the Raft groups, in milliseconds. Random faults start only after
+/// this time.
 const BOOTSTRAPPED_BY_MS: u64 = 6_000;
-/// Time before and after a fault that costs a replica its memory. No other machine fails in it,
-/// because the other replicas must preserve what was acknowledged.
+/// Guard intervals before and after a fault that destroys a replica's data, in milliseconds. No
+/// other machine crashes during them, because the remaining replicas must preserve the acknowledged
+/// writes.
 const COSTLY_BEFORE_MS: u64 = 8_000;
 const COSTLY_AFTER_MS: u64 = 14_000;
-/// Minimum and maximum number of faults in ten seconds.
+/// Minimum and maximum number of faults per ten seconds.
 const FAULTS_PER_10_S: (u64, u64) = (18, 32);
-/// Names of the regions of swarms and scenarios.
+/// Region names for generated plans and scenarios.
 pub const REGIONS: [&str; 5] = ["us-east-1", "eu-west-1", "ap-south-1", "sa-east-1", "af-south-1"];
 
-/// Fixed properties of a seed's plan. All others are drawn.
+/// Plan properties that the caller fixes. All other properties are derived from the seed.
 #[derive(Debug, Clone, Default)]
 pub struct Shape {
     /// Number of nodes.
@@ -59,9 +61,9 @@ pub struct Shape {
     pub pause_ms: Option<(u64, u64)>,
     /// Minimum and maximum number of faults in ten seconds.
     pub faults_per_10_s: Option<(u64, u64)>,
-    /// Transport of calls.
+    /// Transport for calls between nodes.
     pub net: Net,
-    /// Runtimes of the nodes.
+    /// Whether the nodes share one Tokio runtime or each have their own.
     pub runtime: Runtime,
 }
 
@@ -93,7 +95,8 @@ enum Kind {
     Buggify,
 }
 
-/// All kinds with their relative frequency among the enabled ones.
+/// All kinds of faults with their weights. A weight sets how often a kind is chosen relative to the
+/// other enabled kinds.
 const KINDS: [(Kind, u32); 23] = [
     (Kind::Cut, 10),
     (Kind::Flap, 4),
@@ -120,13 +123,15 @@ const KINDS: [(Kind, u32); 23] = [
     (Kind::Buggify, 12),
 ];
 
-/// Draws the plan of a seed. `seconds` must be at least [`SECONDS_MIN`]. A plan with homes may be
-/// longer, for the set-up of a fleet that is far apart and for a last outage.
+/// Generates the plan for a seed. `seconds` must be at least [`SECONDS_MIN`].
+///
+/// A plan with homes may be longer than `seconds`, because a fleet with high latencies needs more
+/// time for setup, and because a final outage may be appended.
 pub fn draw(seed: u64, seconds: u64) -> Plan {
     draw_within(seed, seconds, &Shape::default())
 }
 
-/// Draws the plan of a seed with some fixed properties.
+/// Like [`draw`], but keeps the properties that `shape` fixes.
 pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     let mut rng = rng::fork(seed, "plan");
     let length_ms = seconds.max(SECONDS_MIN) * 1_000;
@@ -255,12 +260,13 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
     }
 }
 
-/// The state while faults are drawn.
+/// Generates the faults of one plan.
 struct FaultGenerator {
     rng: ChaCha12Rng,
-    /// The only machine that may lose its memory.
+    /// The only machine that may lose durable data.
     victim: u64,
-    /// The only machine with a wrong clock: log time is as correct as the clocks of most machines.
+    /// The only machine whose clock may be wrong. Log time is correct only while a majority of the
+    /// clocks are correct.
     late: u64,
     length_ms: u64,
     regions: Vec<String>,
@@ -281,8 +287,8 @@ impl FaultGenerator {
         }
     }
 
-    /// Draws one fault. Faults of machines are rarer than others, because a fleet without power
-    /// shows nothing.
+    /// Generates one fault of the given kind. Machine failures are rarer than other faults, because
+    /// a fleet that is powered off tests nothing.
     fn one(&mut self, kind: Kind, at_ms: u64) {
         let node = self.node();
         let range = |rng: &mut ChaCha12Rng, from: u64, to: u64| rng.random_range(from..to);
@@ -354,7 +360,7 @@ impl FaultGenerator {
         if self.rng.random_bool(0.5) { 0 } else { self.node() }
     }
 
-    /// Draws two groups of nodes.
+    /// Picks two disjoint, non-empty sets of nodes.
     fn sides(&mut self) -> (Vec<u64>, Vec<u64>) {
         let mut nodes: Vec<u64> = (1..=self.regions.len() as u64).collect();
         nodes.shuffle(&mut self.rng);
@@ -363,7 +369,8 @@ impl FaultGenerator {
         (nodes[..from].to_vec(), nodes[from..from + to].to_vec())
     }
 
-    /// Draws a cut: one-way, both ways, or a node that nobody hears or that hears nobody.
+    /// Generates a network partition. It cuts the links between two sets of nodes in one or both
+    /// directions, or cuts all outgoing or all incoming links of one node.
     fn cut(&mut self, at_ms: u64, span: u64) {
         let (from, to) = self.sides();
         let alone = from[0];
@@ -382,7 +389,7 @@ impl FaultGenerator {
         (1..=self.regions.len() as u64).filter(|other| *other != node).collect()
     }
 
-    /// Draws a majority of the machines, or all.
+    /// Picks a random majority of the machines, which may include all of them.
     fn most(&mut self) -> Vec<u64> {
         let mut nodes: Vec<u64> = (1..=self.regions.len() as u64).collect();
         nodes.shuffle(&mut self.rng);
@@ -404,15 +411,14 @@ impl FaultGenerator {
         }
     }
 
-    /// Powers a node off as it votes, slows the disks of others, and restarts the node before the
-    /// election ends.
+    /// Powers off a node while it saves a vote, and restarts it before the election ends.
     fn vote_stop(&mut self, at_ms: u64, span: u64) {
         let place = if self.rng.random_bool(0.7) { "vote.after" } else { "vote.before" };
         let node = self.node_or_any();
         let nth = self.rng.random_range(1..4);
         let dark_ms = self.rng.random_range(5..120);
         self.push(at_ms, span, Fault::StopAt { node, place: place.to_owned(), nth, dark_ms });
-        // Cut a node off, so that there is an election.
+        // Cut the outgoing links of a node to trigger an election.
         let alone = self.node();
         self.push(at_ms, span.min(1_500), Fault::Cut { from: vec![alone], to: self.others(alone) });
     }
@@ -436,8 +442,8 @@ impl FaultGenerator {
         if self.rng.random_bool(0.5) { by_ms } else { -by_ms }
     }
 
-    /// Ends all faults before the calm, keeps other machines running around costly faults, and
-    /// numbers the faults.
+    /// Finalizes the faults and assigns their ids. Crashes of other machines close to a data-loss
+    /// fault are removed, and all faults are made to end at least two seconds before the run does.
     fn finish(mut self) -> Vec<Entry> {
         let last_ms = self.length_ms - Duration::from_millis(2_000).as_millis() as u64;
         let costly: Vec<u64> =
@@ -475,7 +481,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_plan_and_its_faults_are_over_before_the_calm() {
+    fn a_seed_determines_its_plan_and_faults_end_before_the_run_does() {
         let mut faults = 0;
         let mut seconds = 0;
         for seed in 0..300 {
@@ -491,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_all_seeds_have_homes_and_some_are_large_or_far_apart() {
+    fn half_of_all_plans_have_homes_and_some_have_large_or_high_latency_fleets() {
         let plans: Vec<Plan> = (0..1_000).map(|seed| draw(seed, 60)).collect();
         let count = |has: fn(&FleetSpec) -> bool| plans.iter().filter(|plan| has(&plan.fleet)).count();
         assert!((400..600).contains(&count(|fleet| !fleet.homes.is_empty())));
@@ -501,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn no_single_voter_loses_its_memory() {
+    fn the_only_voter_of_a_partition_never_loses_data() {
         let mut singles = 0;
         for plan in (0..300).map(|seed| draw(seed, 60)) {
             for placement in plan.fleet.bootstrapped().groups.iter().filter(|one| one.wanted.len() == 1) {
@@ -515,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_lost_on_one_machine_at_most() {
+    fn at_most_one_machine_loses_data() {
         for seed in 0..300 {
             let plan = draw(seed, 60);
             let costly = plan.faults.iter().filter_map(|entry| match entry.fault {

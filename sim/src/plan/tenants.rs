@@ -1,36 +1,39 @@
-//! The two tenants of every run: their names, the units of their limits, and their policy.
+//! Defines the two tenants that exist in every run: their names, the units of their limits, and
+//! their policies.
 
 use nethical_policy::default_bundle_text;
 
 use crate::plan::WorkSpec;
 
-/// Name of the tenant whose agents are spread over all partitions.
+/// Name of the multi-partition ("spread") tenant, whose agents are distributed over all partitions.
 pub const SPREAD: &str = "spread-works";
-/// Name of the tenant whose agents are in a single partition.
+/// Name of the single-partition tenant, whose agents are all in the same partition.
 pub const SINGLE: &str = "single-house";
-/// Unit of the single tenant's budget.
+/// Unit of the single-partition tenant's main budget.
 pub const CREDITS: &str = "credits";
-/// Second unit of the single tenant.
+/// Unit of the single-partition tenant's second, optional budget.
 pub const COINS: &str = "usd_micros";
-/// Id of the rule that a stricter policy adds.
+/// Id of the rule that the stricter policy adds.
 pub const STRICTER_RULE: &str = "block-searches";
-/// Text of that rule.
+/// Cedar source of the rule that the stricter policy adds.
 const STRICTER: &str = "\n@id(\"block-searches\")\n@reason(\"the stricter policy of this run\")\n\
 forbid (principal, action == Action::\"message\", resource);\n";
-/// The rule that escalates actions for approval.
+/// Cedar source of the rule that requires approval for calls to the `wire` tool.
 const ASKS: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
 forbid (principal, action, resource == Tool::\"wire\");\n";
 
-/// Returns the policy of a run, or its stricter form for canaries and for some orders.
+/// Returns the policy bundle of a run. With `strict`, returns the stricter version that canaries
+/// and some policy changes activate.
 pub fn bundle_of(work: &WorkSpec, strict: bool) -> String {
     let asks = if work.approvals > 0 { ASKS } else { "" };
     format!("{}{asks}{}", default_bundle_text(), if strict { STRICTER } else { "" })
 }
 
-/// Id of the rule in the spread tenant's strict bundle, as leaves name it.
+/// Id of the rule in the multi-partition tenant's strict bundle, as it appears in audit records.
 pub const TENANT_RULE: &str = "tenant:block-data";
 
-/// Returns a bundle for the spread tenant. The strict one blocks all access to data.
+/// Returns a tenant-specific bundle for the multi-partition tenant. The strict version blocks all
+/// data access.
 pub fn tenant_bundle(strict: bool) -> String {
     let (id, kind) = if strict { ("block-data", "data_access") } else { ("block-delegation", "delegation") };
     format!("@id(\"{id}\")\nforbid (principal, action == Action::\"{kind}\", resource);\n")

@@ -1,12 +1,17 @@
-//! The last phase of a run with a backup: a disaster amid work, a restore, and the check `restore`.
+//! The last phase of a run with a backup: a disaster under load, a restore, and the `restore`
+//! check.
 //!
-//! The check compares the restored cluster with what clients were told. It holds that:
+//! The check compares the restored cluster with the responses that clients received. It verifies
+//! the following:
 //!
-//! - nothing that was confirmed as backed up is undone, and the report's gaps have all that is lost;
-//! - no id means two things, no request is executed twice, and no approval can be used again;
-//! - all replicas begin alike, and a hold stops every agent until it is lifted;
-//! - records in the cold and archive tiers can still be queried and proven;
-//! - disks from the past and nodes of the former cluster decide nothing, and write nothing.
+//! - No data that was confirmed as backed up is lost, and the gaps in the restore report cover
+//!   every lost record.
+//! - No id refers to two different records, no request is executed twice, and no approval can be
+//!   reused.
+//! - All replicas start from the same state, and a hold blocks every agent until it is lifted.
+//! - Records in the cold and archive tiers can still be queried and proven.
+//! - Nodes with rolled-back disks and nodes of the former cluster make no decisions and do not
+//!   overwrite the backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,18 +51,19 @@ use crate::plan::{AdminOp, AdminOpKind, Disaster};
 use crate::workload::{Workload, agent_name};
 use crate::world::RunningNode;
 
-/// Time for which nodes that must not decide are watched.
+/// How long nodes that must not make decisions are left running before they are tested.
 const WATCHED: Duration = Duration::from_secs(8);
 /// Tolerance between a leader's wall clock and true time.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
-/// Number of seconds for which an action is tried.
+/// Maximum number of attempts for a request, with one second between attempts.
 const ATTEMPTS: usize = 20;
-/// An agent that is held before the disaster, and that nobody releases.
+/// Name of an agent that is quarantined before the disaster and never released.
 const HELD: &str = "held";
-/// Added to the seed for the clients of this phase, whose request ids must be new ones.
+/// Offset added to the seed in this phase, so that its clients generate new request ids.
 const SECOND_SEED: u64 = 1 << 40;
 
-/// The first violation in words. Further ones would mostly be its consequences.
+/// The result of a check. The error describes only the first violation, because later violations
+/// are usually its consequences.
 type Checked<T = ()> = Result<T, String>;
 
 macro_rules! ensure {
@@ -68,16 +74,16 @@ macro_rules! ensure {
     };
 }
 
-/// What is known of the cluster when the disaster strikes.
+/// Information about the cluster at the time of the disaster.
 struct PreDisasterState {
-    /// Time at which the backup was confirmed to have everything.
+    /// The backup was confirmed to contain everything up to this time.
     confirmed_at: Duration,
-    /// Actions that were decided last, with the answers.
+    /// The last actions that were decided before the disaster, with their decisions.
     last: Vec<(Action, Decision)>,
 }
 
 impl Run {
-    /// Brings the disaster about, restores the cluster, and checks it.
+    /// Simulates the disaster, restores the cluster from its backup, and checks the result.
     pub(super) async fn check_restore(&mut self, disaster: Disaster, findings: &Findings<'_>) {
         let earlier = std::mem::take(&mut self.workload.history);
         self.workload.seed = self.workload.seed.wrapping_add(SECOND_SEED);
@@ -105,12 +111,12 @@ impl Run {
         let mut saved = Vec::new();
         if let Some(copies) = copies {
             fleet.put_disks(copies);
-            self.check_refuses_to_decide("disks from the past").await?;
+            self.check_refuses_to_decide("nodes with rolled-back disks").await?;
         } else if disaster == Disaster::Survivors {
             saved = self.save_survivors(scope).await?;
         }
         self.check_verification(&offline).await?;
-        let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore fails: {error}"))?;
+        let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore failed: {error}"))?;
         if disaster == Disaster::DeadReturn {
             self.check_refuses_to_decide("nodes of the former cluster").await?;
         }
@@ -124,7 +130,8 @@ impl Run {
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
         if disaster == Disaster::Rollback {
-            // A partition whose backup knew no more than the copy has taken it for complete.
+            // Ignore the gaps' start times. If a partition's backup was no newer than its
+            // rolled-back disk, the partition has since marked the backup as complete.
             report.partitions.iter_mut().for_each(|gap| gap.until_ns = None);
         }
         check_gaps(
@@ -137,8 +144,8 @@ impl Run {
         self.check_old_records(findings).await
     }
 
-    /// Holds an agent, has the backup confirmed, and lets clients and administrators work until
-    /// all machines lose their power.
+    /// Quarantines an agent, waits for the backup to catch up, runs clients and administrators for
+    /// a random time, and then powers off all machines.
     async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<PreDisasterState> {
         let workload = self.workload.clone();
         let scope_of_work = Scope::new(rng::seed_of(self.workload.seed, "work"));
@@ -146,7 +153,7 @@ impl Run {
         let hold = HoldSpec { reason: "before the disaster".to_owned(), allow_unmatched: true, ..HoldSpec::new(agent) };
         let placed =
             workload.administer(&mut self.rng, move |service| service.execute(PlaceHold { body: hold.clone() }));
-        placed.await.map_err(|problem| format!("an agent is not held: {problem}"))?;
+        placed.await.map_err(|problem| format!("failed to quarantine an agent: {problem}"))?;
         let confirmed_at = self.now();
         self.confirm_backup().await?;
         self.check_keys_forgotten(scope).await?;
@@ -171,7 +178,8 @@ impl Run {
             scope.spawn(self.workload.clone().approval_client(number, Duration::MAX));
             scope.spawn(self.workload.clone().approver(number, Duration::MAX));
         }
-        // The disaster may cut a move or the handoffs to a new node at any step.
+        // Start some administrative operations, so that the disaster can interrupt a move or a
+        // handoff to a new node at any step.
         let moves = AdminOpKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
         let orders = [
             AdminOpKind::Purse { cap: work.purse + 1 },
@@ -193,10 +201,11 @@ impl Run {
             let status = service.execute(GetBackup { query: BackupQuery { wait: true } }).await?;
             if status.ok { Ok(()) } else { Err(Problem::new(Code::NotReady, format!("{:?}", status.partitions))) }
         });
-        confirmed.await.map_err(|problem| format!("the backup does not catch up: {problem}"))
+        confirmed.await.map_err(|problem| format!("the backup did not catch up: {problem}"))
     }
 
-    /// Checks that the store has no key-encryption key that a complete erasure has destroyed.
+    /// Checks that the backup contains no key-encryption key that a completed erasure has
+    /// destroyed.
     async fn check_keys_forgotten(&self, scope: &Scope) -> Checked {
         let fleet = &self.workload.fleet;
         let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("the plan has a backup");
@@ -218,7 +227,8 @@ impl Run {
         Ok(())
     }
 
-    /// Asks every node for each action until one decides it.
+    /// Sends each action to one node after another until a node returns a decision. Returns the
+    /// decided actions with their decisions.
     async fn ask_all(&self, actions: Vec<Action>) -> Vec<(Action, Decision)> {
         let mut decided = Vec::new();
         for action in actions {
@@ -233,11 +243,12 @@ impl Run {
         decided
     }
 
-    /// Starts the machines as they are, and checks that they decide nothing that the backup knows
-    /// better, and leave it as it is.
+    /// Starts the machines with their outdated disks, and checks that they make no decision that
+    /// conflicts with the backup and do not modify the backup. `who` describes the machines in
+    /// error messages.
     async fn check_refuses_to_decide(&mut self, who: &str) -> Checked {
         let fleet = self.workload.fleet.clone();
-        // A call of a dead node may still arrive.
+        // Wait for in-flight calls from the crashed nodes to arrive.
         fleet.clock().sleep(Duration::from_secs(1)).await;
         let stored = fleet.backup().all();
         fleet.power_on_all();
@@ -245,21 +256,24 @@ impl Run {
         let action = self.workload.action(SPREAD, HELD, &mut self.rng);
         let decided = self.ask_all(vec![action]).await;
         fleet.power_off_all();
-        ensure!(decided.is_empty(), "{who} have decided {}", decided[0].1.decision_id);
-        // A partition that has lost nothing may say so in a new head.
+        ensure!(decided.is_empty(), "{who} made decision {}", decided[0].1.decision_id);
+        // After a rollback, the backup may change, because a partition that lost no data may write
+        // a new head.
         let is_rollback = stored.keys().all(|name| !name.ends_with("eras/0000000002"));
-        ensure!(is_rollback || fleet.backup().all() == stored, "{who} have changed the backup");
+        ensure!(is_rollback || fleet.backup().all() == stored, "{who} modified the backup");
         Ok(())
     }
 
-    /// Saves some disks. Returns the partitions that had a replica on each of them, if all were
-    /// saved: those must lose nothing.
+    /// Saves the data on some of the surviving disks to the backup. If all disks were saved,
+    /// returns the partitions that were saved successfully, which must not lose any records.
+    /// Otherwise, returns an empty list.
     async fn save_survivors(&mut self, scope: &Scope) -> Checked<Vec<GroupId>> {
         let fleet = &self.workload.fleet;
         let mut saved = Vec::new();
         let count = *[1, 2, usize::MAX].choose(&mut self.rng).expect("not empty");
         let survivors = fleet.nodes().into_iter().sample(&mut self.rng, count.min(fleet.nodes().len()));
-        // A partition may be ahead of the rules that the first disks have, as the command says.
+        // Save each disk twice, as the command advises, because a partition may be ahead of the
+        // control state on the disks that are saved first.
         for node in survivors.iter().chain(&survivors) {
             let command = Scope::new(rng::seed_of(self.rng.random(), "save"));
             let offline =
@@ -272,9 +286,9 @@ impl Run {
             command.kill();
             match reports {
                 Ok(reports) => saved.extend(reports.iter().filter(|report| report.ok).map(|report| report.partition)),
-                // The disaster came before the node had joined.
+                // The disk is empty because the disaster happened before the node had joined.
                 Err(error) if error.to_string().contains("is empty") => {}
-                Err(error) => return Err(format!("node {node} is not saved: {error}")),
+                Err(error) => return Err(format!("failed to save the disk of node {node}: {error}")),
             }
         }
         sometimes!(!saved.is_empty(), "a survivor was saved");
@@ -282,19 +296,22 @@ impl Run {
         Ok(saved)
     }
 
-    /// Checks that a verification passes, and changes nothing.
+    /// Checks that the backup passes verification and that verification does not modify it.
     async fn check_verification(&self, offline: &Offline) -> Checked {
         self.workload.fleet.clock().sleep(Duration::from_secs(1)).await;
         let stored = self.workload.fleet.backup().all();
-        let reports = offline.verify().await.map_err(|error| format!("the backup does not verify: {error}"))?;
+        let reports = offline.verify().await.map_err(|error| format!("backup verification failed: {error}"))?;
         let failed: Vec<_> = reports.iter().filter(|report| !report.ok).collect();
-        ensure!(failed.is_empty(), "the backup does not verify: {failed:?}");
-        ensure!(self.workload.fleet.backup().all() == stored, "a verification has changed the backup");
+        ensure!(failed.is_empty(), "backup verification failed: {failed:?}");
+        ensure!(self.workload.fleet.backup().all() == stored, "verification modified the backup");
         Ok(())
     }
 
-    /// Restores, after an attempt that is killed at a random moment before its last step. The new
-    /// cluster has all machines, unless the spare ones would cost a home its survival goal.
+    /// Restores the cluster. A first attempt is cancelled at a random time before its final step,
+    /// and a second attempt runs to completion.
+    ///
+    /// The new cluster uses all machines, unless including the spare machines would violate a
+    /// home's survival goal.
     async fn restore(&mut self, offline: &Offline) -> BackupResult<(Restored, Vec<RingNode>)> {
         let fleet = &self.workload.fleet;
         let write = async || -> BackupResult<(Restored, Vec<RingNode>)> {
@@ -314,21 +331,23 @@ impl Run {
         offline.commit(&restored).await.map(|()| (restored, nodes))
     }
 
-    /// Checks that all agents are held until a person lifts the hold, that an earlier hold stays,
-    /// and that requests and approvals from before are not executed again.
+    /// Checks that all agents are blocked until an operator lifts the hold placed by the restore,
+    /// that a hold from before the disaster is still active, and that old requests and approvals
+    /// cannot be executed again.
     async fn check_holds(&mut self, before: &PreDisasterState) -> Checked {
         let workload = self.workload.clone();
-        // The clients' record would take these answers for contradictions.
+        // Set the client history aside, because it would record these responses as contradictions.
         let history = std::mem::take(&mut self.workload.history);
         let actions = (0..3).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
         let allowed = self.ask_all(actions).await.into_iter().find(|(_, decision)| decision.allowed);
-        ensure!(allowed.is_none(), "before the hold was lifted: {allowed:?}");
+        ensure!(allowed.is_none(), "an action was allowed before the restore's hold was lifted: {allowed:?}");
         let lift = HoldSpec { reason: "the report is read".to_owned(), ..HoldSpec::new(HoldScope::All) };
         let lifted =
             workload.administer(&mut self.rng, move |service| service.execute(LiftHold { body: lift.clone() }));
-        // An earlier attempt, whose answer was lost, may have lifted it.
+        // Accept `NotHeld`, because an earlier attempt whose response was lost may already have
+        // lifted the hold.
         let refusal = lifted.await.err().filter(|problem| problem.code != Code::NotHeld);
-        ensure!(refusal.is_none(), "the hold of the restore is not lifted: {refusal:?}");
+        ensure!(refusal.is_none(), "failed to lift the restore's hold: {refusal:?}");
         let mut state = None;
         for _ in 0..ATTEMPTS {
             let action = workload.action(SPREAD, HELD, &mut self.rng);
@@ -338,7 +357,7 @@ impl Run {
             }
             workload.fleet.clock().sleep(Duration::from_secs(1)).await;
         }
-        ensure!(state == Some(AgentStatus::Quarantined), "an agent that was held in the backup is {state:?}");
+        ensure!(state == Some(AgentStatus::Quarantined), "an agent quarantined in the backup is now {state:?}");
         for (action, first) in &before.last {
             let again = self.ask_all(vec![action.clone()]).await.pop();
             let second = again.map(|(_, decision)| decision.decision_id).filter(|id| *id != first.decision_id);
@@ -365,7 +384,8 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the log of each partition, and checks that its replicas agree and open the new era.
+    /// Reads the audit log of each partition, and checks that its replicas agree and that they
+    /// start the new era.
     async fn restored_logs(&self, report: &RestoreReport) -> Checked<BTreeMap<GroupId, Log>> {
         let mut logs = BTreeMap::<GroupId, Log>::new();
         for gap in &report.partitions {
@@ -373,7 +393,7 @@ impl Run {
             let kept = gap.kept as usize;
             for (node, running) in self.workload.fleet.running_nodes() {
                 let Some(log) = read_log(&running.handles, group).await? else { continue };
-                ensure!(log.root == log.recomputed, "partition {group} on node {node} does not have its own root");
+                ensure!(log.root == log.recomputed, "partition {group} on node {node}: root does not match leaves");
                 let opens = matches!(log.leaves.get(kept).map(|leaf| &leaf.event), Some(LeafEvent::EraOpened { .. }));
                 let is_new = log.leaves.iter().skip(kept).all(|leaf| leaf.era == report.era);
                 ensure!(opens && is_new, "partition {group} on node {node} does not begin an era at leaf {kept}");
@@ -388,7 +408,8 @@ impl Run {
         Ok(logs)
     }
 
-    /// Checks that each partition's oldest decision in the object store can be queried and proven.
+    /// Checks that the oldest decision of each partition can be queried and proven, if it has been
+    /// offloaded to the object store.
     async fn check_old_records(&self, findings: &Findings<'_>) -> Checked {
         let fleet = &self.workload.fleet;
         for ((group, node), log) in &findings.logs {
@@ -403,7 +424,8 @@ impl Run {
 
             let id = running.handles.topology.now().id_of(*group, index as u64);
             let mut result = query_and_prove(&running, id, &log.hashes[index]).await;
-            // A segment may be on its way back to the disk to lose expired bodies.
+            // Retry, because the segment may be in the process of being fetched back to disk to
+            // remove expired bodies.
             for _ in 0..ATTEMPTS {
                 if result.is_ok() {
                     break;
@@ -417,7 +439,8 @@ impl Run {
         Ok(())
     }
 
-    /// Checks that bodies which were gone stay gone, and that the others can be read.
+    /// Checks that erased and expired bodies stay unreadable after the restore, and that all other
+    /// bodies are still readable.
     async fn check_bodies(&self, findings: &Findings<'_>) -> Checked {
         let before: BTreeMap<_, _> = findings.entries.iter().map(|entry| (entry.id, &entry.body_state)).collect();
         for (_, running) in self.workload.fleet.running_nodes() {
@@ -442,10 +465,11 @@ impl Run {
     }
 }
 
-/// Checks that a node's queries return a record, and that its receipt proves this leaf hash.
+/// Checks that a query on the node returns the record `id`, and that the record's receipt proves
+/// the inclusion of `leaf_hash`.
 async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash) -> Checked {
     let entries = read_entries(&running.service, id.log.group).await;
-    ensure!(entries.iter().any(|entry| entry.id == id), "a query does not return it");
+    ensure!(entries.iter().any(|entry| entry.id == id), "a query does not return the record");
 
     let view = running.service.execute(GetReceipt { decision_id: id }).await.map_err(|error| error.to_string())?;
     let proof = Proof::parse(&view.receipt).map_err(|error| error.to_string())?;
@@ -455,8 +479,9 @@ async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash
     Ok(())
 }
 
-/// Checks that each decision that a client has received is in its log, or in a gap of the report.
-/// Nothing is lost that was answered before `confirmed_at`, or in the partitions `saved`.
+/// Checks that every decision that a client received is either in its audit log or in a gap listed
+/// in the restore report. A decision must not be lost if it was returned before `confirmed_at` or
+/// belongs to a partition in `saved`.
 fn check_gaps(
     (topology, report): &(Topology, RestoreReport),
     logs: &BTreeMap<GroupId, Log>,
@@ -469,16 +494,16 @@ fn check_gaps(
         let group = response.id.log.group;
         if !topology.was_lost(id) {
             let found = logs.get(&group).and_then(|log| log.hashes.get(id.leaf_index as usize)).map(hex::encode);
-            ensure!(found.as_ref() == Some(&response.leaf_hash), "{id} is another record after the restore");
+            ensure!(found.as_ref() == Some(&response.leaf_hash), "{id} refers to a different record after the restore");
             continue;
         }
         sometimes!(true, "a restore lost a decision");
-        ensure!(answered > confirmed_at, "{id} was confirmed as backed up, and is lost");
-        ensure!(!saved.contains(&group), "{id} is lost although all disks were saved");
+        ensure!(answered > confirmed_at, "{id} was lost although it was confirmed as backed up");
+        ensure!(!saved.contains(&group), "{id} was lost although all disks were saved");
         let gap = report.partitions.iter().find(|gap| gap.partition == group);
         let until_ns = gap.map_or(Some(report.rules_until_ns), |gap| gap.until_ns).unwrap_or(EPOCH_NS);
         let until = Duration::from_nanos(until_ns - EPOCH_NS);
-        ensure!(answered + CLOCK_ERROR >= until, "{id} of {answered:?} is lost, and its gap begins at {until:?}");
+        ensure!(answered + CLOCK_ERROR >= until, "lost {id} from {answered:?}, but its gap begins at {until:?}");
     }
     Ok(())
 }

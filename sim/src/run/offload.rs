@@ -1,4 +1,5 @@
-//! The check `archive`, in plans whose replicas leave old segments to the backup.
+//! The `archive` check, which applies to plans in which replicas offload old audit segments to the
+//! backup.
 
 use nethical_cluster::audit::storage::segment_ages::ObjectStoreAges;
 use nethical_protocol::ids::GroupId;
@@ -8,10 +9,11 @@ use super::Run;
 use crate::world::objects::ObjectDamage;
 
 impl Run {
-    /// Checks that no replica keeps a warm segment that is old enough to be offloaded. Its disk would
-    /// grow with the years.
+    /// Checks that no replica retains a warm segment that is old enough to be offloaded. Otherwise,
+    /// disk usage would grow without limit.
     pub(super) async fn check_offloaded(&mut self) {
-        // Other plans may have no backup, and their clocks may jump beyond the default ages.
+        // Skip plans that set neither age. They may have no backup, and their clocks may jump past
+        // the default ages.
         if probe::knob("cold.after-ms", 0) == 0 && probe::knob("archive.after-ms", 0) == 0 {
             return;
         }
@@ -21,7 +23,7 @@ impl Run {
                 running.handles.replicas.partitions().iter().find_map(|replica| {
                     let before_ns = replica.machine.lock().ledger.now_ns().saturating_sub(after_ns);
                     let first = replica.store.offloadable_before(before_ns).first()?.first;
-                    Some(format!("node {node} keeps the segment from leaf {first} of partition {}", replica.group.id()))
+                    Some(format!("node {node} did not offload segment {first} of partition {}", replica.group.id()))
                 })
             })
         };
@@ -30,8 +32,9 @@ impl Run {
         }
     }
 
-    /// Loses the heads of a partition while no node runs. Its next leader then knows no manifest, and
-    /// must neither forget nor remove the files of offloaded segments.
+    /// Deletes the head objects of the first partition's backup while all nodes are down. The
+    /// partition's next leader then has no manifest, but it must still find the files of offloaded
+    /// segments and must not delete them.
     pub(super) async fn lose_heads(&mut self) {
         let fleet = self.workload.fleet.clone();
         let heads = format!("/{:05}/heads/", GroupId::FIRST_PARTITION);
@@ -39,7 +42,7 @@ impl Run {
         while fleet.backup().damage(&heads, ObjectDamage::Lost, &mut self.rng).is_some() {}
         fleet.power_on_all();
         if !self.until(|run| run.not_leading().is_empty()).await {
-            self.violated("archive", format!("without heads: {}", self.not_leading().join("; ")));
+            self.violated("archive", format!("after losing the backup's heads: {}", self.not_leading().join("; ")));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Scenarios of approvals, while leaders die, messages arrive twice and approvals expire. Also of
-//! holds on sessions and regions, whose release needs two people.
+//! Scenarios that test approvals while leaders crash, messages are duplicated and approvals expire.
+//! They also cover holds on sessions and regions, including holds whose release needs two
+//! approvers.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -10,11 +11,11 @@ const USED: &str = "an approval was used";
 const EXPIRED: &str = "an approval expired";
 const ENFORCED: &str = "a hold on a tenant or the cluster was enforced";
 
-/// The scenarios in their usual order.
+/// The approval scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "approval-survives-leader-kill",
-        what: "Leaders are killed again and again between a question, a person's word and its use.",
+        what: "Leaders are killed repeatedly between the time an approval is requested, answered and used.",
         expected: Expected::Good,
         seen: &[USED],
         bounds: USUAL,
@@ -27,12 +28,12 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "events-outlive-leader-kill",
-        what: "Each leader is killed amid escalations and holds while the receiver of the webhook is down.",
+        what: "Each leader is killed during escalations and holds, while the webhook receiver is down.",
         expected: Expected::Good,
         seen: &[USED, EXPIRED, "a delivery was tried again", "a leased budget ran out"],
         bounds: USUAL,
         build: |seed| {
-            // The receiver is down from second 12 to second 20.
+            // The webhook receiver is down from second 12 to second 20.
             asking(PlanBuilder::three(seed), 4, 6)
                 .work(|work| (work.channel, work.fleet) = (true, Some((400, 3_600))))
                 .order(12_500, AdminOpKind::Quarantine { agent: 1, for_ms: 3_000 })
@@ -43,7 +44,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "approval-used-once-if-doubled",
-        what: "Words and claims are lost, doubled and overtaken, and everybody asks again.",
+        what: "Messages that answer or claim approvals are dropped, duplicated and reordered, and all callers retry.",
         expected: Expected::Good,
         seen: &[USED, "a repeated request was recognised in apply"],
         bounds: LONG,
@@ -58,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "approval-expires-across-failover",
-        what: "Approvals live for three seconds, and the nodes that lead are cut off for four.",
+        what: "Approvals expire after three seconds, and leaders are isolated for four seconds.",
         expected: Expected::Good,
         seen: &[USED, EXPIRED],
         bounds: USUAL,
@@ -69,7 +70,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "parts-held-during-a-split",
-        what: "A session and a region are held while one node after another is cut off.",
+        what: "Holds are placed on a session and a region while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &[ENFORCED, "a quarantine was released"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -82,7 +83,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "release-needs-two-and-loses-acks",
-        what: "Holds need two people's words, whose acknowledgements are lost, so that each says it again.",
+        what: "Lifting a hold needs two approvers, and lost acknowledgements make each approver repeat the request.",
         expected: Expected::Good,
         seen: &[ENFORCED, "a hold on an agent was enforced", "a quarantine was released"],
         bounds: LONG,
@@ -102,7 +103,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Adds agents that need approvals, which expire after `ttl_s`.
+/// Adds `askers` agents whose actions need approval. Approvals expire after `ttl_s` seconds.
 fn asking(draft: PlanBuilder, askers: u32, ttl_s: u64) -> PlanBuilder {
     draft.work(|work| (work.approvals, work.pace) = (askers, (20, 40))).knob("approval.ttl-s", ttl_s)
 }

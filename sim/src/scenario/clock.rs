@@ -1,5 +1,5 @@
-//! Scenarios of wall clocks that jump or run at a wrong speed. Log time must increase, and budgets
-//! and holds must follow it.
+//! Scenarios in which wall clocks jump or drift. Log time must keep increasing, and budgets and
+//! holds must follow log time.
 
 use super::draft::{PlanBuilder, quarantine};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -17,8 +17,9 @@ fn kill(turn: u64) -> Fault {
     Fault::Kill { node: turn % 3 + 1 }
 }
 
-/// Puts each node's clock off in turn while its neighbour dies, and slows the third node's votes,
-/// so that it cannot win.
+/// Tries to get a node with a wrong clock elected. Each node's clock in turn jumps by `by_ms` while
+/// the next node is killed. The third node's disk is slowed down, so that it saves votes too slowly
+/// to win the election.
 fn off_to_lead(seed: u64, by_ms: i64) -> Plan {
     PlanBuilder::three(seed)
         .each(3, 8_000, 6_000, 5_000, |turn| jump(turn + 1, by_ms))
@@ -27,11 +28,11 @@ fn off_to_lead(seed: u64, by_ms: i64) -> Plan {
         .done()
 }
 
-/// The scenarios in their usual order.
+/// The clock scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "clock-an-hour-ahead",
-        what: "Each node's wall clock in turn jumps an hour ahead while leaders die.",
+        what: "The wall clock of each node in turn jumps an hour ahead while leaders are killed.",
         expected: Expected::Good,
         seen: &["a node's clock was too far off to lead", OFF],
         bounds: LONG,
@@ -39,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clock-an-hour-back",
-        what: "Each node's wall clock in turn jumps an hour back while leaders die.",
+        what: "The wall clock of each node in turn jumps an hour back while leaders are killed.",
         expected: Expected::Good,
         seen: &["a node's clock was too far off to lead", OFF],
         bounds: LONG,
@@ -47,7 +48,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clock-too-far-off-to-lead",
-        what: "One node's clock is five seconds off from the start, so that it may follow and never lead.",
+        what: "One node's clock is off by five seconds from the start, so the node may be a follower but must not \
+               lead.",
         expected: Expected::Good,
         seen: &["a node's clock was too far off to lead", OFF],
         bounds: LONG,
@@ -60,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clocks-drift-within-bounds",
-        what: "One clock runs 500 parts per million fast and another one as slow while leaders change.",
+        what: "One clock runs 500 ppm fast and another runs 500 ppm slow while leaders change.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: USUAL,
@@ -75,7 +77,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clock-of-a-leader-a-tenth-fast",
-        what: "A leader's clock runs a tenth too fast, beyond any bound, so that it has to give its partitions up.",
+        what: "A leader's clock runs 10% fast, which exceeds the tolerance, so the node must give up leadership.",
         expected: Expected::Good,
         seen: &[OFF],
         bounds: LONG,
@@ -87,7 +89,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clock-steps-under-a-hold",
-        what: "Clocks step back and forth by half a second while agents are held and released.",
+        what: "Clocks jump back and forth by half a second while agents are quarantined and released.",
         expected: Expected::Good,
         seen: &["a hold on an agent was enforced", "a quarantine was released"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },

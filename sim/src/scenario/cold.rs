@@ -1,6 +1,6 @@
-//! Scenarios of the cold tier: segments move to the object store, and their subjects are erased.
-//! Meanwhile machines lose power at every step, and the store is unreachable, slow, unreliable or
-//! loses objects.
+//! Cold tier scenarios. Audit segments move to the object store, and their data subjects are
+//! erased. Meanwhile, machines lose power at each step, and the store is unreachable, slow or
+//! unreliable, or loses objects.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -12,17 +12,18 @@ const READ: &str = "an offloaded audit segment was read";
 const STAYED: &str = "a segment stayed because a tenant wants it to";
 const COMPLETE: &str = "an erasure was complete";
 
-/// Part of the names of segment files and seals in the object store.
+/// Substring that identifies the names of segment files and their seals in the object store.
 const SEGMENT_OBJECTS: &str = "/segments/";
 
-/// The places at which a move can be interrupted: the stub is written, and the file is removed.
+/// Fault injection points in a move to the object store: after writing the local stub, and after
+/// removing the local file.
 pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
 
-/// The scenarios in their usual order.
+/// The cold tier scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "cold-moves-survive-every-step",
-        what: "Machines lose their power at every step of moves to the object store.",
+        what: "Machines lose power at each step of moving a segment to the object store.",
         expected: Expected::Good,
         seen: &[MOVED, READ],
         bounds: LONG,
@@ -30,7 +31,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erasures-reach-cold-segments",
-        what: "Agents are erased whose bodies are in the object store, while machines lose their power at every step.",
+        what: "Agents whose record bodies are in the object store are erased, while machines lose power at each step \
+               of moving segments there.",
         expected: Expected::Good,
         seen: &[MOVED, COMPLETE],
         bounds: LONG,
@@ -41,7 +43,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "the-object-store-is-away",
-        what: "The object store cannot be reached, by all nodes and by some, while bodies move and agents are erased.",
+        what: "The object store is unreachable, first from all nodes and then from some, while segments are moved and \
+               agents are erased.",
         expected: Expected::Good,
         seen: &[MOVED, COMPLETE],
         bounds: LONG,
@@ -57,7 +60,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "the-object-store-is-in-doubt",
-        what: "The object store takes seconds for a call, and does not acknowledge half of what it does.",
+        what: "The object store takes seconds per call, and then fails to acknowledge half of the changes that it \
+               applies.",
         expected: Expected::Good,
         seen: &[MOVED],
         bounds: LONG,
@@ -71,7 +75,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lost-objects-are-told",
-        what: "The object store loses objects once the nodes have dropped what is in them: whoever reads is told, and nothing else.",
+        what: "The object store loses segments after the nodes have deleted their local copies, and readers must get \
+               an error instead of wrong data.",
         expected: Expected::Violation("audit-reads"),
         seen: &[MOVED],
         bounds: LONG,
@@ -82,7 +87,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "changed-objects-are-told",
-        what: "Bytes change in the object store once the nodes have dropped what is in it: no reader gets another body.",
+        what: "Segments are corrupted in the object store after the nodes have deleted their local copies, and no \
+               reader may receive an altered body.",
         expected: Expected::Violation("audit-reads"),
         seen: &[MOVED],
         bounds: LONG,
@@ -93,7 +99,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "readers-outlive-the-store",
-        what: "The object store is unreachable for long while clients read cold records and agents are erased.",
+        what: "The object store is unreachable for 11 seconds while clients read cold records and agents are erased.",
         expected: Expected::Good,
         seen: &[MOVED, READ, COMPLETE],
         bounds: LONG,
@@ -108,7 +114,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "tenants-keep-bodies-at-home",
-        what: "A tenant wants its bodies to stay on the nodes' disks: those of others go to the object store, while leaders fail.",
+        what: "One tenant's record bodies must stay on the nodes' disks, while other bodies move to the object store \
+               and leaders fail.",
         expected: Expected::Good,
         seen: &[MOVED, STAYED],
         bounds: LONG,
@@ -119,13 +126,13 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Makes segments warm after three seconds, and cold after six.
+/// Moves segments to the warm tier after three seconds, and to the cold tier after six.
 pub(super) fn cooling(draft: PlanBuilder) -> PlanBuilder {
     let knobs = [("warm.after-ms", 3_000), ("warm.every-ms", 400), ("cold.after-ms", 6_000), ("archive.every-ms", 500)];
     knobs.into_iter().fold(draft.seconds(40), |draft, (knob, value)| draft.knob(knob, value))
 }
 
-/// Adds enough work that all groups have segments that become cold.
+/// Raises the load so that every partition produces segments that reach the cold tier.
 fn busy(draft: PlanBuilder) -> PlanBuilder {
     draft.work(|work| (work.pause_ms, work.pace) = ((10, 60), (12, 24)))
 }
@@ -136,7 +143,7 @@ pub(super) fn erasing(draft: PlanBuilder) -> PlanBuilder {
     at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, AdminOpKind::Erase { agent }))
 }
 
-/// Powers every node off the first time that it passes each place.
+/// Powers off each node the first time that it reaches each point in [`PLACES`].
 fn stops(draft: PlanBuilder, from_ms: u64) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, 1, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(from_ms + turn as u64 * 700, 9_000, stop))

@@ -1,8 +1,15 @@
-//! Scenarios of the most frequent complaints about quota systems in public issue threads. They are:
-//! checks that race with charges, limits that multiply by replicas, caches that fail open,
-//! reservations that never end, windows with a boundary, shadow limits that refuse, units that do
-//! not mix, parents that are charged for a denied child, races at the end of a window, and a wrong
-//! Retry-After.
+//! Scenarios for the most frequent complaints about quota systems in public issue trackers:
+//!
+//! - Limit checks race with charges.
+//! - The effective limit is multiplied by the number of replicas.
+//! - Caches fail open.
+//! - Reservations are never released.
+//! - Fixed windows allow a burst at their boundary.
+//! - Limits in shadow mode deny requests.
+//! - Limits with different units cannot be combined.
+//! - A parent limit is charged for a request that a child limit denied.
+//! - Requests race with the end of a window.
+//! - The `Retry-After` value is wrong.
 
 use super::draft::{PlanBuilder, stop};
 use super::lease::reserving;
@@ -13,11 +20,11 @@ use crate::plan::{HouseSpec, SharedSpec, WorkSpec};
 const BUDGET_OUT: &str = "a budget ran out";
 const RATE_OUT: &str = "a rate limit refused something";
 
-/// The scenarios in their usual order.
+/// The quota scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "no-overspend-by-concurrency",
-        what: "Forty clients spend one small budget at once through all nodes, while its leaders die.",
+        what: "Forty clients concurrently spend one small budget through all nodes, while leaders are killed.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT, "an entry held several commands"],
         bounds: USUAL,
@@ -30,7 +37,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-limit-times-replicas",
-        what: "Five nodes take requests under one shared rate, also while apart, and together admit what one would.",
+        what: "Five nodes serve requests under one shared rate limit, also during a network partition, and together \
+               must allow no more than a single node would.",
         expected: Expected::Good,
         seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
@@ -44,7 +52,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "closed-while-nobody-can-count",
-        what: "Three of five machines are dark, and not one request is let through uncounted.",
+        what: "Three of five machines lose power, and no request may be allowed without being counted against its \
+               limits.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: LONG,
@@ -54,7 +63,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-phantom-reservations",
-        what: "Clients and leaders die between reserving and settling, and everything that was held comes back in time.",
+        what: "Clients and leaders fail between reservation and settlement, and all reserved units must be released on \
+               time.",
         expected: Expected::Good,
         seen: &["a reservation expired", "a settlement was told again"],
         bounds: LONG,
@@ -67,7 +77,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-burst-at-the-boundary",
-        what: "A rolling window has no end at which twice as much could pass, whoever leads and whatever its clock says.",
+        what: "A rolling window must not allow a double burst at a window boundary, regardless of leader changes and \
+               clock offsets.",
         expected: Expected::Good,
         seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
@@ -81,7 +92,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shadow-limits-decide-nothing",
-        what: "A limit in shadow mode that nothing fits under stands beside an enforced one and changes no verdict.",
+        what: "An exhausted limit in shadow mode applies in addition to an enforced limit, and must not change any \
+               verdict.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT],
         bounds: USUAL,
@@ -89,7 +101,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "each-unit-has-its-own-limit",
-        what: "An action costs credits and millionths of a dollar, each under its own limit, and all or none are charged.",
+        what: "Each action costs both credits and millionths of a dollar under separate limits, and must be charged to \
+               both limits or to neither.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT],
         bounds: USUAL,
@@ -101,7 +114,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-denial-charges-nobody",
-        what: "Agents over their own rate, and costs that nothing could hold, leave the tenant's budget as it was.",
+        what: "Actions that exceed the agent's rate limit or cost more than the entire budget must not be charged to \
+               the tenant's budget.",
         expected: Expected::Good,
         seen: &[RATE_OUT],
         bounds: USUAL,
@@ -113,7 +127,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "capacity-for-the-critical",
-        what: "A budget keeps a part back for critical requests, and no other request takes any of it while leaders die.",
+        what: "Part of a budget is reserved for critical requests, and other requests must not spend it, even while \
+               leaders are killed.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT],
         bounds: USUAL,
@@ -125,7 +140,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-race-at-a-window-end",
-        what: "Shared budgets of two seconds roll over while leaders die and messages come twice.",
+        what: "A shared budget resets every two seconds while leaders are killed and messages are duplicated.",
         expected: Expected::Good,
         seen: &["a leased budget ran out", "a lease was granted"],
         bounds: LONG,
@@ -140,7 +155,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "retry-after-is-kept",
-        what: "Agents over their rate are told when to come back, to the nanosecond, by whichever leader decides.",
+        what: "Rate-limited agents must get a retry time that is exact to the nanosecond, even when the leader \
+               changes.",
         expected: Expected::Good,
         seen: &[RATE_OUT],
         bounds: Bounds { healed_ms_max: 8_000, ..USUAL },
@@ -153,7 +169,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-runaway-agent-floods-no-log",
-        what: "Two agents ask for the same thing over and over, and are refused from memory once the log has said so.",
+        what: "Two agents repeat the same action in a loop, and are denied from the cache once a denial has been \
+               recorded in the log.",
         expected: Expected::Good,
         seen: &["a denial was answered from memory"],
         bounds: LONG,
@@ -166,7 +183,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Adds more work than shared limits have capacity for.
+/// Raises the load above the capacity of the shared limits.
 fn busy(work: &mut WorkSpec) {
     work.clients = 12;
     work.pause_ms = (20, 120);
@@ -174,7 +191,8 @@ fn busy(work: &mut WorkSpec) {
     work.shared = SharedSpec::default();
 }
 
-/// Creates a busy single tenant with further limits beside its budget.
+/// Starts a plan with a high load, and lets `change` add optional limits to the single-partition
+/// tenant.
 fn house(seed: u64, change: impl FnOnce(&mut HouseSpec)) -> PlanBuilder {
     PlanBuilder::three(seed)
         .work(|work| (work.clients, work.pause_ms, work.purse) = (14, (20, 200), 900))

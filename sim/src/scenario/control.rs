@@ -1,5 +1,5 @@
-//! Scenarios of administrators who quarantine agents and change limits and policies while something
-//! fails.
+//! Scenarios in which administrators quarantine agents and change limits and policies during
+//! faults.
 
 use nethical_protocol::ids::GroupId;
 
@@ -12,17 +12,19 @@ const PACE: AdminOpKind = AdminOpKind::Pace { rate: 1, burst: 2 };
 const STRICT: AdminOpKind = AdminOpKind::Policy { strict: true };
 const LAX: AdminOpKind = AdminOpKind::Policy { strict: false };
 
-/// A policy becomes strict and lax four times, while one node after another is cut off.
+/// Switches to a strict policy and back four times, while each node in turn is isolated.
 fn flips(draft: PlanBuilder, change: fn(bool) -> AdminOpKind) -> Plan {
     let draft = (0..4).fold(draft, |draft, turn| {
         draft.order(8_500 + turn * 4_000, change(true)).order(10_500 + turn * 4_000, change(false))
     });
-    // Slow proposals let actions be evaluated while a change is on its way to the log.
+    // Delay proposals, so that actions are evaluated while a policy change has not reached the log
+    // yet.
     let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
     (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
 }
 
-/// Node 1 is away for so long that it needs a snapshot. Then the others fail in turn.
+/// Powers off node 1 for so long that it needs a snapshot to catch up, and then powers off the
+/// other nodes in turn.
 fn through_snapshots(draft: PlanBuilder) -> Plan {
     let draft = draft.knob("snapshot.keep-entries", 0).knob("snapshot.log-bytes", 8 * 1024);
     let dark = |nodes: &[u64]| Fault::Power { nodes: nodes.to_vec() };
@@ -34,12 +36,12 @@ fn drill(draft: PlanBuilder) -> PlanBuilder {
     (0..4).fold(draft, |draft, agent| draft.order(8_500 + u64::from(agent) * 3_000, quarantine(agent, 6_000)))
 }
 
-/// The scenarios in their usual order.
+/// The control state scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "quarantine-during-a-split",
-        what: "Agents are quarantined and keys revoked while one node after another is cut off; once acknowledged, none of \
-            them is let through anywhere.",
+        what: "Agents are quarantined and API keys are revoked while each node in turn is isolated, and all nodes must \
+               enforce each change once it is acknowledged.",
         expected: Expected::Good,
         seen: &[
             "a hold on an agent was enforced",
@@ -57,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "quarantine-and-a-crash",
-        what: "Leaders lose power as they answer, while agents are quarantined and released.",
+        what: "Leaders lose power just before they respond, while agents are quarantined and released.",
         expected: Expected::Good,
         seen: &["a hold on an agent was enforced", "reply.before", "a quarantine was released"],
         bounds: USUAL,
@@ -69,7 +71,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rule-holds-while-leaders-die",
-        what: "Agents go bad and a rule quarantines them; leaders die one after another, and none of them acts again anywhere.",
+        what: "A rule quarantines misbehaving agents while leaders crash in turn, and no node may allow an action from \
+               these agents afterwards.",
         expected: Expected::Good,
         seen: &["an agent was quarantined by a rule", "a hold on an agent was enforced"],
         bounds: USUAL,
@@ -81,7 +84,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rule-lapses-during-a-split",
-        what: "A rule holds agents for three seconds at a time while one node after another is cut off.",
+        what: "A rule quarantines agents for three seconds at a time while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["an agent was quarantined by a rule", "a hold lapsed"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -93,7 +96,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "quarantine-through-snapshots",
-        what: "A node that was away learns of a quarantine from a snapshot and then leads.",
+        what: "A restarted node learns of a quarantine from a snapshot and then becomes the leader.",
         expected: Expected::Good,
         seen: &["a hold on an agent was enforced", "a leader's snapshot was installed"],
         bounds: USUAL,
@@ -105,7 +108,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sessions-through-snapshots",
-        what: "A node that was away learns from a snapshot what agents have read, and then leads.",
+        what: "A restarted node learns the taint state of sessions from a snapshot and then becomes the leader.",
         expected: Expected::Good,
         seen: &["a session told its targets apart to the end", "a leader's snapshot was installed"],
         bounds: USUAL,
@@ -113,7 +116,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "limits-change-during-a-split",
-        what: "A limit becomes tighter and a purse smaller while one node after another is cut off.",
+        what: "A rate limit and a budget are lowered while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["the rate limit refused something", "the budget ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -125,8 +128,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "compaction-with-nodes-away",
-        what: "Limits change and keys are revoked while one node is cut off and another is down; both catch up from \
-            a compacted history, and no revoked key is admitted.",
+        what: "Limits change and API keys are revoked while one node is isolated and another is down, and both must \
+               catch up from a compacted history without accepting a revoked key.",
         expected: Expected::Good,
         seen: &["control events were compacted", "a key was revoked"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -142,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "policy-changes-during-a-split",
-        what: "A stricter policy comes into force and goes again while one node after another is cut off.",
+        what: "A stricter policy is repeatedly activated and reverted while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["something was blocked by policy", "the policy changed while an action was evaluated"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -150,7 +153,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "tenant-policy-under-partition",
-        what: "A tenant's own bundle changes again and again while one node after another is cut off.",
+        what: "A tenant's policy bundle changes repeatedly while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &[
             "something was blocked by policy",
@@ -164,8 +167,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "canary-under-partition",
-        what: "A stricter policy is tried on a third of the agents, then on two thirds, and taken back, while one node after \
-            another is cut off; every agent sees one of the two bundles, on whichever leader.",
+        what: "A canary policy is rolled out to a third of the agents, then to two thirds, and rolled back while each \
+               node in turn is isolated, and every leader must evaluate each agent under one of the two bundles.",
         expected: Expected::Good,
         seen: &[
             "a canary decided",
@@ -177,14 +180,16 @@ pub const SCENARIOS: &[Scenario] = &[
             let canary = |percent| AdminOpKind::Canary { percent };
             let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
             let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
-            // Slow proposals let actions be evaluated while a change is on its way to the log.
+            // Delay proposals, so that actions are evaluated while a policy change has not reached
+            // the log yet.
             let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
     },
     Scenario {
         name: "control-group-unreachable",
-        what: "The control group has no quorum for sixteen seconds, and leaders refuse when ten are over.",
+        what: "The control group has no quorum for 16 seconds, and partition leaders must refuse requests after ten \
+               seconds.",
         expected: Expected::Good,
         seen: &["a node had not reached the control group for too long"],
         bounds: LONG,
@@ -192,23 +197,27 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft = PlanBuilder::lopsided(seed).seconds(40);
             let mut nodes = draft.placed(GroupId::CONTROL);
             nodes.retain(|node| *node != 3);
-            // Partitions with two other replicas continue without these two until the bound.
+            // Partitions that keep a quorum without these two nodes continue to decide until the
+            // revocation bound expires.
             draft.order(9_000, quarantine(1, 12_000)).at(8_000, 16_000, Fault::Power { nodes }).done()
         },
     },
     Scenario {
         name: "a-hold-on-a-silent-partition",
-        what: "A tenant is held while a partition has no quorum; its next leader applies the hold before it decides.",
+        what: "A hold is placed on a tenant while a partition has no quorum, and the partition's next leader must \
+               apply the hold before it makes a decision.",
         expected: Expected::Good,
         seen: &["a hold on a tenant or the cluster was enforced"],
         bounds: LONG,
         build: |seed| {
-            // Clients pause for long, so that some first ask after the hold was acknowledged.
+            // Clients make long pauses, so that some send their first request after the hold was
+            // acknowledged.
             let draft = PlanBuilder::five(seed).seconds(30).work(|work| {
                 work.clients = 100;
                 work.pause_ms = (1_000, 12_000);
             });
-            // The remaining replica's node keeps its contact with the control group.
+            // The node with the partition's remaining replica stays in contact with the control
+            // group.
             let mut nodes = draft.placed(GroupId(GroupId::FIRST_PARTITION));
             nodes.sort_unstable();
             draft
@@ -219,7 +228,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "control-leader-dies",
-        what: "The leader of the control group dies again and again as rules change.",
+        what: "The control group's leader is killed repeatedly while limits and policies change.",
         expected: Expected::Good,
         seen: &["the rate limit refused something", "a request needed more than one attempt"],
         bounds: USUAL,
@@ -232,7 +241,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "memory-of-requests-is-small",
-        what: "Each partition remembers only forty requests, so that a late retry must be refused and never executed again.",
+        what: "Each partition stores only 40 request ids for deduplication, so a late retry must be refused instead of \
+               being executed again.",
         expected: Expected::Good,
         seen: &["a request was forgotten to make space", "a request that may have been forgotten was refused"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
@@ -244,7 +254,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "retries-after-a-long-pause",
-        what: "Clients ask again after seconds, and requests are remembered for fifteen.",
+        what: "Clients repeat requests after several seconds, with a deduplication window of 15 seconds.",
         expected: Expected::Good,
         seen: &["a recorded outcome was answered again"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
@@ -258,7 +268,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "evaluations-go-stale",
-        what: "Half of all evaluations name an older state of their agent and have to be made again.",
+        what: "Half of all evaluations refer to an outdated version of their agent's state and must be repeated.",
         expected: Expected::Good,
         seen: &["a stale evaluation was made again", "the agent changed while its action was evaluated"],
         bounds: LONG,

@@ -1,6 +1,7 @@
-//! Draws keys of callers that are revoked later.
+//! Adds operations that create API keys and revoke them later.
 //!
-//! Uses its own random numbers, so that the rest of a seed's plan stays the same.
+//! This module uses a separate random number generator, so it does not change the rest of a seed's
+//! plan.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,10 @@ use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
-/// Adds keys to two thirds of all runs. In half of all runs, a node that returns fetches the rules
-/// in small parts. In half of all runs, their history is compacted after every change.
+/// Adds API keys to two thirds of all runs.
+///
+/// Independently of that, half of all runs make a returning node fetch the control state in small
+/// chunks, and half of all runs compact the history of the control state after every change.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "callers");
     let last_ms = length_ms - CALM.as_millis() as u64;

@@ -1,6 +1,7 @@
-//! Draws a disaster, and faults of the object stores before it.
+//! Adds a disaster at the end of a plan, and object store faults that precede it.
 //!
-//! Uses its own random numbers, so that the rest of a seed's plan stays the same.
+//! This module uses a separate random number generator, so it does not change the rest of a seed's
+//! plan.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -10,10 +11,10 @@ use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, Disaster, Plan};
 
-/// Maximum duration of a fault of the stores, in milliseconds.
+/// Maximum duration of an object store fault, in milliseconds.
 const FAULT_MS_MAX: u64 = 6_000;
 
-/// Gives a disaster to every fifth seed from 1,000 on, and to all from 2⁶³ on.
+/// Adds a disaster if the seed is a multiple of five and at least 1,000, or if it is at least 2⁶³.
 pub(super) fn draw(plan: &mut Plan) {
     if plan.seed < 1 << 63 && (plan.seed < 1_000 || !plan.seed.is_multiple_of(5)) {
         return;
@@ -25,7 +26,8 @@ pub(super) fn draw(plan: &mut Plan) {
     if plan.knobs.contains_key("warm.after-ms") {
         plan.knobs.extend([("archive.after-ms".to_owned(), 9_000), ("archive.every-ms".to_owned(), 500)]);
     }
-    // The last outage of a plan with homes is judged by its duration, and must stay alone.
+    // A plan with homes may end with an outage during which the `survival` check measures stalls.
+    // No other fault may overlap that outage.
     let last_ms = plan.drawn_for_s.map_or(plan.length_ms, |seconds| seconds * 1_000) - CALM.as_millis() as u64;
     for _ in 0..if plan.fleet.homes.is_empty() { rng.random_range(0..4) } else { 0 } {
         let fault = match rng.random_range(0..3) {

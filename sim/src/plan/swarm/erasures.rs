@@ -1,9 +1,12 @@
-//! Derives the times of erasures from other orders, without random numbers.
+//! Adds erasures to a plan. They are derived from the other administrative operations, without
+//! using random numbers.
 
 use crate::plan::{AdminOp, AdminOpKind};
 
-/// Adds erasures to half of the plans. The times of other orders decide, so that a seed's random
-/// numbers stay the same as before erasures existed.
+/// Returns two erasures of the same agent for half of all plans, and none for the rest.
+///
+/// The choice depends on the time of the first operation in `orders`. Using no random numbers keeps
+/// the rest of each seed's plan as it was before erasures were added.
 pub fn draw(orders: &[AdminOp], spread_agents: u32, length_ms: u64) -> Vec<AdminOp> {
     let drawn = orders.first().map_or(0, |order| order.at_ms);
     let agent = (drawn / 2 % u64::from(spread_agents)) as u32;

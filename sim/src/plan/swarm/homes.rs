@@ -1,7 +1,8 @@
-//! Gives half of all seeds zones, a home in each region, and the loss of zones and regions. Some of
-//! these fleets are large, and some are far apart.
+//! Adds availability zones, one home per region, and zone and region outages to half of all plans.
+//! Some of these plans have a large fleet, and some have high latencies between regions.
 //!
-//! Uses its own random numbers, so that the plans of the other seeds stay the same.
+//! This module uses a separate random number generator, so it does not change the plans of the
+//! other seeds.
 
 use std::time::Duration;
 
@@ -20,27 +21,30 @@ use crate::plan::fault::{Entry, Fault};
 use crate::plan::homes::Homes;
 use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, Plan, TenantHomes};
 
-/// One in this many fleets with homes is large. Such a run costs several times as much.
+/// One in this many fleets with homes is large. Large fleets are rare because they take several
+/// times as long to simulate.
 const LARGE_EVERY: u32 = 12;
-/// Range of the one-way latencies between regions that are far apart, in milliseconds.
+/// Range of one-way latencies between distant regions, in milliseconds.
 const FAR_MS: std::ops::RangeInclusive<u64> = 35..=165;
-/// Round trips in which a fleet is bootstrapped and gets its tenants and limits.
+/// Number of round trips allowed for bootstrapping a fleet and creating its tenants and limits.
 const SET_UP_ROUND_TRIPS: u64 = 50;
-/// Least contact with the control group that a leader far from it can live on, in milliseconds.
+/// Minimum revocation bound for a fleet with distant regions, in milliseconds. A leader that is far
+/// from the control group needs this much time to renew its contact.
 const FAR_REVOCATION_MS: u64 = 5_000;
-/// Time by which the last outage outlasts the longest permitted stall, in milliseconds.
+/// Time by which the final outage exceeds the longest permitted stall, in milliseconds.
 const OUTLASTS_MS: u64 = 2_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// The state while the homes of a seed are drawn.
+/// Generates the homes of one plan.
 pub(super) struct HomeGenerator {
     rng: ChaCha12Rng,
     is_far: bool,
 }
 
 impl HomeGenerator {
-    /// Decides whether a seed has homes, and fixes in `shape` what they need. A shape that
-    /// describes its fleet gets none.
+    /// Decides whether the plan for `seed` has homes, and if so adjusts `shape` for them. Returns
+    /// `None` for a plan without homes, which is always the case if `shape` fixes the number of
+    /// nodes, replicas or partitions.
     pub(super) fn of(seed: u64, shape: &mut Shape) -> Option<Self> {
         let mut rng = rng::fork(seed, "homes");
         if shape.nodes.or(shape.replicas).is_some() || shape.partitions.is_some() || rng.random_bool(0.5) {
@@ -49,7 +53,8 @@ impl HomeGenerator {
         shape.replicas = Some(3);
         let is_far = rng.random_ratio(1, 3);
         if is_far {
-            // Clients wait most of the time, so it takes more of them to show as much.
+            // With high latencies, clients spend most of their time waiting, so more clients are
+            // needed for the same load.
             shape.heartbeat_ms = shape.heartbeat_ms.or(Some(500));
             shape.clients = shape.clients.or(Some(14));
         }
@@ -61,7 +66,8 @@ impl HomeGenerator {
         Some(Self { rng, is_far })
     }
 
-    /// Draws zones, distances, and the time after which silent nodes are replaced.
+    /// Chooses the zones, the latencies between regions, and the time after which an unreachable
+    /// node is replaced.
     pub(super) fn draw_places(&mut self, fleet: &mut FleetSpec) {
         let zones = if self.rng.random_ratio(1, 4) { 2 } else { ZONES.len() };
         let regions = &fleet.regions;
@@ -71,7 +77,8 @@ impl HomeGenerator {
         if !self.is_far {
             return;
         }
-        // Both ways take equally long: a large difference would look like a wrong clock.
+        // Latencies are symmetric, because nodes would mistake a large asymmetry for a clock
+        // offset.
         let between = REGIONS.map(|_| REGIONS.map(|_| self.rng.random_range(FAR_MS)));
         let number = |at: usize| REGIONS.iter().position(|region| *region == regions[at]).unwrap_or(0);
         for (from, row) in fleet.latency_ms.iter_mut().enumerate() {
@@ -81,8 +88,9 @@ impl HomeGenerator {
         }
     }
 
-    /// Draws outages among the other faults, each with its start and duration. Some are long enough
-    /// for silent nodes to be replaced.
+    /// Generates zone and region outages to mix with the other faults. Returns the start and
+    /// duration of each outage in milliseconds. Some outages last long enough for the unreachable
+    /// nodes to be replaced.
     pub(super) fn draw_outages(&mut self, fleet: &FleetSpec, length_ms: u64) -> Vec<(u64, u64, Fault)> {
         let times = BOOTSTRAPPED_BY_MS..length_ms - CALM.as_millis() as u64;
         let count = self.rng.random_range(0..3);
@@ -103,12 +111,13 @@ impl HomeGenerator {
         }
     }
 
-    /// Adds the homes to a plan that is complete otherwise.
+    /// Adds the homes to an otherwise complete plan.
     pub(super) fn finish(mut self, plan: &mut Plan) {
         self.draw_homes(&mut plan.fleet);
         self.draw_work(plan);
         protect_single_voters(plan);
-        // The topology does not show a replica that has lost its memory and does not vote yet.
+        // Skip the final outage if a replica may lose its data. Such a replica cannot vote for a
+        // while, and the topology does not show this.
         if self.rng.random_bool(0.5) && !plan.faults.iter().any(|entry| entry.fault.is_costly()) {
             self.append_outage(plan);
         }
@@ -117,7 +126,7 @@ impl HomeGenerator {
         }
     }
 
-    /// Draws the home of each region, with settings that the initial members can meet.
+    /// Generates a home for each region, with settings that the initial members can satisfy.
     fn draw_homes(&mut self, fleet: &mut FleetSpec) {
         let initial = Topology::initial(&fleet.initial_members(), fleet.replicas);
         let regions: Vec<&str> =
@@ -129,7 +138,7 @@ impl HomeGenerator {
                 spec.residency = allowed.map(|other| (*other).to_owned()).collect();
             }
             let survive = [None, Some(SurvivalGoal::Region), Some(SurvivalGoal::Zone)][self.rng.random_range(0..3)];
-            // A region that only has spare nodes gets the default.
+            // Fall back to the default settings for a region that has only spare nodes.
             let mut choices = [HomeSpec { survive, ..spec.clone() }, spec].into_iter();
             let valid = choices.find(|spec| initial.check(&Change::HomeCreated(spec.clone())).is_ok());
             fleet.homes.push(valid.unwrap_or_else(|| HomeSpec::of_region(region)));
@@ -137,7 +146,8 @@ impl HomeGenerator {
         fleet.partitions = fleet.partitions.max(fleet.initial_homes().len() as u32);
     }
 
-    /// Draws the homes of tenants and agents, and orders about homes.
+    /// Assigns tenants and agents to homes, and adds administrative operations that create, widen
+    /// or read from homes.
     fn draw_work(&mut self, plan: &mut Plan) {
         let homes = plan.fleet.initial_homes();
         let rng = &mut self.rng;
@@ -166,7 +176,8 @@ impl HomeGenerator {
         plan.work.orders.sort_by_key(|order| order.at_ms);
     }
 
-    /// Lengthens the run by an outage that comes alone, so that the check `survival` judges it.
+    /// Extends the run with an outage that overlaps no other fault, so that the `survival` check
+    /// evaluates it.
     fn append_outage(&mut self, plan: &mut Plan) {
         let at_ms = plan.length_ms;
         let for_ms = plan.fleet.stall_ms_max() + OUTLASTS_MS;
@@ -176,22 +187,23 @@ impl HomeGenerator {
     }
 }
 
-/// Removes the faults that could cost a single voter its memory. A home has one if its residency
-/// allows fewer nodes than a partition has replicas.
+/// Removes the faults that could destroy the data of a partition's only voter. A home's partitions
+/// have a single voter if its residency allows fewer nodes than the replication factor.
 fn protect_single_voters(plan: &mut Plan) {
     let fleet = &plan.fleet;
     let initial = plan.fleet.initial_members();
     let homes = Homes::of(plan);
     let is_single = |home: &&HomeSpec| initial.iter().filter(|one| home.allows(&one.region)).count() < fleet.replicas;
-    // The voter may move to any node that the residency ever allows.
+    // The voter may move to any node that the residency allows at any time during the run.
     let may_be_single = |node: &u64| {
         fleet.homes.iter().filter(is_single).any(|home| homes.is_inside(&home.name, NodeId(*node), Duration::MAX))
     };
     plan.faults.retain(|entry| !entry.fault.is_costly() || !entry.fault.nodes(fleet).iter().any(may_be_single));
 }
 
-/// Delays all faults and orders until a fleet that is far apart is set up, and gives its leaders
-/// time to reach the control group.
+/// Adapts a plan to high latencies. Postpones all faults and administrative operations until setup
+/// has finished, and raises the revocation bound so that leaders have time to reach the control
+/// group.
 fn allow_for_distance(plan: &mut Plan) {
     let delay_ms = SET_UP_ROUND_TRIPS * plan.fleet.round_trip_ms_max();
     plan.length_ms += delay_ms;

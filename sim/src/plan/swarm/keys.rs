@@ -1,9 +1,12 @@
-//! Derives the times of key rotations from other orders, without random numbers.
+//! Adds signing key rotations to a plan. They are derived from the other administrative operations,
+//! without using random numbers.
 
 use crate::plan::{AdminOp, AdminOpKind};
 
-/// Adds rotations to a third of the plans. The times of other orders decide, so that a seed's
-/// random numbers stay the same as before rotations existed.
+/// Returns three key rotations for a third of all plans, and none for the rest.
+///
+/// The choice depends on the time of the first operation in `orders`. Using no random numbers keeps
+/// the rest of each seed's plan as it was before rotations were added.
 pub fn draw(orders: &[AdminOp], length_ms: u64) -> Vec<AdminOp> {
     let drawn = orders.first().map_or(0, |order| order.at_ms);
     let turn = |share: u64, overlap_s, node| AdminOp {

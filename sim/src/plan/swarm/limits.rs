@@ -1,4 +1,5 @@
-//! Draws the further limits of a run, and smaller constants of the code.
+//! Generates the optional limits of a run, and knobs that override constants in production code
+//! with smaller values.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use rand_chacha::ChaCha12Rng;
 
 use crate::plan::{HouseSpec, SharedSpec};
 
-/// Draws shared limits. Half of all runs have reservations, and each way of sharing occurs in a
-/// third of them.
+/// Generates the shared limits. Half of all runs make reservations, and each kind of shared limit
+/// occurs in about a third of all runs.
 pub fn draw_shared(rng: &mut ChaCha12Rng) -> SharedSpec {
     let rate = rng.random_range(4..20);
     let window_s = rng.random_range(3..15);
@@ -36,7 +37,8 @@ pub fn draw_single_tenant_limits(rng: &mut ChaCha12Rng) -> HouseSpec {
     }
 }
 
-/// Draws smaller constants, to reach code that a run of a minute would otherwise never reach.
+/// Generates smaller values for constants, so that a one-minute run reaches code that it would
+/// never reach with the production values.
 pub fn draw_knobs(rng: &mut ChaCha12Rng) -> BTreeMap<String, u64> {
     let mut knobs = BTreeMap::new();
     let mut turn = |name: &str, chance: f64, values: &[u64]| {
@@ -45,8 +47,8 @@ pub fn draw_knobs(rng: &mut ChaCha12Rng) -> BTreeMap<String, u64> {
             knobs.insert(name.to_owned(), value);
         }
     };
-    // A segment must hold at least two of the largest entries, and the first policy is one of 20
-    // KiB.
+    // A WAL segment must fit at least two entries of the maximum size. The entry that contains the
+    // initial policy is 20 KiB.
     turn("wal.segment-bytes", 1.0, &[256 * 1024, 512 * 1024, 1024 * 1024]);
     turn("propose.entry-bytes", 1.0, &[16 * 1024, 64 * 1024]);
     turn("wal.mark-every", 0.5, &[4, 16]);

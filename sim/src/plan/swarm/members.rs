@@ -1,7 +1,8 @@
-//! Changes the ring in every plan: spare nodes join, and initial nodes leave, are replaced, are
-//! drained, or get groups by hand. Agents are erased meanwhile.
+//! Adds membership changes to every plan. Spare nodes join, and initial nodes leave, are replaced,
+//! are drained, or receive manually moved replicas. Agents are erased at the same time.
 //!
-//! Uses its own random numbers, so that the rest of a seed's plan stays the same.
+//! This module uses a separate random number generator, so it does not change the rest of a seed's
+//! plan.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -14,18 +15,19 @@ use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, WorkSpec};
 
-/// Number of initial nodes that get an order at nearly the same time.
+/// Number of initial nodes that are the target of a membership operation at nearly the same time.
 const ORDERED: usize = 2;
-/// Time within which these orders come, in milliseconds.
+/// Length of the window in which the membership operations start, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
-/// Number of nodes of the largest fleet that has spare ones. When a node joins, every node gets a
-/// partition, which makes a larger fleet too slow.
+/// Maximum size of a fleet that has spare nodes. When a node joins, every node gets a partition,
+/// which would make larger fleets too slow to simulate.
 const GROWING_NODES_MAX: usize = 9;
-/// Steps of a move: the new node copies the audit trail, and the former one deletes its keys.
+/// Fault injection points in a replica move: where the new node copies the audit trail, and where
+/// the old node deletes its keys.
 const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
-/// Lets spare nodes join half of the larger fleets, and gives orders to some initial members of
-/// all.
+/// Adds membership operations on some initial members. Half of the fleets that have more nodes than
+/// replicas also get spare nodes that join later, up to a size of [`GROWING_NODES_MAX`].
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
@@ -51,7 +53,8 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     work.orders.sort_by_key(|order| order.at_ms);
 }
 
-/// Draws an order. A fleet with a replica of each group on every node can only be drained.
+/// Picks a random membership operation for `node`. If every node has a replica of every group,
+/// replicas cannot move, so the only choice is a drain.
 fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> AdminOpKind {
     match rng.random_range(0..6) {
         0 | 1 if may_move => AdminOpKind::Leave { node },
@@ -65,7 +68,8 @@ fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool
     }
 }
 
-/// Slows down one step of all moves in half of the plans, so that other work overtakes it.
+/// In half of all plans, delays one step of every replica move so that other operations overtake
+/// the move.
 pub(super) fn delay(faults: &mut Vec<Entry>, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "moves");
     let Some(place) = STEPS.get(rng.random_range(0..2 * STEPS.len())) else { return };

@@ -1,7 +1,8 @@
-//! Draws the actions of people: they approve, hold sessions and regions, and two of them release
-//! together.
+//! Adds human actions to a plan: approvals, holds on sessions and regions, and releases that need
+//! two approvers.
 //!
-//! Uses its own random numbers, so that the rest of a seed's plan stays the same.
+//! This module uses a separate random number generator, so it does not change the rest of a seed's
+//! plan.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,12 @@ use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
-/// From this seed on, one in eight has a channel. Tests and documents rely on the plans of lower ones.
+/// From this seed on, one plan in eight has a notification channel. Plans of lower seeds must not
+/// change, because tests and documentation rely on them.
 const CHANNELS_FROM_SEED: u64 = 1_000;
 
-/// Adds agents that need approvals to half of all runs, and to some of these also holds on parts
-/// with several approvers.
+/// Adds agents that need approvals to half of all runs. Some of these runs also get holds on an
+/// agent, a session or a region, whose release may need two approvers.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     super::retention::draw(work, knobs, seed, length_ms);
     super::tiers::draw(work, knobs, seed);

@@ -1,8 +1,7 @@
-//! The names of places in the code at which a seed can delay a machine or power it off, and of
-//! unusual paths that it can force. Plans are drawn by position, so new names change the plans of
-//! seeds.
+//! Lists the fault injection points and the unusual code paths that generated plans use. The
+//! generator picks names by index, so adding a name changes the plans of existing seeds.
 
-/// Places in the code at which a machine may be delayed or lose power.
+/// Fault injection points at which a machine can be delayed or powered off.
 pub const PLACES: [&str; 35] = [
     "wal.sync.before",
     "wal.sync.after",
@@ -41,7 +40,7 @@ pub const PLACES: [&str; 35] = [
     "handoff.ended",
 ];
 
-/// Unusual but permitted paths of the code.
+/// Unusual but valid code paths that a `Buggify` fault can force.
 pub const BUGGIFIED: [&str; 14] = [
     "wal.switch-early",
     "wal.batch-of-one",

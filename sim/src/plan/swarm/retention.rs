@@ -1,5 +1,5 @@
-//! Draws retention times and legal holds. Uses its own random numbers, so that the rest of a seed's
-//! plan stays the same.
+//! Adds retention periods and legal holds to a plan. This module uses a separate random number
+//! generator, so it does not change the rest of a seed's plan.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
-/// Keeps bodies for only seconds in a third of all runs, and for longer later. Some agents get a
-/// legal hold.
+/// In a third of all runs, sets the retention of audit record bodies to a few seconds and extends
+/// it later. Some agents in these runs get a legal hold.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "retention");
     if !rng.random_ratio(1, 3) {

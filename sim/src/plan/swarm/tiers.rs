@@ -1,13 +1,15 @@
-//! Sets the age of tiers, and text search. Uses no random numbers, so that the plans of seeds stay
-//! the same as before tiers existed.
+//! Configures storage tiers and text search. This module uses no random numbers, which keeps the
+//! rest of each seed's plan as it was before tiers were added.
 
 use std::collections::BTreeMap;
 
 use crate::plan::WorkSpec;
 
-/// Moves segments to the warm tier after three seconds in every third plan. In half of these,
-/// segments move to the object store three seconds later; in every other one of those, a tenant keeps
-/// its records out of it. All other plans move nothing within a run.
+/// Enables tiering and text search, depending on the seed.
+///
+/// In every third plan, segments move to the warm tier after three seconds. In every sixth plan,
+/// they move on to the object store three seconds later. In every twelfth plan, one tenant also
+/// opts out of the object store. In all other plans, no segment changes its tier during the run.
 pub fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64) {
     work.house.stays = seed % 12 == 6;
     if seed.is_multiple_of(3) {
