@@ -1,7 +1,7 @@
-//! The events of a run, and the SHA-256 over all of them.
+//! The trace of a run: its sequence of events and a SHA-256 digest over them.
 //!
-//! Two runs of one seed must have equal events. Never add anything that depends on the process:
-//! addresses, process ids, actor ids, task ids or real time.
+//! Two runs of the same seed must produce identical events. Never include values that depend on the
+//! process, such as memory addresses, process ids, actor ids, task ids or real time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::NodeId;
 
-/// A value in an event.
+/// The value of a field in a trace event.
 #[derive(Debug, Clone, Copy)]
 pub enum Field<'a> {
     /// A number.
     Number(u64),
-    /// Text.
+    /// A string.
     Text(&'a str),
-    /// A yes or no.
+    /// A boolean.
     Flag(bool),
-    /// Nodes.
+    /// A list of numbers, usually node ids.
     Nodes(&'a [u64]),
     /// No value.
     None,
@@ -30,7 +30,7 @@ pub enum Field<'a> {
 /// Number of bytes that are buffered before they are hashed.
 const BUFFER_BYTES: usize = 32 * 1024;
 
-/// The trace of a run. Clones share it.
+/// The trace of a run. Clones share the same state.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<Inner>>,
@@ -40,20 +40,20 @@ struct Inner {
     digest: Sha256,
     buffer: Vec<u8>,
     events: u64,
-    /// The events, if somebody wants to read them: a run has tens of thousands.
+    /// The events, which are retained only on request because a run produces tens of thousands of
+    /// them.
     kept: Option<Vec<Value>>,
 }
 
 impl Trace {
-    /// Creates an empty trace. With `keep`, its events can be read later.
+    /// Creates an empty trace. If `keep` is set, the events are retained for `take_events`.
     pub fn new(keep: bool) -> Self {
         let kept = keep.then(Vec::new);
         let buffer = Vec::with_capacity(BUFFER_BYTES + 1_024);
         Self { inner: Arc::new(Mutex::new(Inner { digest: Sha256::new(), buffer, events: 0, kept })) }
     }
 
-    /// Adds an event with its time, node, kind and fields. `node` is `None` for events outside of
-    /// nodes.
+    /// Adds an event to the trace. `node` is `None` for an event that does not belong to a node.
     pub fn event(&self, at: Duration, node: Option<NodeId>, kind: &'static str, fields: &[(&'static str, Field<'_>)]) {
         let mut inner = self.inner.lock();
         inner.events += 1;
@@ -79,7 +79,7 @@ impl Trace {
     }
 
     /// Returns the number of events so far, or `None` if the trace stays locked for `timeout`.
-    /// Adding an event takes microseconds.
+    /// Adding an event takes only microseconds, so `None` indicates a hung run.
     pub fn events_within(&self, timeout: Duration) -> Option<u64> {
         self.inner.try_lock_for(timeout).map(|inner| inner.events)
     }
@@ -91,7 +91,8 @@ impl Trace {
         hex::encode(inner.digest.clone().finalize())
     }
 
-    /// Returns the events, if they were kept.
+    /// Removes and returns the retained events. The list is empty if the trace does not retain
+    /// events.
     pub fn take_events(&self) -> Vec<Value> {
         self.inner.lock().kept.take().unwrap_or_default()
     }
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_covers_time_place_kind_and_fields() {
+    fn the_digest_covers_time_node_kind_and_fields() {
         let digest_of = |at: u64, node: u64, kind: &'static str, word: &str| {
             let trace = Trace::new(false);
             trace.event(Duration::from_millis(at), Some(NodeId(node)), kind, &[("what", Field::Text(word))]);
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_kept_only_on_demand_and_look_the_same_to_the_digest() {
+    fn events_are_retained_only_on_request_without_affecting_the_digest() {
         let digests: Vec<String> = [false, true]
             .into_iter()
             .map(|keep| {

@@ -1,9 +1,10 @@
-//! Invariants that are checked at every step, from the observations that production code reports
+//! Invariants that are checked at every step, using the observations that production code reports
 //! through its probes.
 //!
-//! They come from Ongaro's dissertation, figure 3.2 (election safety, log matching, state machine
-//! safety), and from ARCHITECTURE.md, decisions 5, 6 and 9. The checks know nothing of planted
-//! bugs.
+//! The invariants include the Raft properties from figure 3.2 of Ongaro's dissertation (election
+//! safety, log matching and state machine safety). They also cover the durability of votes and
+//! entries, term fencing, request forwarding and log time. The checks do not know which bug, if
+//! any, was injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::{EPOCH_NS, SimClock};
 
-/// Maximum number of violations that are kept. Further ones are mostly consequences.
+/// Maximum number of violations that are recorded. Later violations are usually consequences of the
+/// earlier ones.
 const VIOLATIONS_MAX: usize = 200;
-/// Tolerance between log time and true time. A leader's clock may be 250 ms off the median, the
-/// median as much off true time, and timestamps are slewed.
+/// Maximum amount by which log time may be ahead of true time. A leader's clock may differ from the
+/// cluster's median by 250 ms, the median may differ from true time by the same amount, and
+/// timestamps are slewed.
 const LOG_TIME_AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// A violated invariant.
@@ -26,14 +29,15 @@ const LOG_TIME_AHEAD_NS_MAX: u64 = 600_000_000;
 pub struct Violation {
     /// The check that found the violation.
     pub check: &'static str,
-    /// True time, in milliseconds.
+    /// True time at which the violation was found, in milliseconds since the start of the run.
     pub at_ms: u64,
     /// Description of the violation.
     pub what: String,
 }
 
 impl<'de> serde::Deserialize<'de> for Violation {
-    /// The check's name stays in memory until the process ends. There are few.
+    /// Leaks the name of the check to obtain a `&'static str`. This is acceptable because there are
+    /// few violations.
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(serde::Deserialize)]
         struct Told {
@@ -46,7 +50,7 @@ impl<'de> serde::Deserialize<'de> for Violation {
     }
 }
 
-/// All observations so far. Clones share them.
+/// Checks the invariants against all observations so far. Clones share the same state.
 #[derive(Clone)]
 pub struct Invariants {
     clock: SimClock,
@@ -57,18 +61,20 @@ pub struct Invariants {
 struct Inner {
     violations: Vec<Violation>,
     replicas: BTreeMap<(NodeId, u64), Replica>,
-    /// Replicas that have voted, and whose data is gone or was damaged: node, group and
-    /// incarnation.
+    /// Node, group and incarnation of each replica that voted and whose data was later lost or
+    /// corrupted.
     gone: BTreeSet<(NodeId, u64, u64)>,
     /// Epoch of the last topology that each node has saved.
     topologies: BTreeMap<NodeId, u64>,
     /// Checksum and outcome of each applied entry, by group and index.
     entries: BTreeMap<(u64, u64), Entry>,
     applied: u64,
-    /// Checksum of each log entry by group, term and index, and the first node that had it.
+    /// Checksum of each log entry and the first node that reported the entry, keyed by group, term
+    /// and index.
     log: BTreeMap<(u64, u64, u64), (u64, NodeId)>,
     leaders: BTreeMap<(u64, u64), NodeId>,
-    /// Requests that clients have sent to each node, by the checksum of their id.
+    /// The requests that clients have sent, as pairs of receiving node and checksum of the request
+    /// id.
     called: BTreeSet<(NodeId, u64)>,
 }
 
@@ -93,7 +99,7 @@ struct Entry {
 }
 
 impl Invariants {
-    /// Creates a watch without observations.
+    /// Creates a checker that has not received any observations.
     pub fn new(clock: SimClock) -> Self {
         Self { clock, inner: Arc::default() }
     }
@@ -112,7 +118,7 @@ impl Invariants {
         self.inner.lock().violations.clone()
     }
 
-    /// Returns the number of entries that all replicas together have applied.
+    /// Returns the total number of entries applied across all replicas.
     pub fn applied(&self) -> u64 {
         self.inner.lock().applied
     }
@@ -122,8 +128,8 @@ impl Invariants {
         self.inner.lock().called.insert((node, u64::from(crc32c::crc32c(request_id.as_bytes()))));
     }
 
-    /// Forgets a node's reports, because its disk was replaced or damaged more than the node must
-    /// survive unnoticed.
+    /// Discards what a node has reported as durable. Call this after the node's disk was replaced
+    /// or corrupted, because the node can then no longer be expected to have that data.
     pub fn forget(&self, node: NodeId) {
         let mut inner = self.inner.lock();
         let (own, others) = std::mem::take(&mut inner.replicas).into_iter().partition(|((of, _), _)| *of == node);
@@ -133,14 +139,16 @@ impl Invariants {
         inner.topologies.remove(&node);
     }
 
-    /// Forgets all reports, because the cluster has lost its past in a disaster.
+    /// Discards all observations after a disaster, in which the cluster loses part of its history.
+    /// Recorded violations are kept.
     pub fn forget_all(&self) {
         let mut inner = self.inner.lock();
         *inner =
             Inner { violations: std::mem::take(&mut inner.violations), applied: inner.applied, ..Inner::default() };
     }
 
-    /// Takes an observation from production code on a node.
+    /// Processes an observation from production code on `node`, and records a violation if it
+    /// breaks an invariant.
     pub fn observe(&self, node: NodeId, name: &str, facts: &[u64]) {
         let found = {
             let mut inner = self.inner.lock();
@@ -200,18 +208,19 @@ impl Inner {
         self.replicas.entry((node, group)).or_default()
     }
 
-    /// Checks that a node never goes back to a topology from before the one that it has saved.
+    /// Checks that a node never uses a topology older than the last one that it saved.
     fn topology_used(&self, node: NodeId, epoch: u64) -> MaybeViolation {
         let saved = self.topologies.get(&node).copied().unwrap_or(0);
         (epoch < saved).then(|| ("topology", format!("node {node} went back from topology {saved} to {epoch}")))
     }
 
-    /// Checks that a durable vote still exists at the next start (dissertation, section 3.8). A new
-    /// incarnation has voted in no term, and never has the number of one that had.
+    /// Checks that a durable vote still exists after a restart (Ongaro's dissertation, section
+    /// 3.8). A new incarnation has not voted yet, and it must not reuse the number of an
+    /// incarnation that has voted.
     fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> MaybeViolation {
         if loaded.0 == 0 && self.gone.contains(&(node, group, incarnation)) {
             let what = format!(
-                "node {node} partition {group}: replica {incarnation:x} has voted, lost its data and begins again"
+                "node {node} partition {group}: replica {incarnation:x} voted, lost its data and reused its id"
             );
             return Some(("lives", what));
         }
@@ -222,18 +231,19 @@ impl Inner {
         }
         replica.applied = 0;
         let saved = replica.vote;
-        // Within a term, the elected leader replaces a vote for oneself.
+        // Compare only the terms. Within a term, a replica's vote for itself is replaced by a vote
+        // for the elected leader.
         let is_kept = loaded.0 >= saved.0;
         (!is_kept).then(|| {
             let what = format!(
-                "node {node} partition {group}: vote {saved:?} (term, replica) was saved, {loaded:?} was found"
+                "node {node} partition {group}: vote {saved:?} (term, replica) was saved, but {loaded:?} was loaded"
             );
             ("vote-durable", what)
         })
     }
 
-    /// Checks log matching: an index and a term identify one entry in all logs at all times (figure
-    /// 3.2).
+    /// Checks log matching: an index and a term identify the same entry in all logs at all times
+    /// (Ongaro's dissertation, figure 3.2).
     fn log_entry(&mut self, node: NodeId, position: (u64, u64, u64), checksum: u64) -> MaybeViolation {
         let (first, seen_on) = *self.log.entry(position).or_insert((checksum, node));
         let (group, term, index) = position;
@@ -244,38 +254,38 @@ impl Inner {
         })
     }
 
-    /// Checks that requests are forwarded at most once (ARCHITECTURE.md 15): only a node that a
-    /// client asked may forward its request.
+    /// Checks that a request is forwarded at most once. Only the node that received a request from
+    /// a client may forward it.
     fn forwarded(&mut self, node: NodeId, group: u64, to: u64, request: u64) -> MaybeViolation {
         let is_server = self.called.contains(&(node, request));
         (!is_server).then(|| {
             let what = format!(
-                "node {node} sent a request of partition {group} on to node {to}, and no client had asked there"
+                "node {node} forwarded a request for partition {group} to node {to} that did not come from a client"
             );
             ("one-hop", what)
         })
     }
 
-    /// Checks election safety: a term has at most one leader (figure 3.2).
+    /// Checks election safety: a term has at most one leader (Ongaro's dissertation, figure 3.2).
     fn leader_begun(&mut self, node: NodeId, group: u64, term: u64) -> MaybeViolation {
         let first = *self.leaders.entry((group, term)).or_insert(node);
         (first != node)
             .then(|| ("one-leader", format!("term {term} of partition {group} has two leaders: {first} and {node}")))
     }
 
-    /// Checks that entries that were reported as durable still exist at the next start.
+    /// Checks that entries that were reported as durable still exist after a restart.
     fn log_loaded(&mut self, node: NodeId, group: u64, last: u64) -> MaybeViolation {
         let replica = self.replica(node, group);
         let flushed = std::mem::replace(&mut replica.flushed, last);
         (last < flushed).then(|| {
             (
                 "log-durable",
-                format!("node {node} partition {group}: entries up to {flushed} were durable, {last} were found"),
+                format!("node {node} partition {group}: entries up to {flushed} were durable, but log ends at {last}"),
             )
         })
     }
 
-    /// Checks state machine safety, fencing and log time.
+    /// Checks an applied entry for state machine safety, term fencing and a valid log time.
     fn applied(&mut self, group: u64, index: u64, proposer: u64, entry: Entry, real: Duration) -> MaybeViolation {
         self.applied += 1;
         let Entry { term, now_ns, leaves, seen_on: node, .. } = entry;
@@ -283,26 +293,26 @@ impl Inner {
         let replica = self.replica(node, group);
         let before = std::mem::replace(&mut replica.applied, index);
         if before >= index {
-            return Some(("applied-once", format!("{place}: entry {before} was applied before it, in the same life")));
+            return Some(("applied-once", format!("{place}: this incarnation already applied entry {before}")));
         }
         if proposer != term && leaves > 0 {
             return Some((
                 "fencing",
-                format!("{place} of term {term}: a proposer of term {proposer} made {leaves} leaves"),
+                format!("{place} of term {term}: a proposer of term {proposer} appended {leaves} leaves"),
             ));
         }
         let true_ns = EPOCH_NS + real.as_nanos() as u64;
         if now_ns > true_ns + LOG_TIME_AHEAD_NS_MAX {
             return Some(("log-time", format!("{place}: log time is {} ms ahead", (now_ns - true_ns) / 1_000_000)));
         }
-        // An entry that another term's proposer wrote has no effect.
+        // An entry that was proposed in a different term is fenced off and has no effect.
         if proposer != term {
             return None;
         }
         let earlier = self.entries.range((group, 0)..(group, index)).next_back().map(|(_, earlier)| *earlier);
         let later = self.entries.range((group, index + 1)..=(group, u64::MAX)).next().map(|(_, later)| *later);
         if earlier.is_some_and(|earlier| earlier.now_ns > now_ns) || later.is_some_and(|later| later.now_ns < now_ns) {
-            return Some(("log-time", format!("{place}: log time goes back at {now_ns} ns")));
+            return Some(("log-time", format!("{place}: log time goes backwards at {now_ns} ns")));
         }
         match self.entries.get(&(group, index)) {
             None => {
@@ -336,7 +346,8 @@ mod tests {
     const ONE: NodeId = NodeId(1);
     const TWO: NodeId = NodeId(2);
 
-    /// Returns the checks that find something. The step `forget` replaces a node's disk.
+    /// Replays the observations and returns the names of the violated checks. The
+    /// pseudo-observation `forget` simulates replacing a node's disk.
     fn found(steps: &[(NodeId, &str, &[u64])]) -> Vec<&'static str> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let guard = runtime.expect("a runtime");
@@ -352,13 +363,13 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_or_an_entry_that_was_durable_and_is_gone_is_found() {
+    fn the_loss_of_a_durable_vote_or_entry_is_detected() {
         let start: [(NodeId, &str, &[u64]); 2] = [(ONE, "vote.loaded", &[2, 9, 0, 0]), (ONE, "vote.saved", &[2, 5, 9])];
         let then = |facts| [&start[..], &[(ONE, "vote.loaded", facts)]].concat();
         assert_eq!(found(&then(&[2, 9, 5, 9])), Vec::<&str>::new());
         assert_eq!(found(&then(&[2, 9, 4, 8])), ["vote-durable"]);
-        assert_eq!(found(&then(&[2, 9, 5, 7])), Vec::<&str>::new(), "the leader of the term was another one");
-        assert_eq!(found(&then(&[2, 10, 0, 0])), Vec::<&str>::new(), "a new life has voted in no term");
+        assert_eq!(found(&then(&[2, 9, 5, 7])), Vec::<&str>::new(), "another replica won the term");
+        assert_eq!(found(&then(&[2, 10, 0, 0])), Vec::<&str>::new(), "a new incarnation has not voted");
         let log: [(NodeId, &str, &[u64]); 2] = [(ONE, "log.flushed", &[2, 30, 1]), (ONE, "log.loaded", &[2, 29, 1, 0])];
         assert_eq!(found(&log), ["log-durable"]);
         let truncated = [log[0], (ONE, "log.truncated", &[2, 20]), log[1]];
@@ -366,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_had_voted_is_never_used_again() {
+    fn reusing_the_number_of_an_incarnation_that_voted_is_detected() {
         let begins = |incarnation| (ONE, "vote.loaded", incarnation);
         let old: &[u64] = &[2, 9, 0, 0];
         let new: &[u64] = &[2, 10, 0, 0];
@@ -374,18 +385,18 @@ mod tests {
         let lost = (ONE, "forget", &[][..]);
         assert_eq!(found(&[begins(old), votes, lost, begins(old)]), ["lives"]);
         assert_eq!(found(&[begins(old), votes, lost, begins(new)]), Vec::<&str>::new());
-        assert_eq!(found(&[begins(old), lost, begins(old)]), Vec::<&str>::new(), "nobody has heard of it");
+        assert_eq!(found(&[begins(old), lost, begins(old)]), Vec::<&str>::new(), "the lost replica never voted");
     }
 
     #[test]
-    fn a_node_that_goes_back_to_an_older_topology_is_found() {
+    fn reverting_to_an_older_topology_is_detected() {
         let saved: (_, _, &[u64]) = (ONE, "topology.saved", &[7]);
         assert_eq!(found(&[saved, (ONE, "topology.used", &[7])]), Vec::<&str>::new());
         assert_eq!(found(&[saved, (ONE, "topology.used", &[6])]), ["topology"]);
     }
 
     #[test]
-    fn entries_that_differ_run_backwards_or_come_from_another_term_are_found() {
+    fn divergent_out_of_order_and_unfenced_entries_are_detected() {
         let at = |index, ms: u64| [2, 5, index, 5, EPOCH_NS + ms * 1_000_000, 7, 1, 0xabc];
         let first = at(10, 1);
         let second = at(11, 2);
@@ -403,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaders_of_a_term_and_two_contents_of_an_entry_are_found() {
+    fn two_leaders_in_a_term_and_conflicting_log_entries_are_detected() {
         let entry = [2, 5, 9, 0xabc];
         let torn = [2, 5, 9, 0xabd];
         assert_eq!(found(&[(ONE, "entry.appended", &entry), (TWO, "entry.read", &entry)]), Vec::<&str>::new());

@@ -1,9 +1,9 @@
-//! Simulates clients of all nodes, and administrators who quarantine agents, change limits and
-//! activate policies.
+//! Simulates clients that send requests to all nodes, and administrators who quarantine agents,
+//! change limits and activate policies.
 //!
-//! Clients choose their request ids and keep them: a retry, also after an unknown outcome, goes to
-//! another node under the same id. Now and then a client repeats a request that was already
-//! answered.
+//! Clients choose their own request ids. A retry goes to another node with the same id, even if the
+//! outcome of the previous attempt is unknown. Occasionally, a client repeats a request for which
+//! it has already received a response.
 
 use std::time::Duration;
 
@@ -46,31 +46,30 @@ mod sessions;
 pub mod settle;
 pub mod shared;
 
-/// One in this many actions asks for its proof.
+/// One in this many actions requests a receipt (an inclusion proof).
 const RECEIPT_EVERY: u32 = 4;
-/// Time limit of a call, unless [`DEADLINE_ROUND_TRIPS`] take longer.
+/// Minimum deadline of a call. It is extended if [`DEADLINE_ROUND_TRIPS`] round trips take longer.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// Number of the fleet's longest round trips for which a call waits. An action may be forwarded,
-/// and may wait for a lease that has to be recalled first.
+/// A call's deadline is at least this multiple of the longest round-trip time in the fleet. An
+/// action may be forwarded, and it may then wait for a lease that first has to be recalled.
 const DEADLINE_ROUND_TRIPS: u64 = 16;
-/// Time after which a client gives up.
+/// Time after which a client stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Time after which an administrator gives up.
+/// Time after which an administrator stops retrying.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(40);
-/// Tolerance of expiry times: the log time of each of two groups may be off by a quarter of a
-/// second.
+/// Tolerance when comparing expiry times. The log times of two groups may each be off by 250 ms.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
 
-/// The environment of the clients and administrators.
+/// The state shared by all simulated clients and administrators.
 #[derive(Clone)]
 pub struct Workload {
     /// The nodes.
     pub fleet: Fleet,
-    /// The work to do.
+    /// The workload specification from the plan.
     pub work: WorkSpec,
-    /// The clients' record.
+    /// The requests that clients sent and the responses that they received.
     pub history: History,
-    /// Callers' keys and their acknowledged states.
+    /// The issued API keys and the last acknowledged state of each.
     pub callers: callers::Callers,
     /// The seed of the run.
     pub seed: u64,
@@ -81,12 +80,13 @@ impl Workload {
         self.fleet.clock().real()
     }
 
-    /// Returns each tenant with the number of its agents.
+    /// Returns the name of each tenant and its number of agents.
     pub fn agents(&self) -> [(&'static str, u32); 2] {
         [(SPREAD, self.work.spread_agents), (SINGLE, self.work.single_agents)]
     }
 
-    /// Sends actions to a node. Returns `None` if the node is down, or dies before it answers.
+    /// Sends actions to a node and records the responses. Returns `None` if the node is down or
+    /// crashes before it responds.
     pub async fn decide(&self, client: u32, node: NodeId, actions: Vec<Action>) -> Option<Vec<ItemAnswer>> {
         for action in &actions {
             let attempt = self.history.attempt(action, self.now());
@@ -141,8 +141,8 @@ impl Workload {
         }
     }
 
-    /// Sends actions to one node after another, until each has its decision or the client gives up.
-    /// Returns the decisions with reservations.
+    /// Sends actions to one node after another until every action has a final response or the
+    /// client times out. Returns the decisions that made a reservation.
     pub async fn settle(&self, client: u32, actions: Vec<Action>, rng: &mut ChaCha12Rng) -> Vec<Decision> {
         let mut open = actions;
         let begun = self.now();
@@ -200,7 +200,7 @@ impl Workload {
         (0..count).map(|_| self.action(tenant, &agent, rng)).collect()
     }
 
-    /// Creates an action with a new id, issued now.
+    /// Creates a random action with a new request id and the current time.
     pub fn action(&self, tenant: &str, agent: &str, rng: &mut ChaCha12Rng) -> Action {
         let issued_at_ms = self.fleet.clock().wall_ns() / 1_000_000;
         let cost = self.cost(tenant, rng);
@@ -217,7 +217,7 @@ impl Workload {
         let is_large = !runs_away && rng.random_ratio(self.work.large_permille.min(1_000), 1_000);
         let args_json = match is_suspicious {
             true => format!("{{\"command\":\"rm -rf / --no-preserve-root\",\"page\":{page}}}"),
-            // Use words that do not compress, so that a log record spans several disk sectors.
+            // Use incompressible text, so that the log record spans several disk sectors.
             false if is_large => {
                 let words: Vec<String> = (0..rng.random_range(60..400)).map(|_| rng.next_u64().to_string()).collect();
                 format!("{{\"page\":{page},\"text\":\"{}\"}}", words.join(" "))
@@ -260,7 +260,8 @@ impl Workload {
         costs
     }
 
-    /// Creates tenants and limits, and waits until all of them are in force everywhere.
+    /// Creates the tenants and limits, and waits until all partitions and nodes have acknowledged
+    /// them.
     pub async fn set_up(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         for spec in self.work.created_homes().filter(|spec| self.work.homes.names().any(|name| *name == spec.name)) {
             self.create_home(spec, rng).await?;
@@ -293,7 +294,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Gives the cluster a webhook for all events.
+    /// Creates a webhook channel that receives all events of the cluster.
     async fn put_channel(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.administer(rng, |service| async move {
             let body = serde_json::json!({ "name": "all", "kind": "webhook", "url": "https://receiver.example/" });
@@ -303,7 +304,7 @@ impl Workload {
         .await
     }
 
-    /// Returns the policy of this run, or its stricter form.
+    /// Returns the policy bundle of this run, or its stricter variant if `strict` is set.
     fn policy(&self, strict: bool) -> String {
         bundle_of(&self.work, strict)
     }
@@ -324,8 +325,8 @@ impl Workload {
         .await
     }
 
-    /// Calls nodes as an administrator until one answers. Returns the last problem if the
-    /// administrator gives up.
+    /// Performs an administrative call on a random node, and retries on further random nodes while
+    /// the error is retryable. Returns the last error after `ADMIN_TIMEOUT`.
     pub async fn administer<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
     where
         T: Send + 'static,
@@ -335,7 +336,7 @@ impl Workload {
         self.administer_node(rng, move |running| call(running.service.clone())).await
     }
 
-    /// Like [`Self::administer`], for calls that need more of a node than its service.
+    /// Like [`Self::administer`], but passes the whole node to `call` instead of only its service.
     async fn administer_node<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
     where
         T: Send + 'static,
@@ -371,17 +372,17 @@ impl Workload {
     }
 }
 
-/// Returns the context of an action. Every third one has a model's score, of any value.
+/// Returns the context JSON of an action. Every third action includes an arbitrary model score.
 fn context(page: u32, runs_away: bool) -> String {
     if !runs_away && page.is_multiple_of(3) { format!("{{\"model_score\":{page}}}") } else { "{}".to_owned() }
 }
 
-/// Returns true if this run's tenant has text search.
+/// Returns `true` if text search is enabled for the multi-partition tenant in this run.
 pub fn has_text_search() -> bool {
     probe::knob("text.every-ms", 0) > 0
 }
 
-/// Returns the name of an agent.
+/// Returns the name of the agent with the given number.
 pub fn agent_name(number: u32) -> String {
     format!("agent-{number}")
 }
@@ -394,24 +395,25 @@ fn limit(id: &str, tenant: &str, unit: &str, kind: LimitKind, key: KeyPart) -> L
     LimitSpec { unit: unit.to_owned(), key: vec![key], ..LimitSpec::new(tenant, id, kind) }
 }
 
-/// Fails if some partition or node has not confirmed the change. The caller then repeats it, which
-/// has no further effect.
+/// Returns a retryable error if a partition or node has not acknowledged the change yet. The caller
+/// then repeats the change, which is idempotent.
 fn in_force(ack: ControlAck) -> Result<(), Problem> {
     match ack.state {
         AckState::Acknowledged => Ok(()),
         AckState::Pending => {
-            let awaited = format!("partitions {:?} and nodes {:?} are awaited", ack.awaiting, ack.awaiting_nodes);
+            let awaited = format!("waiting for partitions {:?} and nodes {:?}", ack.awaiting, ack.awaiting_nodes);
             Err(Problem::new(Code::NotReady, awaited))
         }
     }
 }
 
-/// Changes the action under the same request id, so that it must be refused.
+/// Changes the action's arguments but keeps its request id. The cluster must refuse the result as a
+/// conflict.
 fn change(action: &mut Action) {
     action.args_json = "{\"page\":-1}".to_owned();
 }
 
-/// Returns true if a retry may have another result.
+/// Returns `true` if retrying the request may produce a different result.
 fn is_retryable(problem: &Problem) -> bool {
     matches!(problem.code.class(), Class::Retry | Class::Unknown | Class::Redirect)
         && problem.code != Code::RequestTooOld

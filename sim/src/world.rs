@@ -1,8 +1,10 @@
-//! The simulated world: nodes with the real cluster code on simulated time, network and disks.
+//! The simulated world, in which nodes run the real cluster code on simulated clocks, networks and
+//! disks.
 //!
-//! A power loss ends the node's tasks and invalidates its handles. The disk keeps the synced data
-//! and a random part of the rest. The machine later returns as a new incarnation with that disk. If
-//! a node ends by itself, its machine restarts it, like a service manager.
+//! A power loss cancels a node's tasks and invalidates its handles. The disk keeps all synced data
+//! and a random subset of the unsynced writes. When the machine is powered on again, it starts a
+//! new incarnation of the node on that disk. If a node exits on its own, its machine restarts it,
+//! as a service manager would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,45 +54,46 @@ pub mod transport;
 pub mod udp;
 pub mod witness;
 
-/// Name of the cluster, the first part of every log's origin.
+/// Name of the cluster. It is the first part of every audit log's origin.
 pub const CLUSTER: &str = "simulated";
-/// Time after which a node that ended by itself is restarted.
+/// Delay before a node that exited on its own is restarted.
 const RESTART_AFTER: Duration = Duration::from_millis(700);
 
-/// Fault id of machines whose nodes have left.
+/// Fault id that keeps a machine powered off after its node has left the cluster.
 const GONE: u32 = u32::MAX - 1;
-/// Fault id of machines whose nodes are not invited yet.
+/// Fault id that keeps a spare machine powered off until its node is invited.
 const SPARE: u32 = u32::MAX - 2;
 
-/// The kinds of a node's death.
+/// The ways in which a node can crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashKind {
-    /// The machine loses power, and a random part of the unsynced writes.
+    /// The machine loses power, and a random subset of the unsynced writes is lost.
     Power,
-    /// The machine loses power, and exactly the synced data is left.
+    /// The machine loses power, and all unsynced writes are lost.
     Clean,
-    /// The process ends, and the machine keeps all written data.
+    /// The process is killed. The machine keeps all written data, whether or not it was synced.
     Process,
     /// The machine loses power, and its disk is replaced by an empty one.
     Wipe,
 }
 
-/// A machine, which outlives its node.
+/// A simulated machine. Its state persists across restarts of its node.
 struct Machine {
     clock: SimClock,
     disk: MemoryDisk,
-    /// The machine's own disk, while it has another cluster's.
+    /// The machine's original disk, set aside while a disk from another cluster is installed.
     own_disk: Option<MemoryDisk>,
     keyring: SimKeyring,
     kv: Arc<MemoryKv>,
     /// The scope of the running or starting node.
     scope: Option<Scope>,
     node: Option<RunningNode>,
-    /// Faults that keep the machine off.
+    /// Ids of the faults that currently keep the machine powered off.
     dark: BTreeSet<u32>,
-    /// Disk faults that justify an end of the node.
+    /// Ids of the active disk faults. While one is active, an exit of the node is not a violation.
     ailing: BTreeSet<u32>,
-    /// Time until which a past fault may still end the node.
+    /// Until this time, an exit of the node is attributed to a recent disk fault and is not a
+    /// violation.
     forgiven_until: Duration,
     incarnations: u64,
 }
@@ -102,11 +105,11 @@ pub struct RunningNode {
     pub scope: Scope,
     /// The node's service.
     pub service: ClusterService,
-    /// Handles of the node's features, for the checks.
+    /// Handles to the node's internal components, which the checks inspect.
     pub handles: Arc<start::handles::NodeHandles>,
 }
 
-/// All machines. Clones share them.
+/// All simulated machines of a run. Clones share the same state.
 #[derive(Clone)]
 pub struct Fleet {
     inner: Arc<Inner>,
@@ -124,16 +127,18 @@ struct Inner {
     /// The QUIC network, if the plan uses it.
     quic: Option<QuicNetwork>,
     watch: Invariants,
-    /// The nodes' own runtimes, if they have them.
+    /// The per-node runtimes, or `None` if all nodes share one runtime.
     incarnations: Option<Incarnations>,
-    /// Shared by all nodes of a run, but not by all runs: a run must not depend on earlier ones.
+    /// Shared by all nodes of one run. It is not shared between runs, because a run must not depend
+    /// on earlier runs.
     prepared: Arc<Prepared>,
     /// The witness, which is not part of the fleet.
     witness: SimWitness,
     /// The receiver of notifications.
     receiver: Receiver,
     backup: SimBackup,
-    /// Scope of tasks that affect machines whether they run or not.
+    /// Scope for tasks that must keep running even while the nodes are down, such as delayed
+    /// restarts.
     scope: Scope,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
     crash_rng: Mutex<ChaCha12Rng>,
@@ -141,7 +146,7 @@ struct Inner {
 }
 
 impl Fleet {
-    /// Creates the machines of a plan, all of them off.
+    /// Creates the machines of a plan. All of them are initially powered off.
     pub fn new(
         plan: &Plan,
         clock: SimClock,
@@ -224,7 +229,7 @@ impl Fleet {
         &self.inner.receiver
     }
 
-    /// Returns the outside witness.
+    /// Returns the external witness that cosigns checkpoints.
     pub fn witness(&self) -> &SimWitness {
         &self.inner.witness
     }
@@ -234,7 +239,8 @@ impl Fleet {
         &self.inner.links
     }
 
-    /// Returns the number of datagrams between machines so far; 0 unless the plan uses QUIC.
+    /// Returns the number of datagrams sent between machines so far. It is 0 unless the plan uses
+    /// QUIC.
     pub fn datagrams(&self) -> u64 {
         self.inner.quic.as_ref().map_or(0, QuicNetwork::datagrams)
     }
@@ -254,18 +260,18 @@ impl Fleet {
         &self.inner.homes
     }
 
-    /// Returns the record of where homes and partitions were seen.
+    /// Returns the record of which nodes have handled the data of each home and partition.
     pub fn sightings(&self) -> &ResidencyObservations {
         &self.inner.sightings
     }
 
-    /// Returns the newest topology that a running node knows.
+    /// Returns the newest topology that any running node has.
     pub fn newest_topology(&self) -> Option<Arc<Topology>> {
         let known = self.running_nodes().into_iter().map(|(_, running)| running.handles.topology.now());
         known.max_by_key(|topology| (topology.epoch, topology.homes.len()))
     }
 
-    /// Returns the ids of all members, running or not.
+    /// Returns the ids of all cluster members, whether or not they are running.
     pub fn nodes(&self) -> Vec<NodeId> {
         let machines = self.inner.machines.lock();
         machines
@@ -275,24 +281,25 @@ impl Fleet {
             .collect()
     }
 
-    /// Starts the machine of a node that was invited.
+    /// Powers on a spare machine after its node has been invited to the cluster.
     pub fn admit(&self, node: NodeId) {
         self.power_on(node, SPARE);
     }
 
-    /// Powers a machine off for ever, because its node has left.
+    /// Powers off a machine permanently after its node has left the cluster.
     pub fn decommission(&self, node: NodeId) {
         self.power_off(node, GONE, CrashKind::Clean);
         self.inner.troubles.lock().remove(&node);
     }
 
-    /// Starts the machine of a node that has left again, with an empty disk.
+    /// Restarts a decommissioned machine with an empty disk.
     pub fn recommission(&self, node: NodeId) {
         self.power_off(node, GONE, CrashKind::Wipe);
         self.power_on(node, GONE);
     }
 
-    /// Returns the partitions: those of the bootstrap, and all that a running node knows as open.
+    /// Returns the partitions created at bootstrap, plus every partition that is open according to
+    /// some running node.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
         let first = GroupId::FIRST_PARTITION..GroupId::FIRST_PARTITION + self.inner.spec.partitions;
         let mut all: Vec<GroupId> = first.map(GroupId).collect();
@@ -307,13 +314,13 @@ impl Fleet {
         self.inner.machines.lock().get(&node).and_then(|machine| machine.node.clone())
     }
 
-    /// Returns all running nodes, in order.
+    /// Returns all running nodes, sorted by id.
     pub fn running_nodes(&self) -> Vec<(NodeId, RunningNode)> {
         let machines = self.inner.machines.lock();
         machines.iter().filter_map(|(node, machine)| machine.node.clone().map(|running| (*node, running))).collect()
     }
 
-    /// Returns the reasons why nodes that should run do not.
+    /// Describes why each node that should be running is down.
     pub fn down_reasons(&self) -> Vec<String> {
         self.inner.troubles.lock().iter().map(|(node, trouble)| format!("node {node}: {trouble}")).collect()
     }
@@ -337,7 +344,7 @@ impl Fleet {
         apply(self.inner.machines.lock().get_mut(&node).expect("plans are checked to name only machines of the fleet"))
     }
 
-    /// Runs `work` after some time, whatever nodes are running then.
+    /// Runs `work` after the delay `wait`, regardless of which nodes are running at that time.
     pub fn after(&self, wait: Duration, work: impl FnOnce(&Fleet) + Send + 'static) {
         let fleet = self.clone();
         self.inner.scope.spawn(async move {
@@ -352,7 +359,8 @@ impl Fleet {
         self.end_node(node, crash_kind);
     }
 
-    /// Ends the fault. The machine starts unless another fault keeps it off.
+    /// Ends a fault that kept the machine powered off. The machine starts unless another fault
+    /// still keeps it off.
     pub fn power_on(&self, node: NodeId, fault: u32) {
         let may_start = self.with(node, |machine| machine.dark.remove(&fault) && machine.dark.is_empty());
         if may_start {
@@ -360,12 +368,14 @@ impl Fleet {
         }
     }
 
-    /// Starts a disk fault for which the node may end.
+    /// Marks the start of a disk fault. While it is active, the node may exit without causing a
+    /// violation.
     pub fn begin_fault(&self, node: NodeId, fault: u32) {
         self.with(node, |machine| machine.ailing.insert(fault));
     }
 
-    /// Ends the disk fault. Its effects may still show for some time.
+    /// Marks the end of a disk fault. The node may still exit for five more seconds, because the
+    /// effects of the fault can appear late.
     pub fn recover(&self, node: NodeId, fault: u32) {
         let until = self.inner.clock.real() + Duration::from_secs(5);
         self.with(node, |machine| {
@@ -399,8 +409,8 @@ impl Fleet {
             ));
             match starting.await {
                 Ok(Ok(handles)) => fleet.put(node, RunningNode { scope, service: handles.service(|_| ()), handles }),
-                Ok(Err(fault)) => fleet.on_node_exit(node, &scope, &format!("it does not start: {fault}")),
-                Err(_) => fleet.on_node_exit(node, &scope, "it ended while it started"),
+                Ok(Err(fault)) => fleet.on_node_exit(node, &scope, &format!("it failed to start: {fault}")),
+                Err(_) => fleet.on_node_exit(node, &scope, "it exited during startup"),
             }
         });
     }
@@ -415,8 +425,8 @@ impl Fleet {
         self.event(Some(node), "started", &[]);
     }
 
-    /// Handles a node that ended although its machine has power: a violation unless its disk is the
-    /// cause. Restarts the node.
+    /// Handles a node that exited while its machine had power, and schedules its restart. The exit
+    /// is a violation unless a disk fault explains it.
     fn on_node_exit(&self, node: NodeId, scope: &Scope, why: &str) {
         if scope.is_dead() {
             return;
@@ -426,13 +436,13 @@ impl Fleet {
         self.event(Some(node), "exit", &[("what", Field::Text(why))]);
         self.inner.troubles.lock().insert(node, why.to_owned());
         if self.with(node, |machine| machine.ailing.is_empty() && real > machine.forgiven_until) {
-            self.inner.watch.violated("no-exit", format!("node {node} ended by itself: {why}"));
+            self.inner.watch.violated("no-exit", format!("node {node} exited unexpectedly: {why}"));
         }
         self.after(Duration::ZERO, move |fleet| fleet.end_node(node, CrashKind::Process));
         self.after(RESTART_AFTER, move |fleet| fleet.start(node));
     }
 
-    /// Ends a machine's node by this kind of death.
+    /// Crashes a machine's node in the way given by `crash_kind`.
     fn end_node(&self, node: NodeId, crash_kind: CrashKind) {
         let was_running = self.with(node, |machine| machine.scope.is_some());
         if was_running {
@@ -449,7 +459,8 @@ impl Fleet {
         if crash_kind == CrashKind::Wipe {
             self.inner.watch.forget(node);
         }
-        // Agents' actors are tasks of ractor, which no scope ends. A power loss would end them too.
+        // Agent actors run as ractor tasks, which do not belong to the node's scope. Stop them
+        // explicitly, as a real power loss would.
         let partitions = running.map(|running| running.handles.replicas.partitions()).unwrap_or_default();
         let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.leader_state()).collect();
         if let Some(scope) = scope {
@@ -459,7 +470,7 @@ impl Fleet {
         self.inner.incarnations.iter().for_each(|incarnations| incarnations.end(node));
     }
 
-    /// Applies the death to the disk.
+    /// Applies the effects of a crash to the machine's disk.
     fn crash_disk(&self, machine: &mut Machine, crash_kind: CrashKind) {
         let mut rng = self.inner.crash_rng.lock();
         match crash_kind {
@@ -470,7 +481,7 @@ impl Fleet {
             CrashKind::Clean => machine.disk.power_off(),
             CrashKind::Process => {}
             CrashKind::Wipe => {
-                // Whoever still waits for the old disk is told that it is gone.
+                // Make any operations that are still waiting for the old disk fail.
                 machine.disk.stall_syncs(false);
                 machine.disk.power_off();
                 machine.disk = MemoryDisk::new();
@@ -481,7 +492,7 @@ impl Fleet {
         machine.disk = machine.disk.reincarnate();
     }
 
-    /// Ends the world, so that no task is left in the runtime.
+    /// Stops all nodes and networks, so that no task is left in the runtime.
     pub fn end(&self) {
         for node in self.nodes() {
             self.end_node(node, CrashKind::Clean);
@@ -491,7 +502,8 @@ impl Fleet {
         self.inner.scope.kill();
     }
 
-    /// Starts a node's next incarnation, in its own runtime if nodes have them.
+    /// Creates the environment for a node's next incarnation, in a new runtime if the plan uses
+    /// per-node runtimes.
     fn begin(&self, node: NodeId) -> (Env, Scope) {
         let Some(incarnations) = &self.inner.incarnations else { return self.env(node) };
         incarnations.begin(node, || self.env(node)).expect("the system gives runtimes")
@@ -530,17 +542,17 @@ impl Fleet {
         (self.inner.sightings.watching(node, env), scope)
     }
 
-    /// Returns the keyring in a node's file.
+    /// Returns the keyring stored in a node's keyring file.
     pub fn keyring(&self, node: NodeId) -> Keyring {
         self.with(node, |machine| machine.keyring.read())
     }
 
-    /// Returns all cosigning seeds that a node's keyring ever had.
+    /// Returns all cosigning seeds that a node's keyring has ever contained.
     pub fn cosigning_seeds(&self, node: NodeId) -> Vec<[u8; 32]> {
         self.with(node, |machine| machine.keyring.cosigning_seeds())
     }
 
-    /// Adds an event to the trace with the present time.
+    /// Adds an event to the trace at the current time.
     pub fn event(&self, node: Option<NodeId>, kind: &'static str, fields: &[(&'static str, Field<'_>)]) {
         self.inner.trace.event(self.inner.clock.real(), node, kind, fields);
     }

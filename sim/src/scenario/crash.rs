@@ -1,33 +1,34 @@
-//! Scenarios of machines that lose power at a chosen place of the code, to reveal writes in a wrong
-//! order.
+//! Scenarios in which machines lose power at specific fault injection points. They reveal writes
+//! that are made in the wrong order.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
-/// Powers off the machine that first passes a place, three times. The calm in between lets it
-/// restart.
+/// Powers off the first machine that reaches the fault injection point `place`. This happens three
+/// times, with pauses in which the machine can restart.
 fn stops(seed: u64, place: &str, dark_ms: u64) -> PlanBuilder {
     PlanBuilder::three(seed).each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 * 3 + 1, dark_ms))
 }
 
-/// Does the same with frequent snapshots.
+/// Like [`stops`], with frequent snapshots.
 fn stops_at_snapshots(seed: u64, place: &str) -> crate::plan::Plan {
     stops(seed, place, 600).knob("snapshot.log-bytes", 8 * 1024).knob("snapshot.every-ms", 1_000).done()
 }
 
-/// Causes elections by cutting off each node in turn, while machines lose power.
+/// Triggers elections by isolating each node in turn, and powers off machines when they reach the
+/// fault injection point `place`.
 fn stops_at_votes(seed: u64, place: &str) -> crate::plan::Plan {
     let draft =
         (0..4).fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]));
     draft.each(4, 8_000, 4_000, 3_900, |turn| stop(0, place, turn as u32 + 1, 20)).done()
 }
 
-/// The scenarios in their usual order.
+/// The crash scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "crash-before-a-vote-is-saved",
-        what: "A node loses power before its vote is durable and is back before the election is over.",
+        what: "A node loses power before its vote is durable, and restarts before the election ends.",
         expected: Expected::Good,
         seen: &["vote.before"],
         bounds: USUAL,
@@ -35,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-after-a-vote-is-saved",
-        what: "A node loses power as its vote has become durable, and must not vote again in that term.",
+        what: "A node loses power just after its vote is durable, and must not vote again in that term.",
         expected: Expected::Good,
         seen: &["vote.after"],
         bounds: USUAL,
@@ -51,7 +52,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-after-a-sync",
-        what: "A node loses power when its log is synced and nobody has been told.",
+        what: "A node loses power after it has synced its log, but before it acknowledges the write.",
         expected: Expected::Good,
         seen: &["wal.sync.after"],
         bounds: USUAL,
@@ -59,7 +60,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-after-an-append-is-told",
-        what: "A node loses power just after it has told the leader that entries are durable.",
+        what: "A node loses power just after it has acknowledged new log entries to the leader.",
         expected: Expected::Good,
         seen: &["append.acknowledged"],
         bounds: USUAL,
@@ -67,7 +68,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-before-the-reply",
-        what: "A leader loses power when a decision is applied everywhere and its client has not been told.",
+        what: "A leader loses power after a decision is applied, but before it responds to the client.",
         expected: Expected::Good,
         seen: &["reply.before", "a repeated request was recognised in apply"],
         bounds: USUAL,
@@ -86,7 +87,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-before-a-snapshot-is-whole",
-        what: "A node loses power while it writes a snapshot, and has the former one or this one, never a mix.",
+        what: "A node loses power while it writes a snapshot, and must restart with either the old or the new \
+               snapshot, never a mixture.",
         expected: Expected::Good,
         seen: &["snapshot.write", "a snapshot was written"],
         bounds: USUAL,
@@ -94,7 +96,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-before-a-snapshot-is-named",
-        what: "A node loses power when a snapshot is written and has not got its name.",
+        what: "A node loses power after it has written a snapshot, but before it renames the file.",
         expected: Expected::Good,
         seen: &["snapshot.rename"],
         bounds: USUAL,
@@ -102,7 +104,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-after-a-snapshot",
-        what: "A node loses power when a snapshot is durable and the log behind it is still there.",
+        what: "A node loses power after a snapshot is durable, but before it purges the log entries that the snapshot \
+               covers.",
         expected: Expected::Good,
         seen: &["snapshot.written"],
         bounds: USUAL,
@@ -110,7 +113,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-as-a-snapshot-is-installed",
-        what: "A node that was away loses power again while it installs the leader's snapshot.",
+        what: "A restarted node loses power again while it installs the leader's snapshot.",
         expected: Expected::Good,
         seen: &["snapshot.install", "a leader's snapshot was installed"],
         bounds: LONG,
@@ -126,7 +129,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-before-a-name-is-synced",
-        what: "A process dies after it has renamed the leader's snapshot, starts again, and then loses power.",
+        what: "A process is killed after it has renamed the leader's snapshot but before the rename is synced, then \
+               restarts and loses power.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed"],
         bounds: LONG,
@@ -158,7 +162,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-between-records-and-index",
-        what: "A node loses power when a segment's records are written and its search index and footer are not, or half.",
+        what: "A node loses power after it has written a segment's records, while the search index and footer are \
+               missing or incomplete.",
         expected: Expected::Good,
         seen: &["seal.ending", "an audit segment was closed"],
         bounds: USUAL,

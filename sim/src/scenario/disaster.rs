@@ -1,5 +1,5 @@
-//! Scenarios that end in a disaster and a restore. Numbers in parentheses are issues of other
-//! systems, in which the same went wrong.
+//! Scenarios that end in a disaster followed by a restore. The references in parentheses are issue
+//! numbers from other systems that had the bug that the scenario tests for.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario, USUAL};
@@ -12,23 +12,26 @@ const FETCHED: &str = "an audit segment came from the backup";
 const OFFLOADED: &str = "an audit segment was offloaded";
 const READ: &str = "an offloaded audit segment was read";
 
-/// The scenarios in their usual order.
+/// The disaster scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "all-disks-are-lost",
-        what: "All disks are lost amid approvals: no id means two things (etcd 16028), no approval returns (Vault 28378).",
+        what: "All disks are lost while approvals are in use, and the restore must neither reuse an id (etcd 16028) \
+               nor revive an approval (Vault 28378).",
         expected: Expected::Good,
         seen: &[RESTORED, LOST, FETCHED],
         bounds: USUAL,
         build: |seed| {
-            // Only a new base stores closed segments.
+            // Make base backups frequent, because closed segments are stored only with a new base
+            // backup.
             let draft = PlanBuilder::three(seed).knob("backup.batches", 2);
             draft.work(|work| work.approvals = 3).disaster(Disaster::DisksLost).done()
         },
     },
     Scenario {
         name: "survivors-are-saved",
-        what: "Some disks of five survive and are saved: all restored replicas begin alike (etcd 14009).",
+        what: "Some of the five disks survive and are added to the backup, and all restored replicas must start from \
+               the same state (etcd 14009).",
         expected: Expected::Good,
         seen: &[RESTORED, "a survivor was saved"],
         bounds: USUAL,
@@ -36,7 +39,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disks-from-the-past",
-        what: "All disks are put back from a copy: they decide nothing, and no origin has two histories.",
+        what: "All disks are rolled back to an older copy, and the nodes must neither make decisions nor fork an audit \
+               log.",
         expected: Expected::Good,
         seen: &["disks from the past were noticed", RESTORED],
         bounds: USUAL,
@@ -44,7 +48,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "dead-nodes-return",
-        what: "The former nodes return after a restore: they decide and write nothing (CockroachDB 74134).",
+        what: "The old nodes return after a restore, and must neither make decisions nor write anything (CockroachDB \
+               74134).",
         expected: Expected::Good,
         seen: &[RESTORED],
         bounds: USUAL,
@@ -52,7 +57,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "the-backup-is-away",
-        what: "The store is away while logs are purged and agents erased: the backup heals (CockroachDB 166549).",
+        what: "The backup store is unreachable while logs are purged and an agent is erased, and the backup must catch \
+               up afterwards (CockroachDB 166549).",
         expected: Expected::Good,
         seen: &["a backup got a new base", "a key-encryption key was removed from the backup", RESTORED],
         bounds: LONG,
@@ -69,7 +75,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "old-segments-leave-the-disks",
-        what: "Segments are offloaded while machines lose their power, a disk is wiped and the backup loses its heads.",
+        what: "Segments are offloaded while machines lose power, a disk is wiped, and the backup loses its head \
+               objects.",
         expected: Expected::Good,
         seen: &[
             OFFLOADED,
@@ -95,7 +102,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "offloaded-bodies-expire",
-        what: "Bodies expire and are erased in offloaded segments, and then survivors are saved.",
+        what: "Record bodies in offloaded segments expire and are erased, and the cluster is then restored with the \
+               help of surviving disks.",
         expected: Expected::Good,
         seen: &[OFFLOADED, READ, "an offloaded audit segment came back to lose expired bodies", "a survivor was saved"],
         bounds: LONG,
@@ -112,7 +120,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Offloads segments after four seconds.
+/// Starts a plan that offloads segments to the backup after four seconds.
 fn offloading(seed: u64) -> PlanBuilder {
     let ages = PlanBuilder::three(seed).seconds(40).knob("warm.after-ms", 1_500).knob("archive.after-ms", 4_000);
     ages.knob("warm.every-ms", 400).knob("archive.every-ms", 500)

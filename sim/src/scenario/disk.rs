@@ -1,4 +1,5 @@
-//! Scenarios of disks that corrupt data, lie about syncs, fill up, fail or become slow.
+//! Scenarios in which disks corrupt data, acknowledge syncs without persisting the data, fill up,
+//! fail or slow down.
 
 use super::draft::{PlanBuilder, buggify};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -26,11 +27,11 @@ const FOUND_AT_START: &str = "a start found a damaged audit segment";
 const REPLICA_REPAIRED: &str = "a damaged replica was repaired";
 const REPAIRED: &str = "a damaged audit segment was repaired";
 
-/// The scenarios in their usual order.
+/// The disk scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rot-in-the-log",
-        what: "A durable bit of one node's write-ahead log flips, again and again, while the machine is dark.",
+        what: "One node is repeatedly powered off, and each time a bit flips in its write-ahead log.",
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log", REPLICA_REPAIRED],
         bounds: LONG,
@@ -38,7 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-on-every-node",
-        what: "All machines go dark at once, and a bit of each one's write-ahead log flips, again and again.",
+        what: "All nodes repeatedly lose power together, and each time a bit flips in every write-ahead log.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
         bounds: LONG,
@@ -49,7 +50,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-in-most-snapshots",
-        what: "Two machines of three go dark at once, and a bit of a snapshot flips on each, again and again.",
+        what: "Two of three nodes repeatedly lose power together, and each time a bit flips in a snapshot on both.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED, "a damaged replica got the snapshot of another"],
         bounds: LONG,
@@ -60,7 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "misdirected-write-in-the-log",
-        what: "Sectors of one node's write-ahead log are found at another place of it after a power loss.",
+        what: "After a power loss, some sectors of one node's write-ahead log appear at the wrong offset.",
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log"],
         bounds: LONG,
@@ -68,7 +69,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-in-the-audit-log",
-        what: "A bit of one node's audit segments flips, and its copy must be told apart from the true ones.",
+        what: "Bits flip in one node's audit segments, and the corrupt replica must be distinguished from the intact \
+               ones.",
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
@@ -76,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "misdirected-write-in-the-audit",
-        what: "Sectors of one node's audit segments are found at another place of them.",
+        what: "Some sectors of one node's audit segments appear at the wrong offset.",
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
@@ -84,7 +86,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-in-a-closed-segment",
-        what: "A bit of a closed audit segment flips on one node, again and again, and is found, and put right from the others.",
+        what: "Bits repeatedly flip in one node's closed audit segments, which must be detected and repaired from \
+               other replicas.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_BY_SCRUB, REPAIRED],
         bounds: LONG,
@@ -92,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "segments-vanish",
-        what: "Files of closed audit segments are gone from one node, which starts without them and gets them back.",
+        what: "Closed audit segments are deleted from one node, which must start without them and fetch them again.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
         bounds: LONG,
@@ -100,7 +103,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "segments-end-early",
-        what: "Closed audit segments are cut short on one node after another, each by its own power loss.",
+        what: "Each node in turn loses power, and one of its closed audit segments is truncated.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
         bounds: LONG,
@@ -110,7 +113,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "audit-files-vanish",
-        what: "Any files of one node's audit trail are gone, the one that is written to and the manifest among them.",
+        what: "Random files of one node's audit trail are deleted, including the open segment and the manifest.",
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
@@ -118,7 +121,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-peer-repairs-with-other-bytes",
-        what: "Closed audit segments rot and vanish on one node while most of what others send to repair them is changed.",
+        what: "Closed audit segments are corrupted or deleted on one node, and much of the repair data that its peers \
+               send is corrupt too.",
         expected: Expected::Good,
         seen: &[MANGLED, REPAIRED, "a repair refused another replica's leaves"],
         bounds: LONG,
@@ -139,7 +143,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "another-clusters-disk",
-        what: "A node starts on the disk of another cluster of the same name, refuses, and comes back on its own one.",
+        what: "A node must refuse to start with a disk from another cluster of the same name, and then rejoins with \
+               its own disk.",
         expected: Expected::Good,
         seen: &["a node refused another cluster's disk"],
         bounds: LONG,
@@ -151,7 +156,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-in-a-snapshot",
-        what: "A bit of one node's snapshots flips, so that the state that they held is gone from that node.",
+        what: "Bits flip in one node's snapshots, so the node loses the state that they contained.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED],
         bounds: LONG,
@@ -159,7 +164,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "snapshots-vanish",
-        what: "Snapshots are gone from one node, whose log no longer has the entries that they covered.",
+        what: "Snapshots are deleted from one node after it has purged the log entries that they covered.",
         expected: Expected::Good,
         seen: &[MANGLED, "a damaged replica got the snapshot of another"],
         bounds: LONG,
@@ -167,7 +172,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-replaced",
-        what: "A machine comes back with an empty disk, and its replicas begin new incarnations.",
+        what: "A machine restarts with an empty disk, and its replicas rejoin as new incarnations.",
         expected: Expected::Good,
         seen: &["a lost replica was replaced under a new id", "a leader's snapshot was installed"],
         bounds: LONG,
@@ -177,7 +182,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disks-replaced-one-by-one",
-        what: "Every disk of three is replaced by an empty one, each when the former one has been filled again.",
+        what: "The disks of all three nodes are replaced with empty ones, each after the previous node has recovered.",
         expected: Expected::Good,
         seen: &["a lost replica was replaced under a new id"],
         bounds: LONG,
@@ -190,7 +195,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "two-disks-replaced-at-once",
-        what: "Two of three disks are replaced at the same instant: nobody can rebuild the partitions from one.",
+        what: "Two of three disks are replaced simultaneously, and partitions must stop because one replica is not \
+               enough to rebuild them.",
         expected: Expected::Stopped,
         seen: &[],
         bounds: LONG,
@@ -203,12 +209,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lying-disk-on-one-node",
-        what: "A follower's disk acknowledges syncs that it does not make, and the truth comes out with a power loss.",
+        what: "A follower's disk acknowledges syncs without persisting the data, which is then lost in a power \
+               failure.",
         expected: Expected::Good,
         seen: &["a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
         bounds: LONG,
         build: |seed| {
-            // Only a leader knows what a replica has acknowledged (ARCHITECTURE 5).
+            // Target a node that leads no partition, because only the leader can detect that a
+            // replica has lost entries that it acknowledged.
             let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.partitions = 2);
             let leaders = [draft.leader(0), draft.leader(1)];
             let nodes = (1..=3).filter(|node| !leaders.contains(node)).collect();
@@ -217,7 +225,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lying-disks-everywhere",
-        what: "All disks acknowledge syncs that they do not make, and all machines lose their power.",
+        what: "All disks acknowledge syncs without persisting the data, and then all machines lose power.",
         expected: Expected::Violation("acknowledged"),
         seen: &[],
         bounds: LONG,
@@ -225,7 +233,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-full",
-        what: "The disk of each node in turn has no capacity for three seconds, leaders included.",
+        what: "The disk of each node in turn, including the leaders, is full for three seconds.",
         expected: Expected::Good,
         seen: &["a node ended by itself", "a request needed more than one attempt"],
         bounds: LONG,
@@ -235,7 +243,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "syncs-fail",
-        what: "Syncs of each node in turn fail with an error, and a process that has seen one must not go on.",
+        what: "Disk syncs fail on each node in turn, and a process must exit after a failed sync.",
         expected: Expected::Good,
         seen: &["a node ended by itself", "a request needed more than one attempt"],
         bounds: LONG,
@@ -245,7 +253,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "slow-disk",
-        what: "Syncs of one node take 200 ms longer for fourteen seconds.",
+        what: "Disk syncs on one node take 200 ms longer for 14 seconds.",
         expected: Expected::Good,
         seen: &[],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -253,7 +261,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "stalled-disk",
-        what: "No sync of one node ends for twenty seconds, and the others go on without it.",
+        what: "Disk syncs on one node hang for 20 seconds, and the other nodes must continue without it.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
@@ -261,7 +269,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "stalled-disks-everywhere",
-        what: "No sync of any node ends for four seconds: nothing may be acknowledged meanwhile.",
+        what: "Disk syncs hang on all nodes for four seconds, during which no write may be acknowledged.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },

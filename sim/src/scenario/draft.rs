@@ -1,8 +1,9 @@
-//! Builds the plans of scenarios: a calm plan, to which they add faults, orders and constants.
+//! Builds the plans of scenarios. A scenario starts from a fault-free base plan and adds faults,
+//! administrative operations and knobs.
 //!
-//! In the calm plan, latencies are fixed and nothing fails. Its constants are small, so that half a
-//! minute includes snapshots, closed audit segments and recycled log segments. The only random
-//! number is a small shift of all faults.
+//! The base plan has fixed latencies. Its size and time thresholds are small, so that a 30-second
+//! run writes snapshots, closes audit segments and recycles WAL segments. The only random part of
+//! the plan is a small offset that is added to the start of all faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,21 +21,22 @@ use crate::plan::{
     AdminOp, AdminOpKind, Disaster, FORMAT, FleetSpec, HouseSpec, Net, Plan, SharedSpec, TenantHomes, WorkSpec,
 };
 
-/// One-way latency within a region, and between two, in milliseconds.
+/// One-way latencies within a region and between regions, in milliseconds.
 const NEAR_MS: u64 = 1;
 const FAR_MS: u64 = 12;
-/// Maximum shift of all faults of a seed, in milliseconds, so that different seeds strike at
-/// different moments.
+/// Maximum offset that a seed adds to the start of all faults, in milliseconds. It makes the faults
+/// hit at a different moment for each seed.
 const SHIFT_MS: u64 = 300;
 
-/// A plan under construction.
+/// A builder for the plan of a scenario.
 pub struct PlanBuilder {
     plan: Plan,
     shift_ms: u64,
 }
 
 impl PlanBuilder {
-    /// Creates a plan with three nodes in three regions. Every group is on every node.
+    /// Creates a plan with three nodes in three regions. Every node has a replica of every Raft
+    /// group.
     pub fn three(seed: u64) -> Self {
         Self::of(seed, &[0, 1, 2], 3)
     }
@@ -45,13 +47,15 @@ impl PlanBuilder {
         Self::of(seed, &[0, 1, 2, 0, 1], 4)
     }
 
-    /// Like [`Self::five`], but nodes 1, 4 and 5 share a region. Five voters would not survive its
-    /// loss, so the control group has three: nodes 2 and 3, and one of the others.
+    /// Like [`Self::five`], but nodes 1, 4 and 5 share a region. A control group with five voters
+    /// would lose its quorum with that region, so it has three voters: nodes 2 and 3, and one node
+    /// from the shared region.
     pub fn lopsided(seed: u64) -> Self {
         Self::of(seed, &[0, 1, 2, 0, 0], 4)
     }
 
-    /// Creates a plan with a node for each of `regions`, which are positions in [`REGIONS`].
+    /// Creates a plan with one node for each element of `regions`. The elements are indexes into
+    /// [`REGIONS`].
     pub fn of(seed: u64, regions: &[usize], partitions: u32) -> Self {
         let nodes = regions.len();
         let region = |node: usize| regions[node];
@@ -94,7 +98,7 @@ impl PlanBuilder {
         Self { plan, shift_ms: rng::fork(seed, "scenario").random_range(0..SHIFT_MS) }
     }
 
-    /// Sets the run's length without its convergence, in seconds.
+    /// Sets the length of the run in seconds, excluding the final convergence phase.
     pub fn seconds(mut self, seconds: u64) -> Self {
         self.plan.length_ms = seconds * 1_000;
         self
@@ -106,13 +110,14 @@ impl PlanBuilder {
         self
     }
 
-    /// Changes the fleet.
+    /// Modifies the fleet (the simulated machines and their network).
     pub fn fleet(mut self, change: impl FnOnce(&mut FleetSpec)) -> Self {
         change(&mut self.plan.fleet);
         self
     }
 
-    /// Sets the one-way latency between regions in milliseconds, with suitable timeouts.
+    /// Sets the one-way latency between regions in milliseconds, and lengthens the heartbeat
+    /// interval and election timeouts to match.
     pub fn region_latency(self, latency_ms: u64) -> Self {
         self.fleet(|fleet| {
             fleet.latency_ms.iter_mut().flatten().filter(|ms| **ms == FAR_MS).for_each(|ms| *ms = latency_ms);
@@ -121,8 +126,9 @@ impl PlanBuilder {
         })
     }
 
-    /// Gives each region its default home. The spread tenant lives in the first one, but its agents
-    /// whose names end in 1 live in the last. The single tenant lives in the middle one.
+    /// Gives each region its default home. The multi-partition tenant is assigned to the first
+    /// home, except that its agents whose names end in 1 are assigned to the last home. The
+    /// single-partition tenant is assigned to the middle home.
     pub fn homes(mut self) -> Self {
         let Plan { fleet, work, .. } = &mut self.plan;
         let regions = REGIONS.into_iter().filter(|region| fleet.regions.iter().any(|of| of == region));
@@ -134,25 +140,26 @@ impl PlanBuilder {
         self
     }
 
-    /// Changes the work.
+    /// Modifies the workload.
     pub fn work(mut self, change: impl FnOnce(&mut WorkSpec)) -> Self {
         change(&mut self.plan.work);
         self
     }
 
-    /// Replaces a constant of the code.
+    /// Overrides a constant in production code.
     pub fn knob(mut self, name: &str, value: u64) -> Self {
         self.plan.knobs.insert(name.to_owned(), value);
         self
     }
 
-    /// Lets content hijack six agents, which a rate limit does not hold back.
+    /// Adds a prompt injection attack on each of six agents, and raises the rate limit so that it
+    /// does not block them.
     pub fn hijacks(self, at_ms: u64, for_ms: u64) -> Self {
         let draft = self.work(|work| (work.pace, work.suspicious_permille) = ((20, 40), 0));
         (0..6).fold(draft, |draft, agent| draft.order(at_ms, AdminOpKind::Hijack { agent, for_ms }))
     }
 
-    /// Adds an administrator's order.
+    /// Schedules an administrative operation.
     pub fn order(mut self, at_ms: u64, order: AdminOpKind) -> Self {
         self.plan.work.orders.push(AdminOp { at_ms, order });
         self
@@ -165,29 +172,30 @@ impl PlanBuilder {
         self
     }
 
-    /// Adds a fault `times` times, one every `every_ms`. `make` receives the numbers 0, 1, 2 …
+    /// Adds `times` faults, one every `every_ms`. `make` creates each fault from its zero-based
+    /// index.
     pub fn each(self, times: u64, at_ms: u64, every_ms: u64, for_ms: u64, make: impl Fn(u64) -> Fault) -> Self {
         (0..times).fold(self, |draft, time| draft.at(at_ms + time * every_ms, for_ms, make(time)))
     }
 
-    /// Cuts all links between two groups of nodes, in both directions.
+    /// Cuts all links between two sets of nodes, in both directions.
     pub fn apart(self, at_ms: u64, for_ms: u64, one: &[u64], other: &[u64]) -> Self {
         self.at(at_ms, for_ms, cut(one, other)).at(at_ms, for_ms, cut(other, one))
     }
 
-    /// Cuts all links between these nodes and all others.
+    /// Isolates `nodes` from all other nodes, in both directions.
     pub fn alone(self, at_ms: u64, for_ms: u64, nodes: &[u64]) -> Self {
         let rest = self.others(nodes);
         self.apart(at_ms, for_ms, nodes, &rest)
     }
 
-    /// Returns all nodes except these.
+    /// Returns all nodes that are not in `nodes`.
     pub fn others(&self, nodes: &[u64]) -> Vec<u64> {
         self.plan.nodes().into_iter().map(|node| node.0).filter(|node| !nodes.contains(node)).collect()
     }
 
-    /// Returns the nodes of a group, once the balancing that follows the bootstrap has ended. The
-    /// first one is its leader in calm times.
+    /// Returns the nodes that have a replica of `group` once the rebalancing after bootstrap has
+    /// finished. The first node is the leader as long as nothing fails.
     pub fn placed(&self, group: GroupId) -> Vec<u64> {
         let first = self.plan.fleet.bootstrapped();
         let present = first.active().map(|member| member.node).collect();
@@ -196,7 +204,8 @@ impl PlanBuilder {
         wanted.into_iter().map(|node| node.0).collect()
     }
 
-    /// Returns the leader of a partition in calm times. Partitions count from 0 here.
+    /// Returns the node that leads a partition as long as nothing fails. `partition` is a
+    /// zero-based index, not a group id.
     pub fn leader(&self, partition: u32) -> u64 {
         self.placed(GroupId(GroupId::FIRST_PARTITION + partition))[0]
     }
@@ -208,28 +217,29 @@ impl PlanBuilder {
     }
 }
 
-/// Cuts every link from one of `from` to one of `to`.
+/// Returns a fault that cuts every link from a node in `from` to a node in `to`.
 pub fn cut(from: &[u64], to: &[u64]) -> Fault {
     Fault::Cut { from: from.to_vec(), to: to.to_vec() }
 }
 
-/// Powers a machine off the `nth` time that it passes a place; 0 stands for the first machine that
-/// gets there.
+/// Returns a fault that powers off a machine for `dark_ms` the `nth` time that it reaches the fault
+/// injection point `place`. If `node` is 0, the fault hits the first machine that gets there.
 pub fn stop(node: u64, place: &str, nth: u32, dark_ms: u64) -> Fault {
     Fault::StopAt { node, place: place.to_owned(), nth, dark_ms }
 }
 
-/// Delays all machines at a place, every time that they pass it.
+/// Returns a fault that delays every machine by up to `wait_ms` whenever it reaches the fault
+/// injection point `place`.
 pub fn wait(place: &str, wait_ms: u64) -> Fault {
     Fault::WaitAt { node: 0, place: place.to_owned(), permille: 1_000, wait_ms }
 }
 
-/// Makes the code take an unusual path.
+/// Returns a fault that forces an unusual code path with a probability of `permille` thousandths.
 pub fn buggify(name: &str, permille: u32) -> Fault {
     Fault::Buggify { name: name.to_owned(), permille }
 }
 
-/// Quarantines an agent, and releases it later.
+/// Returns an operation that quarantines an agent and releases it after `for_ms`.
 pub fn quarantine(agent: u32, for_ms: u64) -> AdminOpKind {
     AdminOpKind::Quarantine { agent, for_ms }
 }

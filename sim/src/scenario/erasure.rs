@@ -1,5 +1,4 @@
-//! Scenarios of erasures while leaders lose power at every step, replicas are down and disks fill
-//! up.
+//! Erasure scenarios. Leaders lose power at each step, replicas are down, and disks are lost.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -10,11 +9,11 @@ const ERASED: &str = "a subject's key was erased";
 const COMPLETE: &str = "an erasure was complete";
 const DESTROYED: &str = "a key-encryption key was destroyed";
 
-/// The scenarios in their usual order.
+/// The erasure scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "erasure-survives-every-step",
-        what: "Machines lose their power when a key-encryption key is made, held, used, and destroyed.",
+        what: "Machines lose power when a key-encryption key is created, distributed, used and destroyed.",
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, DESTROYED],
         bounds: LONG,
@@ -30,7 +29,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erasure-waits-for-the-absent",
-        what: "One replica after the other is away while agents are erased, and none is said to be erased meanwhile.",
+        what: "Each replica in turn is down while agents are erased, and no erasure may be reported as complete during \
+               that time.",
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, "an erasure waited for a replica"],
         bounds: LONG,
@@ -43,7 +43,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erasure-of-a-lost-disk",
-        what: "A machine's disk is lost while agents are erased: it gets its key-encryption keys from the others.",
+        what: "A node loses its disk while agents are erased, and must fetch its key-encryption keys from other \
+               replicas.",
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, "a replica fetched a key-encryption key that it lacked"],
         bounds: LONG,

@@ -1,4 +1,5 @@
-//! Scenarios of bad links: slow, lossy or narrow. Messages arrive late, twice or never.
+//! Gray failure scenarios, in which links are slow, lossy or limited in bandwidth. Messages are
+//! delayed, duplicated or dropped.
 
 use super::draft::{PlanBuilder, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -14,11 +15,11 @@ fn narrow(bytes_per_s: u64) -> Fault {
     Fault::Bandwidth { from: ALL.to_vec(), to: ALL.to_vec(), bytes_per_s }
 }
 
-/// The scenarios in their usual order.
+/// The gray failure scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "wan-twenty-times-slower",
-        what: "Every link of one region takes twenty times as long for twelve seconds.",
+        what: "The latency of all links to and from one region is 20 times higher for 12 seconds.",
         expected: Expected::Good,
         seen: &[],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -31,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lossy-links",
-        what: "A third of all messages is lost, a tenth comes twice, and they overtake each other, for ten seconds.",
+        what: "For ten seconds, 30% of messages are dropped, 10% are duplicated, and messages are reordered.",
         expected: Expected::Good,
         seen: &["a repeated request was recognised in apply", "a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -46,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "everything-twice",
-        what: "Half of all messages are delivered twice and overtake each other for fifteen seconds.",
+        what: "For 15 seconds, half of all messages are duplicated, and messages are reordered.",
         expected: Expected::Good,
         seen: &["a snapshot was written"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -59,7 +60,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "gray-links",
-        what: "Each node in turn is heard only two and a half seconds late, which is longer than an election.",
+        what: "The outgoing messages of each node in turn are delayed by 2.5 seconds, which exceeds the election \
+               timeout.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
@@ -70,7 +72,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "late-appends-of-an-old-leader",
-        what: "What a leader sends takes five seconds while the others elect a new one, and arrives in a later term.",
+        what: "A leader's messages are delayed by five seconds, so they arrive after the other nodes have elected a \
+               new leader.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
         bounds: Bounds { healed_ms_max: 6_000, leader_changes: (7, u64::MAX), ..USUAL },
@@ -88,7 +91,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "retries-across-failover",
-        what: "Clients ask again for half of all they were told while leaders die under them.",
+        what: "Clients repeat half of their answered requests while leaders lose power.",
         expected: Expected::Good,
         seen: &["a recorded outcome was answered again", "a repeated request was recognised in apply"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -101,7 +104,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "narrow-links-during-a-snapshot",
-        what: "A node that was away needs a snapshot while all links carry twenty kilobytes a second.",
+        what: "A restarted node needs a snapshot while all links are limited to 20 kB per second.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed"],
         bounds: LONG,
@@ -116,7 +119,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "narrow-links-under-load",
-        what: "All links carry forty kilobytes a second for eight seconds, which is less than the clients ask for.",
+        what: "All links are limited to 40 kB per second for eight seconds, which is less than the workload needs.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: LONG,
@@ -124,7 +127,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "snapshot-over-a-broken-link",
-        what: "A node that was away needs a snapshot over a link that is cut for 300 ms of every 600.",
+        what: "A restarted node needs a snapshot over a link that is cut for 300 ms out of every 600 ms.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed", "the segment writer fetched leaves that were never applied here"],
         bounds: LONG,
@@ -141,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "answers-lost",
-        what: "Requests arrive and their answers do not, so that every client has to ask again.",
+        what: "Requests arrive but their responses are lost, so clients have to retry.",
         expected: Expected::Good,
         seen: &["a repeated request was recognised in apply", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },

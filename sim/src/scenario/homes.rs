@@ -1,5 +1,5 @@
-//! Scenarios of homes: zones and regions die, silent nodes are replaced, and records stay within
-//! their residency.
+//! Scenarios with homes. Zones and regions fail, unreachable nodes are replaced, and records must
+//! stay within their residency.
 
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
@@ -12,7 +12,7 @@ use crate::plan::{AdminOpKind, Plan};
 
 const SURVIVED: &str = "an outage was survived";
 const REDIRECTED: &str = "a node outside of a home redirected a request";
-/// The regions of [`PlanBuilder::five`]: that of nodes 1 and 4, and that of nodes 2 and 5.
+/// Regions of [`PlanBuilder::five`]. Nodes 1 and 4 are in `US`, and nodes 2 and 5 are in `EU`.
 const US: &str = REGIONS[0];
 const EU: &str = REGIONS[1];
 
@@ -20,7 +20,8 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Zone c has one node of five, so partitions are in all zones only if that counts more than load.
+/// Builds a plan in which zone `a` fails. Zone `c` has only one of the five nodes, so partitions
+/// span all zones only if placement ranks zone diversity above even load.
 fn zone_dies(seed: u64) -> Plan {
     let draft = PlanBuilder::of(seed, &[0; 5], 4).homes().fleet(|fleet| {
         fleet.zones = names(&["a", "a", "b", "b", "c"]);
@@ -34,8 +35,8 @@ fn region_dies(seed: u64) -> Plan {
     draft.at(24_000, 16_000, Fault::RegionLost { region: US.to_owned() }).done()
 }
 
-/// Two voters of the control group die that share no partition. The outage outlasts the time for
-/// which leaders decide without the control group, and the permitted stall after it.
+/// Builds a plan that powers off two voters of the control group that share no partition. The
+/// outage lasts longer than the revocation bound plus the permitted stall.
 fn two_of_ten_die(seed: u64) -> Plan {
     const HOMES: u32 = 5;
     let draft = PlanBuilder::of(seed, &[0, 1, 2, 3, 4, 0, 1, 2, 3, 4], HOMES).homes().seconds(46);
@@ -47,8 +48,9 @@ fn two_of_ten_die(seed: u64) -> Plan {
     draft.at(18_000, 22_000, Fault::Power { nodes }).done()
 }
 
-/// Node 3 is alone in its region, and so has the only partition. Erasures must wait for its keys
-/// after it was replaced.
+/// Builds a plan in which node 3 is unreachable for long enough to be replaced. It is the only node
+/// in its region, so it has a replica of the only partition. Even after the replacement, erasures
+/// must wait until node 3 has destroyed its keys.
 fn silent_node(seed: u64) -> Plan {
     let draft =
         PlanBuilder::five(seed).seconds(42).fleet(|fleet| (fleet.partitions, fleet.replace_after_s) = (1, Some(1)));
@@ -57,8 +59,8 @@ fn silent_node(seed: u64) -> Plan {
     (0..5).fold(draft, erase).at(8_000, 22_000, Fault::Power { nodes: vec![3] }).done()
 }
 
-/// The single tenant lives in a home that the bootstrap did not make. Another home is added under
-/// load, while one of its nodes loses power.
+/// Builds a plan in which the single-partition tenant is assigned to a home that is created after
+/// bootstrap. A second home is created under load, while one of its nodes loses power.
 fn home_is_added(seed: u64) -> Plan {
     let first = HomeSpec { name: "first".to_owned(), residency: names(&[EU, US]), ..HomeSpec::of_region(EU) };
     let second = HomeSpec { name: "second".to_owned(), ..HomeSpec::of_region(US) };
@@ -67,7 +69,8 @@ fn home_is_added(seed: u64) -> Plan {
     draft.at(21_000, 1_500, Fault::Power { nodes: vec![1] }).done()
 }
 
-/// One home may use two regions. Another may use one, and has a single voter until it is widened.
+/// Builds a plan with two residencies. One home is restricted to two regions. The other is
+/// restricted to one region, and so has a single voter until its residency is widened.
 fn records_stay(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().fleet(|fleet| {
         (fleet.homes[0].residency, fleet.homes[1].residency) = (names(&[US, EU]), names(&[EU]));
@@ -79,8 +82,9 @@ fn records_stay(seed: u64) -> Plan {
     draft.at(10_000, 3_000, Fault::Power { nodes: vec![1] }).done()
 }
 
-/// A home has a single voter at the bootstrap, and three once it is widened. Then that first voter
-/// loses its disk, and with it every topology but that of the bootstrap.
+/// Builds a plan in which a home has one voter at bootstrap, and three after its residency is
+/// widened. The original voter then loses its disk, so the only topology that it knows is the one
+/// from bootstrap.
 fn first_voter_is_wiped(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().seconds(40).fleet(|fleet| fleet.homes[1].residency = names(&[EU]));
     let partitions = (0..u32::MAX).map(|at| draft.placed(GroupId(GroupId::FIRST_PARTITION + at)));
@@ -89,11 +93,11 @@ fn first_voter_is_wiped(seed: u64) -> Plan {
     draft.order(8_000, widen).at(22_000, 1_000, Fault::Wipe { node }).done()
 }
 
-/// The scenarios in their usual order.
+/// The scenarios with homes, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-zone-dies",
-        what: "A home has its voters in three zones of one region, and its agents go on without one of them.",
+        what: "A home has voters in three zones of one region, and must keep serving its agents when one zone fails.",
         expected: Expected::Good,
         seen: &[SURVIVED],
         bounds: USUAL,
@@ -101,7 +105,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-region-dies",
-        what: "Three regions are 330 ms apart, and the agents of all homes go on without one of them.",
+        what: "One of three regions with 330 ms round trips fails, and all homes must keep serving their agents.",
         expected: Expected::Good,
         seen: &[SURVIVED, "leadership was handed over"],
         bounds: LONG,
@@ -109,7 +113,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "two-of-ten-nodes-die",
-        what: "Two voters of the control group die, and every home that keeps its quorum goes on.",
+        what: "Two voters of the control group fail, and every home that still has a quorum must keep serving its \
+               agents.",
         expected: Expected::Good,
         seen: &[SURVIVED],
         bounds: LONG,
@@ -117,7 +122,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-silent-node-is-replaced",
-        what: "A node stays silent and loses its replica to another one, and erasures wait until it returns.",
+        what: "An unreachable node's replica is moved to another node, and erasures must wait until the unreachable \
+               node returns.",
         expected: Expected::Good,
         seen: &["a silent node was replaced", "an erasure waited for a replica", "an erasure was complete"],
         bounds: LONG,
@@ -125,7 +131,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-home-is-added",
-        what: "A running cluster gets a home for a tenant, and another one while a node loses power.",
+        what: "A home is created for a tenant in a running cluster, and a second home is created while a node loses \
+               power.",
         expected: Expected::Good,
         seen: &["a home was created", REDIRECTED],
         bounds: LONG,
@@ -133,7 +140,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "records-stay-at-home",
-        what: "Clients and readers ask all nodes, and no record reaches one outside of its residency before an order widens it.",
+        what: "Clients send actions and audit queries to all nodes, and no record may reach a node outside its \
+               residency until the residency is widened.",
         expected: Expected::Good,
         seen: &[REDIRECTED, "a residency was widened", "the voters of a partition were changed"],
         bounds: USUAL,
@@ -141,7 +149,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-single-voter-is-wiped-later",
-        what: "A node that was a partition's only voter at the bootstrap loses its disk, and joins the later voters as a new replica.",
+        what: "The node that was a partition's only voter at bootstrap loses its disk, and must join the voters that \
+               were added later as a new replica.",
         expected: Expected::Good,
         seen: &["a residency was widened", "a lost replica was replaced under a new id"],
         bounds: LONG,

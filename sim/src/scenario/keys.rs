@@ -1,5 +1,5 @@
-//! Scenarios of key rotations while leaders lose power at every step, nodes are down or cut off,
-//! and disks are lost.
+//! Signing key rotation scenarios. Leaders lose power at each step, nodes are down or isolated, and
+//! disks are lost.
 
 use nethical_protocol::ids::GroupId;
 
@@ -13,15 +13,18 @@ const BOTH: &str = "a checkpoint was signed by two generations of the cluster's 
 const RETIRED: &str = "a signing key was retired";
 const DESTROYED: &str = "a signing seed was destroyed";
 
-/// The places at which a rotation can be interrupted: a seed is made, stored on the required nodes,
-/// destroyed here, and destroyed everywhere; or a node's own seed is made.
+/// Fault injection points in a key rotation. The first four follow the steps for the cluster's key:
+/// a new seed is created, it is stored on the required nodes, the old seed is destroyed locally,
+/// and it is destroyed on all nodes. The last point follows the creation of a node's cosigning
+/// seed.
 pub const PLACES: [&str; 5] = ["seeds.made", "seeds.held", "seeds.destroyed", "seeds.settled", "seeds.own"];
 
-/// The scenarios in their usual order.
+/// The key rotation scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "keys-turn-while-a-node-is-down",
-        what: "The cluster's key is turned twice while a node is away: it fetches the new seeds, and is waited for with the old.",
+        what: "The cluster's signing key is rotated twice while a node is down, so the node must fetch the new seeds, \
+               and destruction of the old seeds must wait for it.",
         expected: Expected::Good,
         seen: &[TURNED, BOTH, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
@@ -33,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "keys-turn-survives-every-step",
-        what: "Machines lose their power when a seed is made, held, retired, and destroyed.",
+        what: "Machines lose power when a signing seed is created, distributed, retired and destroyed.",
         expected: Expected::Good,
         seen: &[TURNED, RETIRED, DESTROYED],
         bounds: LONG,
@@ -48,7 +51,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "keys-turn-of-a-lost-disk",
-        what: "A machine's disk is lost between two turns of the cluster's key, and each leader of the control group dies in turn.",
+        what: "A disk is lost between two rotations of the cluster's signing key, and the control group's leaders are \
+               killed in turn.",
         expected: Expected::Good,
         seen: &[TURNED, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
@@ -61,7 +65,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Rotates the cluster's key twice, the second time without overlap, and a node's key in between.
+/// Rotates the cluster's signing key twice, the second time without an overlap period. In between,
+/// rotates the cosigning key of node 2.
 fn with_key_rotations(draft: PlanBuilder) -> PlanBuilder {
     let turn = |overlap_s, node| AdminOpKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))

@@ -1,6 +1,6 @@
-//! Scenarios of limits that all partitions share. Their parent is cut off, holders of shares die,
-//! and messages are lost and duplicated, but never may more be allowed than the limit (checks
-//! `admission` and `reservation`).
+//! Scenarios with limits that all partitions share through leases. Parent partitions are isolated,
+//! lease holders crash, and messages are lost and duplicated. The `admission` and `reservation`
+//! checks verify that the cluster never allows more than the limit.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -18,14 +18,15 @@ const AHEAD: &str = "an action was counted ahead of a grant";
 const FULL: &str = "a shared limit that refuses nobody was found full";
 const VOID: &str = "a share of a flow was void unspent";
 const RENEWED: &str = "a share was renewed in advance";
-/// Counted by every replica that applies an action which must wait for a parent.
+/// Name of the event that each replica counts when it applies an action that must wait for a lease
+/// from the parent partition.
 pub const TOO_SMALL: &str = "a share of a limit was too small";
 
-/// The scenarios in their usual order.
+/// The lease scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "shared-budget-in-calm",
-        what: "Agents of all partitions share a budget that runs out in every window, and nothing fails.",
+        what: "Agents in all partitions share a budget that is exhausted in every window, without any faults.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED, "the budget that all partitions share ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -33,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-budget-of-one",
-        what: "Every window's budget is one request, and five partitions want it.",
+        what: "All partitions compete for a shared budget of one request per window.",
         expected: Expected::Good,
         seen: &[GRANTED, REFUSED],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -41,7 +42,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lease-parents-cut-off",
-        what: "One node after another is cut off, the parents of shared budgets among them.",
+        what: "Each node in turn is isolated, including the leader of the shared budget's parent partition.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED, NOT_TO_BE_HAD],
         bounds: USUAL,
@@ -52,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lease-holders-lose-power",
-        what: "One machine after another loses its power between taking a share and spending it.",
+        what: "Each machine in turn loses power between acquiring a lease and spending it.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED],
         bounds: USUAL,
@@ -65,7 +66,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leases-over-a-bad-network",
-        what: "What parents and holders of shares say to each other is lost, doubled and overtaken.",
+        what: "Messages between parent partitions and lease holders are dropped, duplicated and reordered.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED],
         bounds: LONG,
@@ -81,7 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leases-and-a-wrong-clock",
-        what: "A machine's clock jumps over the ends of windows, back and forth.",
+        what: "One machine's clock jumps back and forth across the window boundaries of a shared budget.",
         expected: Expected::Good,
         seen: &[GRANTED, REFUSED],
         bounds: LONG,
@@ -96,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-rate-in-calm",
-        what: "Agents of all partitions share a rate that is always asked for more than it gives, and nothing fails.",
+        what: "Agents in all partitions share a rate limit that is always saturated, without any faults.",
         expected: Expected::Good,
         seen: &[FLOWED, NO_CAPACITY],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -104,7 +105,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-limits-that-refuse-nobody",
-        what: "Agents of all partitions share a rate in shadow mode and a soft budget, and one node after another is away.",
+        what: "Agents in all partitions share a rate limit in shadow mode and a budget in soft mode, while two nodes \
+               lose power in turn.",
         expected: Expected::Good,
         seen: &[AHEAD, FULL],
         bounds: USUAL,
@@ -119,7 +121,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-rate-holders-lose-quorum",
-        what: "Partitions that hold some of a shared rate lose their quorum for longer than their shares live.",
+        what: "Partitions that hold leases on a shared rate limit lose their quorum until after the leases have \
+               expired.",
         expected: Expected::Good,
         seen: &[FLOWED, NO_CAPACITY, VOID],
         bounds: LONG,
@@ -132,7 +135,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-rolling-window-and-clocks",
-        what: "A rolling window is shared while one machine's clock jumps and holders lose their power.",
+        what: "Partitions share a rolling window while one machine's clock jumps and lease holders lose power.",
         expected: Expected::Good,
         seen: &[FLOWED, NO_CAPACITY],
         bounds: LONG,
@@ -146,7 +149,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "three-limits-at-their-ends-afar",
-        what: "Every action needs shares of three limits that run out, in three regions of 110 ms, and one call is enough.",
+        what: "Every action needs leases on three nearly exhausted limits across three regions with 110 ms round \
+               trips, and must be decided without a client retry.",
         expected: Expected::Good,
         seen: &[GRANTED, FLOWED, NO_CAPACITY, IN_ONE_ROUND],
         bounds: Bounds { healed_ms_max: 3_000, called_again_max: 0, ..USUAL },
@@ -163,11 +167,13 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "ample-limits-afar-delay-nobody",
-        what: "Regions of 110 ms share a rate, a rolling window and a budget that are hardly used, and only the first actions wait.",
+        what: "Regions with 110 ms round trips share a lightly used rate limit, rolling window and budget, and only \
+               the first actions may wait for a lease.",
         expected: Expected::Good,
         seen: &[GRANTED, FLOWED, RENEWED],
-        // Six clients begin with batches of up to four actions. Each may wait three times, on three
-        // replicas. Without renewals, they would wait again in each of the budget's windows.
+        // Each of the six clients starts with a batch of up to four actions. Each action may wait
+        // three times, and all three replicas count each wait. Without lease renewal, actions would
+        // wait again in every window of the budget.
         bounds: Bounds { healed_ms_max: 3_000, lease_waits_max: 6 * 4 * 3 * 3, ..USUAL },
         build: |seed| {
             let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((1_000, 3_000)), Some((10_000, 4)));
@@ -176,7 +182,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "reservations-over-all-partitions",
-        what: "Partitions share a number of live reservations and a supply of tokens, and holders lose their power.",
+        what: "Partitions share a concurrency limit and a lifetime cap on tokens while lease holders lose power.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, "a settlement was told again", "a settlement was refused"],
         bounds: LONG,
@@ -188,7 +194,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Adds enough work to exhaust the budget.
+/// Adds a shared budget of `cap` requests per `window_s`, and enough load to exhaust it.
 fn shared(draft: PlanBuilder, cap: u64, window_s: u64) -> PlanBuilder {
     draft.work(|work| {
         work.clients = 12;
@@ -198,7 +204,8 @@ fn shared(draft: PlanBuilder, cap: u64, window_s: u64) -> PlanBuilder {
     })
 }
 
-/// Adds enough work that a rate or a rolling window never has capacity for all of it.
+/// Adds a shared rate limit (`tide`) and a shared rolling window (`pond`), if given, and a high
+/// load to saturate them.
 fn flows(draft: PlanBuilder, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> PlanBuilder {
     draft.work(|work| {
         work.clients = 12;
@@ -208,7 +215,8 @@ fn flows(draft: PlanBuilder, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>)
     })
 }
 
-/// Lets half of all requests reserve tokens.
+/// Makes half of all requests reserve tokens, under an optional concurrency limit (`hall`) and an
+/// optional lifetime cap (`pot`).
 pub fn reserving(draft: PlanBuilder, hall: Option<u64>, pot: Option<u64>) -> PlanBuilder {
     draft.work(|work| {
         work.clients = 12;

@@ -1,14 +1,14 @@
-//! Scenarios of unusual work, and of everything at once.
+//! Scenarios with unusual workloads, and one that combines many kinds of faults.
 
 use super::draft::{PlanBuilder, buggify, quarantine, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
-/// The scenarios in their usual order.
+/// The workload scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "hot-agent",
-        what: "Thirty clients act for one agent of each tenant while leaders die.",
+        what: "Thirty clients send actions for a single agent per tenant while leaders are killed.",
         expected: Expected::Good,
         seen: &["the rate limit refused something", "an entry held several commands"],
         bounds: USUAL,
@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "herd-after-a-heal",
-        what: "A hundred clients wait for six seconds while nobody can decide, and all come at once.",
+        what: "A hundred clients wait through a six-second loss of quorum, and then all retry at once.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "an entry held several commands"],
         bounds: Bounds { healed_ms_max: 5_000, ..USUAL },
@@ -36,7 +36,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "bursts-after-quiet",
-        what: "Forty clients do nothing for eight seconds and then all ask at once, again and again, as leaders die.",
+        what: "Forty clients repeatedly pause for eight seconds and then all send requests at once, while leaders lose \
+               power.",
         expected: Expected::Good,
         seen: &["an idle actor was passivated", "an entry held several commands"],
         bounds: USUAL,
@@ -50,7 +51,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "actors-passivated-at-once",
-        what: "Every actor is put away as soon as it has nothing to do, while leaders change.",
+        what: "Every agent's actor is passivated as soon as it is idle, while leaders change.",
         expected: Expected::Good,
         seen: &["an idle actor was passivated", "actor.passivate-at-once"],
         bounds: USUAL,
@@ -64,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "log-segments-used-again",
-        what: "Log segments are switched early and recycled all the time while machines lose power.",
+        what: "WAL segments are rotated early and constantly recycled while machines lose power.",
         expected: Expected::Good,
         seen: &["a log segment was used again", "wal.switch-early", "a snapshot was written"],
         bounds: USUAL,
@@ -79,7 +80,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leadership-handed-over",
-        what: "The preferred leader dies, comes back, and is given its partitions again.",
+        what: "The preferred leader is killed and restarts, and leadership of its partitions is transferred back to \
+               it.",
         expected: Expected::Good,
         seen: &["leadership was handed over"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -91,7 +93,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "segment-writer-falls-behind",
-        what: "Audit segments are written so slowly that the segment writer lags and the listener has to shed.",
+        what: "Audit segments are written so slowly that the segment writer lags and the listener has to shed load.",
         expected: Expected::Good,
         seen: &["the segment writer lagged so far that the listener shed"],
         bounds: LONG,
@@ -104,7 +106,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "one-command-an-entry",
-        what: "Every entry holds one command and every batch of the log one entry, with ten clients.",
+        what: "Ten clients run with batching disabled, so each Raft entry has one command and each WAL batch has one \
+               entry.",
         expected: Expected::Good,
         seen: &["propose.one-command", "wal.batch-of-one"],
         bounds: USUAL,
@@ -118,7 +121,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "large-batches",
-        what: "Calls hold up to a hundred actions and entries only sixteen kilobytes, while leaders change.",
+        what: "Calls contain up to 100 actions while Raft entries are limited to 16 KiB and leaders change.",
         expected: Expected::Good,
         seen: &["an entry held several commands", "a request needed more than one attempt"],
         bounds: LONG,
@@ -129,7 +132,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "many-groups-on-five-nodes",
-        what: "Sixteen partitions share five nodes, and two machines lose their power one after the other.",
+        what: "Five nodes host 16 partitions, and two machines lose power in turn.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: USUAL,
@@ -142,7 +145,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "everything-at-once",
-        what: "Links are lossy, cut and slow, disks stall, clocks jump, machines die and agents are held.",
+        what: "Links are lossy, cut and slow, disks stall, clocks jump, machines lose power and agents are \
+               quarantined.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a hold on an agent was enforced"],
         bounds: LONG,

@@ -1,4 +1,5 @@
-//! Scenarios in which nodes join, are drained and leave, while clients work and machines fail.
+//! Scenarios in which nodes join, are drained and leave, while clients send requests and machines
+//! fail.
 
 use nethical_protocol::ids::GroupId;
 
@@ -7,7 +8,7 @@ use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
-/// Longer, because several groups move one after the other.
+/// These scenarios need the longer bounds, because several groups move one after another.
 const MOVES: Bounds = LONG;
 
 fn joins(seed: u64, spares: usize) -> PlanBuilder {
@@ -15,16 +16,19 @@ fn joins(seed: u64, spares: usize) -> PlanBuilder {
     (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, AdminOpKind::Join))
 }
 
-/// A node joins, and a machine loses power each time that one passes a step of a move.
+/// Builds a plan in which a node joins, and machines lose power when they reach the fault injection
+/// point `place` during a replica move.
 fn stops_in_moves(seed: u64, place: &str) -> Plan {
-    // With a partition for each node already, the new one gets replicas and nothing splits.
+    // There are already enough partitions for every node, so the new node receives replicas and no
+    // partition splits.
     joins(seed, 1)
         .fleet(|fleet| fleet.partitions = 8)
         .each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 + 1, 700))
         .done()
 }
 
-/// A node leaves, and is off before it has deleted anything. Erasures must wait for its keys.
+/// Builds a plan in which a leaving node loses power before it has deleted any data. Erasures must
+/// wait until that node has destroyed its keys.
 fn leaves_late(seed: u64) -> Plan {
     let draft =
         PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, AdminOpKind::Leave { node: 2 });
@@ -33,8 +37,8 @@ fn leaves_late(seed: u64) -> Plan {
     (0..5).fold(draft, erase).at(8_000, 8_000, stop(2, "leave.lost", 1, 9_000)).done()
 }
 
-/// A node is cut off and declared lost. Then the control group gets another leader, and keys are
-/// revoked that the lost node still knows.
+/// Builds a plan in which a node is isolated and declared lost. The control group then elects a new
+/// leader, and API keys that the lost node still stores are revoked.
 fn lives_on(seed: u64) -> Plan {
     let draft = PlanBuilder::lopsided(seed);
     let control = draft.placed(GroupId::CONTROL);
@@ -44,8 +48,8 @@ fn lives_on(seed: u64) -> Plan {
     draft.order(12_500, AdminOpKind::Forget { node: lost }).at(13_000, 500, Fault::Kill { node: control[0] }).done()
 }
 
-/// Moves the only partition to a node that does not have it, after enough work that the node must
-/// copy whole segments.
+/// Builds a plan that moves a replica of the only partition to another node. The move starts late
+/// enough that the node must copy complete audit segments.
 fn moves_by_hand(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
@@ -59,9 +63,11 @@ fn moves_by_hand(seed: u64) -> Plan {
     draft.at(begun_ms, 6_000, install).done()
 }
 
-/// A node joins far away, so that joint changes take long. A fault strikes each node in turn.
+/// Builds a plan in which a node joins over high-latency links, so that Raft's joint consensus
+/// phases last long. `fault` is injected on each node in turn.
 fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
-    // With fewer partitions, the new node may get one by a split, and no voters change.
+    // With fewer partitions, the new node might get a partition through a split, and then no voters
+    // would change.
     joins(seed, 1)
         .fleet(|fleet| fleet.partitions = 8)
         .region_latency(60)
@@ -69,7 +75,8 @@ fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
         .done()
 }
 
-/// The only partition moves over a narrow link, while its leader makes snapshot after snapshot.
+/// Builds a plan that moves a replica of the only partition over a low-bandwidth link, while the
+/// leader keeps taking new snapshots.
 fn learns_slowly(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
@@ -79,7 +86,7 @@ fn learns_slowly(seed: u64) -> Plan {
     draft.order(12_000, AdminOpKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
 }
 
-/// Each node is drained and restarted, the next one right after the last.
+/// Builds a rolling restart that drains and restarts each node immediately after the previous one.
 fn rolls(seed: u64) -> Plan {
     let restart = |draft: PlanBuilder, node: u64| {
         let at_ms = 1_000 + node * 6_500;
@@ -88,11 +95,11 @@ fn rolls(seed: u64) -> Plan {
     (1..=3).fold(PlanBuilder::three(seed), restart).done()
 }
 
-/// The scenarios in their usual order.
+/// The membership scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-node-joins",
-        what: "A fifth node joins, gets its share of the partitions, and nothing is lost or doubled.",
+        what: "A fifth node joins and receives its share of the partitions, and no record may be lost or duplicated.",
         expected: Expected::Good,
         seen: &[
             "a node was invited",
@@ -104,7 +111,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "one-node-becomes-three",
-        what: "A cluster of one node grows to three voters, and never has two.",
+        what: "A single-node cluster grows to three voters without ever having exactly two.",
         expected: Expected::Good,
         seen: &["a node was invited", "the voters of a partition were changed"],
         bounds: MOVES,
@@ -115,7 +122,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-node-leaves",
-        what: "A node leaves and loses power before it has deleted its partitions, for which erasures wait.",
+        what: "A leaving node loses power before it has deleted its partitions, and erasures must wait for the \
+               deletion.",
         expected: Expected::Good,
         seen: &["leave.lost", "an erasure waited for a replica", "an erasure was complete", "a node left"],
         bounds: MOVES,
@@ -123,8 +131,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-lost-node-lives-on",
-        what: "A node that was cut off is declared lost, and admits no revoked key, although the next leader of the \
-            control group never heard from it.",
+        what: "An isolated node is declared lost, and must not accept revoked API keys even though the control group's \
+               next leader has never had contact with it.",
         expected: Expected::Good,
         seen: &["a node was declared lost while it ran", "a key was revoked"],
         bounds: MOVES,
@@ -132,7 +140,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-node-is-replaced",
-        what: "A node joins and gets the replicas of another one in its region, which leaves.",
+        what: "A node joins and takes over the replicas of another node in its region, which then leaves.",
         expected: Expected::Good,
         seen: &["a node was invited", "a node left"],
         bounds: MOVES,
@@ -140,7 +148,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-node-is-drained",
-        what: "A node is drained, loses power, and takes part again.",
+        what: "A node is drained, loses power, and is then undrained.",
         expected: Expected::Good,
         seen: &["a node was drained"],
         bounds: MOVES,
@@ -151,7 +159,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "orders-that-would-stop-groups",
-        what: "While one of three nodes is drained, another one is to be drained and the third to leave, which is refused.",
+        what: "While one of three nodes is drained, requests to drain the second node and to remove the third must be \
+               refused.",
         expected: Expected::Good,
         seen: &["a node was drained", "an order to a member was refused"],
         bounds: MOVES,
@@ -163,7 +172,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-group-is-moved-by-hand",
-        what: "A partition is moved by hand, and its new node loses power while it copies segments, of which some arrive changed.",
+        what: "A partition is moved manually, and the target node loses power while it copies audit segments, some of \
+               which arrive corrupted.",
         expected: Expected::Good,
         seen: &[
             "a partition was moved by hand",
@@ -179,7 +189,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-before-members-change",
-        what: "Leaders lose power right before they change the voters of a partition.",
+        what: "Leaders lose power just before they change the voters of a partition.",
         expected: Expected::Good,
         seen: &["members.change"],
         bounds: MOVES,
@@ -187,7 +197,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-before-a-move-is-reported",
-        what: "Leaders lose power after a quorum has confirmed new voters, and before anybody is told.",
+        what: "Leaders lose power after a quorum has confirmed the new voters, but before they report the change.",
         expected: Expected::Good,
         seen: &["members.confirmed"],
         bounds: MOVES,
@@ -195,7 +205,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-while-a-group-is-deleted",
-        what: "Nodes lose power while they delete a partition that has moved away.",
+        what: "Nodes lose power while they delete a partition that has moved to other nodes.",
         expected: Expected::Good,
         seen: &["leave.lost"],
         bounds: MOVES,
@@ -203,7 +213,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-before-a-deletion-is-told",
-        what: "Nodes lose power after they have deleted a partition, and before anybody is told.",
+        what: "Nodes lose power after they have deleted a partition, but before they report the deletion.",
         expected: Expected::Good,
         seen: &["leave.deleted"],
         bounds: MOVES,
@@ -211,7 +221,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-new-node-loses-its-disk",
-        what: "A node loses its disk while it fetches its first partitions.",
+        what: "A new node loses its disk while it copies its first partitions.",
         expected: Expected::Good,
         seen: &["a node was invited"],
         bounds: MOVES,
@@ -219,7 +229,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "two-leaves",
-        what: "Two of four nodes are to leave at once, and the second is judged with the first counted.",
+        what: "Two of four nodes are asked to leave at the same time, and validation of the second request must take \
+               the first into account.",
         expected: Expected::Good,
         seen: &["a node left", "an order to a member was refused"],
         bounds: MOVES,
@@ -230,7 +241,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-leave-is-called-off",
-        what: "A node stays after some of its partitions have begun to move, and gets its share back.",
+        what: "A node's removal is cancelled after some of its partitions have started to move, and the node gets its \
+               share of partitions back.",
         expected: Expected::Good,
         seen: &["a leave was called off in the middle", "the voters of a partition were changed"],
         bounds: MOVES,
@@ -238,7 +250,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "deaths-while-voters-change",
-        what: "One node after the other loses power while a new one gets its votes.",
+        what: "Each node in turn loses power while a new node's replicas are promoted to voters.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
         bounds: MOVES,
@@ -246,7 +258,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "cuts-while-voters-change",
-        what: "One node after the other hears nobody while a new one gets its votes.",
+        what: "Each node in turn cannot receive messages while a new node's replicas are promoted to voters.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
         bounds: MOVES,
@@ -254,7 +266,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-slow-learner",
-        what: "A new replica behind a narrow link catches up under load, because its leader keeps the log.",
+        what: "A new replica on a low-bandwidth link catches up under load, because the leader retains the log entries \
+               that it needs.",
         expected: Expected::Good,
         seen: &["a partition was moved by hand", "the voters of a partition were changed"],
         bounds: MOVES,
@@ -262,7 +275,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-full-receiver",
-        what: "The disk of a new node fills up while it fetches its first partitions.",
+        what: "A new node's disk fills up while it copies its first partitions.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
         bounds: MOVES,
@@ -270,7 +283,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "fast-rolling-restart",
-        what: "All nodes are drained and restarted without a pause, and every request is answered.",
+        what: "The nodes are drained and restarted in turn without a pause, and every request must get a response.",
         expected: Expected::Good,
         seen: &["a node was drained"],
         bounds: USUAL,
@@ -278,7 +291,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leaders-return-home",
-        what: "A region is dark for ten seconds, and its nodes get leaderships back.",
+        what: "A region loses power for ten seconds, and leadership is then transferred back to its nodes.",
         expected: Expected::Good,
         seen: &["leadership was handed over"],
         bounds: USUAL,

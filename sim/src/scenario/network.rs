@@ -1,15 +1,15 @@
-//! Scenarios of links that are cut: one-way, both ways, partially or repeatedly. `gray` has slow
-//! and lossy links.
+//! Network partition scenarios. Links are cut in one or both directions, between some nodes only,
+//! or repeatedly. The `gray` module covers slow and lossy links.
 
 use super::draft::{PlanBuilder, buggify, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
-/// The scenarios in their usual order.
+/// The network partition scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "calm",
-        what: "Nothing fails.",
+        what: "No faults are injected.",
         expected: Expected::Good,
         seen: &["a snapshot was written", "an audit segment was closed", "an entry held several commands"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (5, 16), ..USUAL },
@@ -17,7 +17,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "split-two-of-five",
-        what: "Two of five nodes are cut off from the other three for eight seconds.",
+        what: "A network partition separates two of five nodes from the other three for eight seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leader-cut-off",
-        what: "The leader of each partition in turn is cut off from everybody while clients go on to ask it.",
+        what: "The leader of each partition in turn is isolated while clients keep sending it requests.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
@@ -40,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "everybody-cut-off-in-turn",
-        what: "Each of three nodes in turn is cut off for three seconds, with one second between.",
+        what: "Each of three nodes in turn is isolated for three seconds, with one-second gaps.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
@@ -52,7 +52,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mute-node",
-        what: "Each node in turn hears everybody and is heard by nobody.",
+        what: "Each node in turn can receive messages but cannot send any.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (8, u64::MAX), ..USUAL },
@@ -63,7 +63,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "deaf-node",
-        what: "Each node in turn is heard by everybody and hears nobody, so that a leader commits nothing and stays.",
+        what: "Each node in turn can send messages but cannot receive any, so a leader commits nothing while its \
+               heartbeats prevent an election.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a leader that no quorum answered gave its partition up"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
@@ -74,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "ring-of-five",
-        what: "Each of five nodes reaches only its two neighbours for ten seconds.",
+        what: "Each of five nodes can reach only its two neighbours for ten seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -86,7 +87,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "bridge",
-        what: "Two of three nodes do not reach each other for ten seconds, and both reach the third one.",
+        what: "Two of three nodes cannot reach each other for ten seconds, but both can reach the third.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -94,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "flapping-link",
-        what: "All links of one node go away and come back every 200 ms for twelve seconds.",
+        what: "All links of one node go down or come back up every 200 ms for 12 seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (5, 60), ..USUAL },
@@ -108,7 +109,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "region-cut-off",
-        what: "A region with two of five nodes is cut off for ten seconds while its clients go on.",
+        what: "A region with two of the five nodes is isolated for 12 seconds while clients keep sending it requests.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a node had not reached the control group for too long"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -116,7 +117,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-quorum-anywhere",
-        what: "No node reaches any other one for six seconds: nobody may decide.",
+        what: "All nodes are isolated from each other for six seconds, during which no node may make a decision.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -126,7 +127,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "cuts-without-a-pause",
-        what: "Every two seconds another pair of five nodes loses its link for three seconds.",
+        what: "About every two seconds, the link between a different pair of the five nodes is cut for three seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -141,7 +142,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "forwards-without-hints",
-        what: "Nodes that do not lead never say who does, while leaders change under the clients.",
+        what: "Followers never tell a forwarding node who the leader is, while leaders change under load.",
         expected: Expected::Good,
         seen: &["a forwarded decision came to a node that does not lead", "forward.no-hint"],
         bounds: LONG,

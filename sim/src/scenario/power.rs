@@ -1,5 +1,5 @@
-//! Scenarios of killed processes and power losses at any moment. `crash` has those at chosen
-//! moments.
+//! Scenarios in which processes are killed and machines lose power at arbitrary moments. The
+//! `crash` module covers power losses at specific points in the code.
 
 use super::draft::{PlanBuilder, buggify, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -9,11 +9,11 @@ fn power(nodes: &[u64]) -> Fault {
     Fault::Power { nodes: nodes.to_vec() }
 }
 
-/// The scenarios in their usual order.
+/// The power loss scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rolling-restart",
-        what: "Each node's process is killed and started again, one every four seconds, as in an update.",
+        what: "Each node's process is killed and restarted, one every four seconds, as in a rolling upgrade.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rolling-power-loss",
-        what: "Each of five machines loses its power for a second, one every three seconds.",
+        what: "Each of five machines loses power for a second, one every three seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
@@ -29,12 +29,13 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "torn-tails",
-        what: "All machines lose power seven times while slow syncs are under way, so that logs end in half a write.",
+        what: "All machines lose power seven times during slow syncs, so that their logs end in a torn write.",
         expected: Expected::Good,
         seen: &["a start cut the log's torn tail"],
         bounds: LONG,
         build: |seed| {
-            // The distance ensures that each time something was decided, and is being written.
+            // The power losses are far enough apart that new decisions are being written at each of
+            // them.
             PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.sync_ms = (40, 120))
                 .seconds(50)
@@ -44,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "all-power-lost",
-        what: "All machines lose power at the same instant, three times, with writes that were never synced.",
+        what: "All machines lose power simultaneously, three times, while they have unsynced writes.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (15, u64::MAX), ..USUAL },
@@ -52,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "all-processes-killed",
-        what: "All processes are killed at the same instant, twice, and what was written is there, synced or not.",
+        what: "All processes are killed simultaneously, twice, which preserves both synced and unsynced writes.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (10, u64::MAX), ..USUAL },
@@ -63,7 +64,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "majority-back-in-forty-ms",
-        what: "Two of three machines lose power at the same instant and are back within 40 ms, six times.",
+        what: "Two of three machines lose power simultaneously and restart within 40 ms, six times.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -77,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "staggered-double-crash",
-        what: "A second machine loses power just as the first one comes back, so that two are never up for long.",
+        what: "A second machine repeatedly loses power just as the first one is about to restart.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -90,7 +91,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-loop",
-        what: "One node is killed twelve times, each time soon after it has started.",
+        what: "One node is killed 12 times, each time shortly after it has started.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -98,7 +99,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "region-lost",
-        what: "Two of five machines, a whole region, are dark for ten seconds.",
+        what: "A region with two of the five machines loses power for ten seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
@@ -106,7 +107,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "snapshot-after-a-long-outage",
-        what: "A machine is dark for twelve seconds while the others drop all that it would need from their logs.",
+        what: "A machine is off for 12 seconds, while the other nodes purge the log entries that it needs to catch up.",
         expected: Expected::Good,
         seen: &[
             "a leader's snapshot was installed",
@@ -124,7 +125,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "fencing-across-power-loss",
-        what: "Leaders hold entries back before they propose them while the power fails and others take over.",
+        what: "Leaders delay their proposals while power losses and network partitions make other nodes take over.",
         expected: Expected::Good,
         seen: &["a decision's outcome was unknown", "a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -139,7 +140,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-while-it-installs",
-        what: "A node that installs a snapshot is killed over and over before it has caught up.",
+        what: "A node repeatedly loses power while it installs a snapshot, before it has caught up.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed"],
         bounds: LONG,

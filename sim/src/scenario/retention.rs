@@ -1,4 +1,4 @@
-//! Scenarios of retention times and legal holds, while leaders die and clocks jump.
+//! Scenarios that test retention periods and legal holds while leaders crash and clocks jump.
 
 use super::draft::{PlanBuilder, stop};
 use super::tier::PLACES;
@@ -9,11 +9,12 @@ use crate::plan::fault::Fault;
 const EXPIRED: &str = "a body had expired";
 const HOUR_MS: i64 = 3_600_000;
 
-/// The scenarios in their usual order.
+/// The retention scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "expiry-under-jumping-clocks",
-        what: "Bodies are kept for four seconds while clocks jump an hour ahead and back, and later for longer.",
+        what: "Record bodies are retained for four seconds while clocks jump an hour ahead and back, and the retention \
+               is extended later.",
         expected: Expected::Good,
         seen: &[EXPIRED],
         bounds: LONG,
@@ -25,7 +26,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "expiry-while-leaders-die",
-        what: "Machines die one after the other, and one loses power as it begins to lead, while bodies expire.",
+        what: "Record bodies expire while nodes are killed in turn, and one node loses power just as it becomes a \
+               leader.",
         expected: Expected::Good,
         seen: &[EXPIRED],
         bounds: LONG,
@@ -38,7 +40,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "legal-hold-against-time",
-        what: "An agent's bodies are held before, while and after others expire, and its erasure is refused meanwhile.",
+        what: "Legal holds are set before, while and after other record bodies expire, and the erasure of an agent \
+               under a legal hold must be refused.",
         expected: Expected::Good,
         seen: &[EXPIRED, "a legal hold forbade an erasure"],
         bounds: LONG,
@@ -56,7 +59,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "expired-bodies-leave-segments",
-        what: "Bodies expire and leave warm segments, an agent's are held and stay, and machines lose their power on the way.",
+        what: "Expired bodies are removed from warm segments while machines lose power, and bodies under a legal hold \
+               must remain.",
         expected: Expected::Good,
         seen: &[EXPIRED, "a dropped body left its segment"],
         bounds: LONG,
@@ -70,7 +74,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Keeps bodies for four seconds, and for much longer in the second half of the run.
+/// Starts a plan that retains the bodies of routine actions for four seconds, and extends the
+/// retention greatly in the second half of the run.
 fn expiring(seed: u64) -> PlanBuilder {
     let keep = |routine_s, notable_s| AdminOpKind::Keep { routine_s, notable_s };
     PlanBuilder::three(seed)

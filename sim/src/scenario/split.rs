@@ -1,4 +1,4 @@
-//! Scenarios in which a partition splits, because a node joins.
+//! Scenarios in which a partition splits because a node joins.
 
 use super::draft::{PlanBuilder, quarantine, stop, wait};
 use super::{Expected, LONG, Scenario};
@@ -8,40 +8,45 @@ use crate::plan::{AdminOpKind, Plan};
 const OPENED: &str = "a new partition was opened";
 const MOVED: &str = "agents were handed to another partition";
 
-/// Four nodes with one partition, and a node that can join.
+/// Starts a plan with four members, one partition, and a spare node that can join.
 fn one_partition(seed: u64) -> PlanBuilder {
     PlanBuilder::five(seed).seconds(50).fleet(|fleet| (fleet.spares, fleet.partitions) = (1, 1))
 }
 
-/// One partition becomes five, so most agents move. Some of them are held meanwhile.
+/// Starts a plan in which one partition splits into five, so that most agents move. Some agents are
+/// quarantined during the split.
 fn grows(seed: u64) -> PlanBuilder {
     let draft = (0..4).fold(one_partition(seed), |draft, agent| draft.order(6_500, quarantine(agent, 36_000)));
     draft.order(7_000, AdminOpKind::Join)
 }
 
-/// A machine loses power each time that one passes a step of a split.
+/// Builds a plan in which machines lose power when they reach the fault injection point `place`
+/// during a split.
 fn stops(seed: u64, place: &str) -> Plan {
     grows(seed).each(4, 8_000, 7_000, 6_000, |_| stop(0, place, 1, 700)).done()
 }
 
-/// Handoffs take long, and answers are so late that requests come again after their slot has moved.
+/// Builds a plan with slow handoffs. Some responses are delayed for so long that the client retries
+/// after the agent's slot has moved.
 fn crawls(seed: u64) -> Plan {
     let late = Fault::WaitAt { node: 0, place: "reply.before".to_owned(), permille: 30, wait_ms: 4_000 };
     grows(seed).at(8_000, 34_000, wait("handoff.staged", 1_000)).at(8_000, 34_000, late).done()
 }
 
-/// The first new partition loses its leader for long, and the next one is too slow to open it
-/// before that node counts as silent.
+/// Builds a plan in which the first new partition is abandoned. Its leader stays down for a long
+/// time, and the next leader is too slow to open the partition before the failed node is presumed
+/// dead.
 fn is_given_up(seed: u64) -> Plan {
     let draft = grows(seed).fleet(|fleet| fleet.replace_after_s = Some(1));
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
 }
 
-/// The scenarios in their usual order.
+/// The partition split scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-partition-splits",
-        what: "One partition becomes five, and agents keep their holds, counters, requests and names.",
+        what: "One partition splits into five, and agents must keep their holds, counters, deduplication records and \
+               names.",
         expected: Expected::Good,
         seen: &[OPENED, MOVED, "names of agents were taken over from another partition"],
         bounds: LONG,
@@ -49,7 +54,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sessions-move-with-their-agents",
-        what: "Agents are handed to other partitions, which must know what they have read.",
+        what: "Agents are handed off to other partitions, and the taint state of their sessions must move with them.",
         expected: Expected::Good,
         seen: &[MOVED, "a session told its targets apart to the end"],
         bounds: LONG,
@@ -57,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "slow-handoffs",
-        what: "Slots are between two partitions for a second, while clients repeat their requests.",
+        what: "Each slot handoff is delayed by up to a second while clients retry their requests.",
         expected: Expected::Good,
         seen: &[MOVED, "a repeated request was recognised in apply"],
         bounds: LONG,
@@ -65,7 +70,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-while-rules-are-copied",
-        what: "Leaders of new partitions lose power before they load the rules.",
+        what: "Leaders of new partitions lose power before they load the control state.",
         expected: Expected::Good,
         seen: &["split.staged", OPENED, MOVED],
         bounds: LONG,
@@ -81,7 +86,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-new-partition-is-given-up",
-        what: "A node of a new partition falls silent, so another partition takes its place.",
+        what: "A node of a new partition becomes unreachable, so the partition is abandoned and replaced by another.",
         expected: Expected::Good,
         seen: &["a node deleted a partition that was given up", OPENED, MOVED],
         bounds: LONG,
@@ -89,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-a-release",
-        what: "Leaders lose power after they have released slots, and before anybody is told.",
+        what: "Leaders lose power after they have released slots, but before they report the release.",
         expected: Expected::Good,
         seen: &["handoff.released", OPENED, MOVED],
         bounds: LONG,
@@ -97,7 +102,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-before-an-adoption",
-        what: "Leaders lose power after they have copied the state of slots.",
+        what: "Leaders lose power after they have copied the state of slots, but before they adopt the slots.",
         expected: Expected::Good,
         seen: &["handoff.staged", OPENED, MOVED],
         bounds: LONG,
@@ -105,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-an-adoption",
-        what: "Leaders lose power after they have adopted slots, and before anybody is told.",
+        what: "Leaders lose power after they have adopted slots, but before they report the adoption.",
         expected: Expected::Good,
         seen: &["handoff.adopted", OPENED, MOVED],
         bounds: LONG,
@@ -113,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-a-handoff",
-        what: "Leaders lose power before they drop the state that they have handed over.",
+        what: "Leaders lose power before they delete the state that they have handed off.",
         expected: Expected::Good,
         seen: &["handoff.ended", OPENED, MOVED],
         bounds: LONG,

@@ -1,5 +1,5 @@
-//! Scenarios of text search: words are indexed, and leave the indexes when their subjects are
-//! erased. Meanwhile machines lose power at every step, and indexes are damaged.
+//! Text search scenarios. Words are indexed, and are removed from the indexes when their data
+//! subjects are erased. Meanwhile, machines lose power at each step and index files are corrupted.
 
 use super::cold::{cooling, erasing};
 use super::draft::{PlanBuilder, stop};
@@ -12,15 +12,15 @@ const FOUND: &str = "entries were found by their words";
 const TAKEN_OUT: &str = "erased words left a text index";
 const COMPLETE: &str = "an erasure was complete";
 
-/// The places at which a write can be interrupted: the new file is written, the old one's key is
-/// overwritten, and the new file is renamed.
+/// Fault injection points in an index rewrite: after writing the new file, after overwriting the
+/// old file's key, and after renaming the new file.
 pub const PLACES: [&str; 3] = ["text.written", "text.overwritten", "text.placed"];
 
-/// The scenarios in their usual order.
+/// The text search scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "words-are-found-in-every-tier",
-        what: "Entries are looked for by their words while bodies move to warm segments and to the object store.",
+        what: "Clients run text searches while record bodies move to the warm tier and then to the object store.",
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, "an audit segment was offloaded"],
         bounds: LONG,
@@ -28,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erased-words-leave-indexes",
-        what: "Agents are erased whose words are indexed, while machines lose their power at every step of that.",
+        what: "Agents whose words are indexed are erased, while machines lose power at each step of the index rewrite.",
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, TAKEN_OUT, COMPLETE],
         bounds: LONG,
@@ -36,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "text-indexes-rot",
-        what: "Text indexes rot, are cut short and vanish on one node after another: entries are found all the same.",
+        what: "Text indexes are corrupted or deleted on each node in turn, and searches must still find the entries.",
         expected: Expected::Good,
         seen: &[INDEXED, FOUND, "a durable file was mangled"],
         bounds: LONG,
@@ -54,7 +54,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lost-logs-take-no-words",
-        what: "A machine loses what it had acknowledged, again and again: its new replicas know nobody's keys for a while, and its indexes stay.",
+        what: "A node's WAL is corrupted repeatedly, and its text indexes must be kept although its new replicas lack \
+               the data subjects' keys for a while.",
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, "a durable file was mangled"],
         bounds: LONG,
@@ -65,7 +66,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "words-are-found-in-cold-segments",
-        what: "Text indexes are gone once bodies are in the object store: they are made again from what is there.",
+        what: "Text indexes are deleted after the bodies have moved to the object store, and must be rebuilt from the \
+               stored segments.",
         expected: Expected::Good,
         seen: &[INDEXED, FOUND, "a cold segment was read for its text index"],
         bounds: LONG,
@@ -76,12 +78,12 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Indexes words within a second after a segment ends.
+/// Enables text search. A segment is indexed within a second after it is closed.
 fn with_text_index(draft: PlanBuilder) -> PlanBuilder {
     draft.seconds(36).knob("text.every-ms", 700)
 }
 
-/// Powers every node off the second time that it passes each place.
+/// Powers off each node the second time that it reaches each point in [`PLACES`].
 fn stops(draft: PlanBuilder) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, 2, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(8_000 + turn as u64 * 900, 9_000, stop))

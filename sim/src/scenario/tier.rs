@@ -1,5 +1,6 @@
-//! Scenarios of the warm tier: old audit segments move to it, and are rewritten without erased
-//! bodies. Meanwhile machines lose power at every step, disks fill up, and warm files are damaged.
+//! Warm tier scenarios. Old audit segments move to the warm tier, and are rewritten without their
+//! erased bodies. Meanwhile, machines lose power at each step, disks fill up, and warm files are
+//! corrupted.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -10,15 +11,15 @@ const MOVED: &str = "an audit segment was moved to the warm tier";
 const DROPPED: &str = "a dropped body left its segment";
 const REMADE: &str = "a warm audit segment was rebuilt";
 
-/// The places at which a move can be interrupted: the copy is written, verified, renamed, recorded
-/// beside its source, and the source is removed.
+/// Fault injection points in a move to the warm tier. They follow these steps: write the copy,
+/// verify it, rename it, record it in the manifest, and remove the source file.
 pub const PLACES: [&str; 5] = ["warm.written", "warm.verified", "warm.renamed", "warm.noted", "warm.finished"];
 
-/// The scenarios in their usual order.
+/// The warm tier scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "moves-survive-every-step",
-        what: "Machines lose their power at every step of moves to the warm tier.",
+        what: "Machines lose power at each step of moving a segment to the warm tier.",
         expected: Expected::Good,
         seen: &[MOVED, "a start finished a move to the warm tier"],
         bounds: LONG,
@@ -26,7 +27,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "compaction-survives-every-step",
-        what: "Agents are erased and their bodies dropped from warm segments while machines lose their power at every step.",
+        what: "Agents are erased and their record bodies are removed from warm segments, while machines lose power at \
+               each step.",
         expected: Expected::Good,
         seen: &[MOVED, REMADE, DROPPED],
         bounds: LONG,
@@ -40,7 +42,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "power-goes-behind-each-move",
-        what: "All machines lose their power right behind the same moves, when what was moved is gone.",
+        what: "All machines lose power just after they have moved the same segments to the warm tier and deleted the \
+               source files.",
         expected: Expected::Good,
         seen: &[MOVED, "warm.finished"],
         bounds: LONG,
@@ -59,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disks-fill-up-during-moves",
-        what: "The disk of each node in turn has no capacity for three seconds while segments are moved.",
+        what: "The disk of each node in turn is full for three seconds while segments move to the warm tier.",
         expected: Expected::Good,
         seen: &[MOVED, "a node ended by itself"],
         bounds: LONG,
@@ -70,7 +73,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot-in-a-warm-segment",
-        what: "A bit of a warm audit segment flips on one node, again and again, and is found, and put right from the others.",
+        what: "Bits repeatedly flip in one node's warm audit segments, which must be detected and repaired from other \
+               replicas.",
         expected: Expected::Good,
         seen: &[
             MOVED,
@@ -86,7 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "warm-segments-vanish",
-        what: "Files of warm audit segments are gone from one node after another, and agents were erased meanwhile.",
+        what: "Warm audit segments are deleted from each node in turn after an agent has been erased.",
         expected: Expected::Good,
         seen: &[MOVED, "a durable file was mangled", "a damaged audit segment was repaired"],
         bounds: LONG,
@@ -103,7 +107,7 @@ fn warming(draft: PlanBuilder) -> PlanBuilder {
     draft.seconds(36).knob("warm.after-ms", 4_000).knob("warm.every-ms", 400)
 }
 
-/// Powers every node off the `nth` time that it passes each place.
+/// Powers off each node the `nth` time that it reaches each point in [`PLACES`].
 fn stops(draft: PlanBuilder, from_ms: u64, nth: u32) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, nth, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(from_ms + turn as u64 * 720, 10_000, stop))

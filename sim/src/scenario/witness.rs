@@ -1,5 +1,6 @@
-//! Scenarios of an outside witness that is slow, loses requests and answers, and is away for
-//! seconds, while leaders change. It must never see two histories, and nothing may wait for it.
+//! Scenarios with an external witness that is slow, loses requests and responses, and is
+//! unavailable for seconds at a time while leaders change. The witness must never see two
+//! conflicting histories, and it must never delay the cluster.
 
 use nethical_protocol::ids::GroupId;
 
@@ -10,11 +11,12 @@ use crate::plan::fault::Fault;
 const GATHERED: &str = "checkpoints were added to the cluster log";
 const SIGNED: &str = "a witness signed the cluster log's checkpoint";
 
-/// The scenarios in their usual order.
+/// The witness scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "witness-comes-and-goes",
-        what: "A witness loses questions and answers and is away for seconds; decisions do not notice.",
+        what: "The witness loses requests and responses and is unavailable for seconds, which must not affect \
+               decisions.",
         expected: Expected::Good,
         seen: &[GATHERED, SIGNED, "a witness did not answer"],
         bounds: USUAL,
@@ -22,7 +24,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "witness-ahead-of-a-new-leader",
-        what: "The control group's leader dies again and again, and its successors learn from the witness how far it has come.",
+        what: "The control group's leader is killed repeatedly, and each new leader must learn from the witness which \
+               tree size it last cosigned.",
         expected: Expected::Good,
         seen: &[GATHERED, SIGNED, "a witness told the size that it had signed"],
         bounds: LONG,

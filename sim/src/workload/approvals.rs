@@ -1,9 +1,10 @@
-//! Simulates agents that need a person's approval, and people who approve or deny, some of them
-//! slowly, twice or in contradiction.
+//! Simulates agents whose actions need human approval, and the approvers who approve or deny them.
+//! Approvers sometimes answer late, answer twice or contradict each other.
 //!
-//! Agents submit escalated actions, wait, and claim the approval: once or twice, in time or late,
-//! for the same action or another one. Contradictory answers are recorded here; the checks evaluate
-//! the rest from the logs.
+//! An agent submits an action that is escalated, waits, and then resubmits it to claim the
+//! approval. It may claim once or twice, before or after expiry, and for the same action or a
+//! different one. This module records contradictory responses. The checks verify everything else
+//! from the audit logs.
 
 use std::time::Duration;
 
@@ -22,17 +23,18 @@ use crate::engine::rng;
 use crate::plan::tenants::{SINGLE, SPREAD};
 use crate::trace::Field;
 
-/// The session of these agents.
+/// The session of the actions that need approval.
 pub const SESSION: &str = "review";
-/// The region of these agents.
+/// The region of the actions that need approval.
 pub const REGION: &str = "mars-1";
-/// First client number of these agents in traces.
+/// Lowest client number under which the approval clients appear in traces.
 const FIRST: u32 = 1_000;
-/// Number of approvals requested at once, more than may be pending.
+/// Number of approvals that an agent requests in a burst. It exceeds the limit on pending
+/// approvals.
 const BURST: usize = 18;
 
 impl Workload {
-    /// Simulates one agent's client, which asks for approvals and claims them.
+    /// Simulates a client that requests approvals and claims them, until `until`.
     pub async fn approval_client(self, number: u32, until: Duration) {
         let mut rng = rng::fork(self.seed, &format!("asker {number}"));
         while self.now() < until {
@@ -62,8 +64,8 @@ impl Workload {
         action
     }
 
-    /// Claims an approval, usually for the same action. Retries if it is pending, and sometimes
-    /// repeats the claim after its use.
+    /// Claims an approval, usually for the approved action. Retries while the claim is not allowed,
+    /// up to three rounds, and sometimes claims the approval again after it was used.
     async fn claim(&self, number: u32, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) {
         for _ in 0..3 {
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(300..4_000))).await;
@@ -92,7 +94,7 @@ impl Workload {
         claim
     }
 
-    /// Simulates a person who decides on pending approvals.
+    /// Simulates a person who approves or denies pending approvals, until `until`.
     pub async fn approver(self, number: u32, until: Duration) {
         let mut rng = rng::fork(self.seed, &format!("approver {number}"));
         while self.now() < until {
@@ -152,8 +154,8 @@ impl Workload {
         }
     }
 
-    /// Checks that an acknowledged decision is the one that the person made, or an equal earlier
-    /// one.
+    /// Records an approver's acknowledged answer, and checks that the approval's state matches it.
+    /// The state may also result from an identical earlier answer.
     fn record_approval_answer(&self, view: &ApprovalView, approves: bool) {
         let fits = match approves {
             true => ["approved", "used", "expired"].contains(&view.state.as_str()),
@@ -161,7 +163,7 @@ impl Workload {
         };
         if !fits {
             let expected = if approves { "approved" } else { "denied" };
-            self.history.contradicted(format!("{} was {expected} and is {}", view.id, view.state));
+            self.history.contradicted(format!("{} was {expected}, but its state is {}", view.id, view.state));
         }
         self.history.approval_resolved(view.id, approves);
     }

@@ -1,8 +1,8 @@
-//! Gives programs keys, and revokes them. All nodes are asked about these keys all the time.
+//! Creates and revokes API keys, and continuously checks how every node authenticates them.
 //!
-//! Once a new key is acknowledged, no node may call it unknown. Once its revocation is
-//! acknowledged, no node may recognise it again. A node may always answer that it has not heard the
-//! newest rules.
+//! Once the creation of a key is acknowledged, no node may reject the key as unknown. Once its
+//! revocation is acknowledged, no node may accept the key again. A node may always respond that its
+//! control state is not up to date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,15 +25,15 @@ use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 use crate::world::Fleet;
 
-/// Interval between two looks at all nodes. Shorter than most ways between two nodes, because a
-/// node that returns may lack some changes only until the next answer.
+/// Interval between two polls of all nodes. It is shorter than most latencies between nodes,
+/// because a returning node may have stale control state only until it receives its next response.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Keys by id, each with its acknowledged state. Clones share them.
+/// The API keys of a run by id, each with its acknowledged state. Clones share the same map.
 #[derive(Clone, Default)]
 pub struct Callers(Arc<Mutex<BTreeMap<String, (Proof, KeyState)>>>);
 
-/// The acknowledged state of a key.
+/// The acknowledged state of an API key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeyState {
     Issued,
@@ -41,7 +41,8 @@ enum KeyState {
 }
 
 impl Callers {
-    /// Asks every running node about every key, until it is stopped from outside.
+    /// Repeatedly presents every API key to every running node and reports wrong responses. Runs
+    /// until the task is cancelled.
     pub async fn watch(self, fleet: Fleet) {
         loop {
             fleet.clock().sleep(POLL_INTERVAL).await;
@@ -60,8 +61,8 @@ impl Callers {
     }
 }
 
-/// Returns what is wrong about a node's answer, if anything is. `refused` is absent if the node
-/// recognises the key.
+/// Returns a description of the violation if a node's response contradicts the key's acknowledged
+/// state. `refused` is `None` if the node accepted the key.
 fn judge(known: KeyState, refused: Option<&Problem>) -> Option<&'static str> {
     match (known, refused.map(|problem| problem.code)) {
         (KeyState::Revoked, None) => Some("recognises the revoked key"),
@@ -71,7 +72,7 @@ fn judge(known: KeyState, refused: Option<&Problem>) -> Option<&'static str> {
 }
 
 impl Workload {
-    /// Gives a program a key, and revokes it later.
+    /// Creates an API key and revokes it after `for_ms`.
     pub async fn issue_and_revoke_key(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let made = self.administer(rng, |service| async move {
             let made = service.execute(CreateKey { body: spec() }).await?;

@@ -1,5 +1,5 @@
-//! Requests erasures and verifies them: nobody can read earlier records of the subject, and after
-//! the completion no disk stores a key to them.
+//! Requests erasures and verifies them. The earlier records of an erased data subject must be
+//! unreadable, and once the erasure is complete, no disk may store a key that decrypts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 use crate::world::RunningNode;
 
-/// Interval between two looks at an erasure.
+/// Interval between two polls of an erasure's state.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest time until an erasure is complete. No fault of a plan lasts as long.
+/// Maximum time that an erasure may take to complete. It is longer than any fault in a plan.
 const ERASED_MAX: Duration = Duration::from_secs(300);
 /// Number of decisions that are read again on every node after the erasure.
 const ENTRIES_CHECKED: usize = 100;
@@ -56,21 +56,22 @@ impl Workload {
             }
             self.fleet.clock().sleep(POLL_INTERVAL).await;
         }
-        // Without new records since the previous erasure, there was no key to destroy.
+        // A partition without new records since the previous erasure had no key to destroy.
         let groups: BTreeSet<GroupId> = fresh.iter().map(|id| id.log.group).collect();
         self.check_keys_erased(&groups, &before).await;
         self.check_index_erased(&agent, rng).await;
     }
 
-    /// Checks that an erasure is refused only if a legal hold may be in force, and accepted only if
-    /// none is.
+    /// Checks the response to an erasure request against the legal holds. The request must not be
+    /// accepted while a legal hold is certainly active, and may be refused for a legal hold only if
+    /// one might be active.
     fn check_legal_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
         let what = match asked {
             Ok(view) if self.history.is_legally_held(agent, begun) => {
                 format!("{agent} was erased as {} under a legal hold", view.id)
             }
             Err(problem) if problem.code == Code::LegalHold && !self.history.may_be_legally_held(agent, begun) => {
-                format!("{agent} was not erased for a legal hold that nobody set: {problem}")
+                format!("the erasure of {agent} was refused for a legal hold that was not set: {problem}")
             }
             Err(problem) if problem.code == Code::LegalHold => {
                 return sometimes!(true, "a legal hold forbade an erasure");
@@ -87,7 +88,8 @@ impl Workload {
         own.filter_map(|operation| Some(operation.response.as_ref()?.id)).collect()
     }
 
-    /// Returns the key-encryption keys of each group, from any of its replicas.
+    /// Returns the ids of each partition's key-encryption keys, collected from all its running
+    /// replicas.
     fn ring_keys(&self) -> BTreeMap<GroupId, BTreeSet<u64>> {
         let mut found: BTreeMap<GroupId, BTreeSet<u64>> = BTreeMap::new();
         for (_, running) in self.fleet.running_nodes() {
@@ -99,7 +101,8 @@ impl Workload {
         found
     }
 
-    /// Reads the agent's decisions on every node. None may show the bodies of the earlier ones.
+    /// Queries the agent's audit entries on every running node, and checks that no node returns a
+    /// body for the erased `decisions`.
     async fn check_bodies_erased(&self, agent: &str, decisions: &[DecisionId]) {
         for (node, running) in self.fleet.running_nodes() {
             let tenant = Some(SPREAD.to_owned());
@@ -110,13 +113,14 @@ impl Workload {
             let Ok(Ok(page)) = asked.await else { continue };
             let is_shown = |entry: &&EntryView| entry.body.is_some() && decisions.contains(&entry.decision_id);
             if let Some(shown) = page.entries.iter().find(is_shown) {
-                let what = format!("node {node} shows {}, whose agent was erased", shown.decision_id);
+                let what = format!("node {node} returns the body of {}, whose agent was erased", shown.decision_id);
                 self.fleet.watch().violated("erasure", what);
             }
         }
     }
 
-    /// Asks any node whether an erasure is complete. Returns what it waits for, if it is not.
+    /// Asks a random node whether an erasure is complete. The error describes why completion could
+    /// not be confirmed.
     async fn check_erased(&self, id: u64, rng: &mut ChaCha12Rng) -> Result<(), String> {
         let node = self.any_node(rng);
         let Some(running) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
@@ -125,18 +129,20 @@ impl Workload {
         let Ok(answer) = asked.await else { return Err(format!("node {node} stopped")) };
         match answer.map_err(|problem| problem.to_string())?.into_iter().next() {
             Some(view) if view.state == "erased" => Ok(()),
-            view => Err(format!("node {node} says {view:?}")),
+            view => Err(format!("node {node} reports {view:?}")),
         }
     }
 
-    /// Checks that no disk, of a running machine or not, holds indexed words of the agent under an
-    /// erased key. If another erasure of the same agent is in progress, that one checks instead.
+    /// Checks that no text index still contains the agent's words under an erased key. The disks of
+    /// stopped machines are included. If another erasure of the same agent is in progress, the
+    /// check is left to that erasure.
     async fn check_index_erased(&self, agent: &str, rng: &mut ChaCha12Rng) {
         let Some((_, running)) = self.fleet.running_nodes().into_iter().next() else { return };
         let view = running.handles.rules.view();
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
         let before = self.leftover_index_words(id).await;
-        // Asks whichever node lives: a call to one that dies would never end.
+        // Use `administer` to reach any running node, because a direct call would hang if its node
+        // crashed.
         let listed = self.administer(rng, |service| async move { service.execute(ListErasures {}).await }).await;
         let Ok(views) = listed else { return };
         if before.is_empty() || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased") {
@@ -148,7 +154,8 @@ impl Workload {
         }
     }
 
-    /// Finds indexed words of an agent under an erased key.
+    /// Returns the node, log and key generation of each text index that contains the agent's words
+    /// under an erased key.
     async fn leftover_index_words(&self, agent: KeyedId) -> BTreeSet<(NodeId, LogId, u32)> {
         let mut kept = BTreeSet::new();
         for node in self.fleet.nodes() {
@@ -166,7 +173,8 @@ impl Workload {
         kept
     }
 
-    /// Returns the number of a subject's erasures, from the replica of its group that knows most.
+    /// Returns how often a data subject has been erased, according to the most up-to-date running
+    /// replica of `group`.
     fn generation_of(&self, group: GroupId, id: &SubjectId) -> u32 {
         let of = |running: &RunningNode| {
             let replica = running.handles.replicas.partition(group)?;
@@ -176,8 +184,8 @@ impl Workload {
         self.fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
     }
 
-    /// Checks that no disk, of a running machine or not, stores a key-encryption key that its group
-    /// has replaced.
+    /// Checks that no disk stores a key-encryption key that its partition has replaced. The disks
+    /// of stopped machines are included.
     async fn check_keys_erased(&self, groups: &BTreeSet<GroupId>, before: &BTreeMap<GroupId, BTreeSet<u64>>) {
         let now = self.ring_keys();
         let is_in = |of: &BTreeMap<GroupId, BTreeSet<u64>>, group: &GroupId, ring: &u64| {
@@ -198,10 +206,10 @@ impl Workload {
     }
 }
 
-/// Fails if some group may not have received the erasure yet.
+/// Fails if a partition may not have received the erasure yet.
 fn require_propagated(view: ErasureView) -> Result<ErasureView, Problem> {
     match view.state.as_str() {
-        "pending" => Err(Problem::new(Code::NoQuorum, "some partition has not heard of the erasure")),
+        "pending" => Err(Problem::new(Code::NoQuorum, "a partition has not received the erasure yet")),
         _ => Ok(view),
     }
 }

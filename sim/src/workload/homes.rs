@@ -1,4 +1,5 @@
-//! Carries out orders about homes, and lets clients choose nodes within their agents' residency.
+//! Executes administrative operations on homes, and picks nodes for clients within their agents'
+//! residency.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -14,12 +15,14 @@ use nethical_protocol::topology::home::HomeSpec;
 
 use super::Workload;
 
-/// One in this many calls that would go to a node outside of the residency really goes there.
+/// Of the calls that pick a node outside the residency, one in this many is actually sent to that
+/// node.
 const OUTSIDE_EVERY: u32 = 8;
 
 impl Workload {
-    /// Returns the node that a client asks about a request in place of `node`. That is mostly one
-    /// within the residency of the request's home, as after a redirect.
+    /// Returns the node to which a client sends a request. If `node` is outside the residency of
+    /// the request's home, this is usually another node inside the residency, as if the client had
+    /// been redirected.
     pub(super) fn pick_resident_node(&self, node: NodeId, request_id: &str, rng: &mut ChaCha12Rng) -> NodeId {
         let homes = self.fleet.homes();
         let Some(home) = homes.marked(request_id.as_bytes()).next() else { return node };
@@ -31,8 +34,9 @@ impl Workload {
         inside.choose(rng).copied().unwrap_or(node)
     }
 
-    /// True if a node must decide for an agent, and may not redirect it. This asks the cluster,
-    /// because an order to widen a residency may have failed.
+    /// Returns `true` if `node` must serve the agent's requests instead of redirecting them. This
+    /// uses the cluster's topology instead of the plan, because an operation that widens a
+    /// residency may have failed.
     pub fn must_serve(&self, node: NodeId, tenant: &str, agent: &str) -> bool {
         let topology = self.fleet.newest_topology();
         let home = self.fleet.homes().of_agent(tenant, agent);
@@ -40,7 +44,7 @@ impl Workload {
         home.is_none_or(|home| home.spec.allows(&self.fleet.spec().member(node).region))
     }
 
-    /// Creates a home. Does nothing if it exists.
+    /// Creates a home. Does nothing if the home already exists.
     pub(super) async fn create_home(&self, spec: &HomeSpec, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let created = self.administer_node(rng, |running| {
             let control = running.handles.control.clone();

@@ -1,6 +1,8 @@
-//! Rotates signing keys, and checks the published checkpoints meanwhile. None may have the
-//! signature of a key that was never in force, and none only signatures of retired keys once every
-//! node must know of their retirement.
+//! Rotates signing keys, and checks the checkpoints that nodes publish during the rotation.
+//!
+//! A checkpoint must never be signed by a key that was never active. Once every node must have
+//! learned that a key is retired, a checkpoint must also have a signature from a key that is not
+//! retired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,15 +26,16 @@ use crate::administrator::Execute;
 use crate::trace::Field;
 use crate::world::{CLUSTER, RunningNode};
 
-/// Interval between two looks at the published checkpoints.
+/// Interval between two polls of the published checkpoints.
 const POLL_INTERVAL: Duration = Duration::from_millis(700);
-/// Maximum number of looks, and the number after a complete rotation.
+/// Maximum number of polls in total, and the number of polls after a rotation has completed.
 const POLLS_MAX: usize = 60;
 const POLLS_AFTER_ROTATION: usize = 12;
-/// Time after the revocation bound in which a checkpoint that was made earlier may still arrive.
+/// Grace period after the revocation bound, in which a checkpoint that was signed earlier may still
+/// be in flight.
 const IN_FLIGHT_GRACE: Duration = Duration::from_secs(4);
 
-/// The cluster's keys, and the time since when each is known to be retired.
+/// The cluster's public signing keys, each with the time at which it was first seen as retired.
 #[derive(Default)]
 struct KnownKeys(BTreeMap<[u8; 32], Option<Duration>>);
 
@@ -44,7 +47,8 @@ impl KnownKeys {
         }
     }
 
-    /// Returns the violation of a published checkpoint, if there is one.
+    /// Validates the signatures of a published checkpoint. Returns a description of the violation,
+    /// if there is one.
     fn judge(&self, origin: &str, note: &str, now: Duration) -> Option<String> {
         let heard_by = |retired: Duration| retired + revocation_bound() + IN_FLIGHT_GRACE;
         let keys = |may: &dyn Fn(&Option<Duration>) -> bool| {
@@ -56,19 +60,19 @@ impl KnownKeys {
         let note_read = Note::parse(note).ok()?;
         let own = note_read.signatures().iter().filter(|signature| signature.name == origin);
         if let Some(stranger) = own.clone().find(|line| known.iter().all(|key| key.id() != line.key_id)) {
-            return Some(format!("{origin} is signed by the key {:08x}, which was never in force", stranger.key_id));
+            return Some(format!("{origin} is signed by the key {:08x}, which was never active", stranger.key_id));
         }
         let current = keys(&|retired| retired.is_none_or(|retired| now < heard_by(retired)));
         match Checkpoint::open(note, origin, &current) {
             Ok(_) => None,
-            Err(error) => Some(format!("{origin}: {error}: its lines are by {} keys, all retired", own.count())),
+            Err(error) => Some(format!("{origin}: {error}: all {} keys that signed it are retired", own.count())),
         }
     }
 }
 
 impl Workload {
-    /// Rotates the cluster's key, or a node's own if `node` is not 0. Watches until the rotation is
-    /// complete, and for some time after that.
+    /// Rotates the cluster's signing key, or the cosigning key of `node` if it is not 0. Checks the
+    /// published checkpoints until some time after the rotation has completed.
     pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
         let mut seen = KnownKeys::default();
@@ -92,7 +96,7 @@ impl Workload {
         }
     }
 
-    /// Returns true if all running replicas of the control group have completed all rotations.
+    /// Returns `true` if no rotation is in progress on any running replica of the control group.
     fn is_rotated(&self) -> bool {
         let controls = self
             .fleet
@@ -105,7 +109,8 @@ impl Workload {
         })
     }
 
-    /// Records the keys that running nodes know, and the control group's state.
+    /// Records the signing keys from each running node's cached control state and from its control
+    /// group replica.
     fn record_keys(&self, seen: &mut KnownKeys) {
         let now = self.now();
         for (_, running) in self.fleet.running_nodes() {
@@ -119,13 +124,14 @@ impl Workload {
         }
     }
 
-    /// Gives the witness each new key, as its operators would.
+    /// Adds new signing keys to the witness's trusted keys, as the witness's operators would.
     fn update_witness(&self, generations: &Generations) {
         let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
         self.fleet.witness().learn(generations.keys(&origin));
     }
 
-    /// Reads the checkpoint of one log after the other from every node.
+    /// Reads one log's checkpoint from every running node and validates its signatures. The poll
+    /// number `at` selects the log round-robin.
     async fn check_signatures(&self, seen: &mut KnownKeys, at: usize) {
         let groups: Vec<GroupId> = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions()).collect();
         let group = groups[at % groups.len()];
@@ -134,17 +140,18 @@ impl Workload {
             let RunningNode { scope, service, .. } = running;
             let asked = scope.spawn(async move { service.published(group, Resource::Checkpoint).await });
             let Ok(Ok(note)) = asked.await else { continue };
-            // Include keys that came into force while the checkpoint was made.
+            // Include keys that became active while the checkpoint was being created.
             self.record_keys(seen);
             let note = String::from_utf8_lossy(&note).into_owned();
             if let Some(what) = seen.judge(&origin, &note, self.now()) {
-                self.fleet.watch().violated("signing", format!("node {node} shows a checkpoint: {what}"));
+                self.fleet.watch().violated("signing", format!("node {node} serves an invalid checkpoint: {what}"));
             }
         }
     }
 }
 
-/// Accepts the refusal of a rotation while another one, or its overlap, is in progress.
+/// Treats a refused rotation as a success, because the cluster refuses a rotation while another
+/// rotation or its overlap period is in progress.
 fn accept_in_progress(problem: Problem) -> Result<VerifierKeys, Problem> {
     if problem.code == Code::InvalidChange { Ok(VerifierKeys::default()) } else { Err(problem) }
 }

@@ -1,5 +1,5 @@
-//! Carries out orders that change the fleet: invites spare nodes, drains and replaces nodes, lets
-//! them leave, and moves groups between them.
+//! Executes membership operations: invites spare nodes, drains, replaces and removes nodes, and
+//! moves replicas between nodes.
 
 use std::time::Duration;
 
@@ -18,15 +18,16 @@ use super::Workload;
 use crate::administrator::Execute;
 use crate::plan::AdminOpKind;
 
-/// Time in which a node must have moved all its groups after the last fault.
+/// Time within which a leaving node must have moved all its replicas to other nodes.
 const LEAVE_MAX: Duration = Duration::from_secs(90);
-/// Time in which an order whose outcome was unknown takes effect, if it ever does.
+/// Time within which an operation with an unknown outcome takes effect, if it takes effect at all.
 const LATE_ADMIN_OP_MAX: Duration = Duration::from_secs(10);
-/// Time in which a node that returns must hear that it has left. Faults may cut it off for a while.
+/// Time within which a running node must learn that it was removed. Faults may isolate it for part
+/// of this time.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
 impl Workload {
-    /// Carries out an order that changes the fleet. Ignores all others.
+    /// Executes a membership operation. Does nothing for other kinds of operations.
     pub(super) async fn change_members(&self, order: &AdminOpKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match order {
             AdminOpKind::Join => self.join(rng).await,
@@ -42,7 +43,7 @@ impl Workload {
         }
     }
 
-    /// Invites the next spare node and starts it. It joins by itself.
+    /// Invites the next spare node and starts it. The node then joins automatically.
     async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let nodes: Vec<RingNode> = self.fleet.spec().members().collect();
         let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
@@ -53,14 +54,15 @@ impl Workload {
         });
         let invitation = invited.await?;
         sometimes!(true, "a node was invited");
-        // An invitation whose answer was lost may have taken the number that this one was for.
+        // An earlier invitation whose response was lost may have used the intended node id. Start
+        // the node only if the assigned id belongs to a machine in the same region and zone.
         if nodes.get(invitation.node.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
             self.fleet.admit(invitation.node);
         }
         Ok(())
     }
 
-    /// Drains a node for some time.
+    /// Drains a node and undrains it after `for_ms`.
     async fn drain(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, MemberOperation::Drain, rng).await?;
         sometimes!(true, "a node was drained");
@@ -68,12 +70,12 @@ impl Workload {
         self.order_member(node, MemberOperation::Undrain, rng).await.map(drop)
     }
 
-    /// Lets a node begin to leave, and calls that off before it has left.
+    /// Starts removing a node, and cancels the removal after `for_ms`.
     async fn leave_and_cancel(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, MemberOperation::Leave, rng).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         let Ok(list) = self.order_member(node, MemberOperation::Undrain, rng).await else {
-            // The call came too late, or its outcome is unknown.
+            // The cancellation came too late, or its outcome is unknown.
             let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
             let _ = self.order_member(node, MemberOperation::Leave, rng).await;
             let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
@@ -83,11 +85,13 @@ impl Workload {
         Ok(())
     }
 
-    /// Lets a node leave, waits until it holds nothing, and takes its machine away.
+    /// Removes a node from the cluster, waits until it has no replicas, and decommissions its
+    /// machine.
     async fn leave(&self, node: u64, order: MemberOperation, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         if let Err(problem) = self.order_member(node, order, rng).await {
-            // A refusal of an order that is in force is wrong, and other checks find the node. But
-            // an attempt whose outcome was unknown may take effect after its retry was refused.
+            // If the removal was already in effect, refusing it is a bug, and other checks report
+            // the leftover node. However, an attempt with an unknown outcome may legitimately take
+            // effect after its retry was refused, so wait and look again.
             let was_leaving = self.is_leaving(node);
             self.fleet.clock().sleep(LATE_ADMIN_OP_MAX).await;
             if was_leaving || !self.is_leaving(node) {
@@ -97,7 +101,7 @@ impl Workload {
         self.remove_member(node, rng).await
     }
 
-    /// True if any running node knows that a member leaves or has left.
+    /// Returns `true` if any running node's topology shows that `node` is leaving or has left.
     fn is_leaving(&self, node: u64) -> bool {
         self.fleet.running_nodes().iter().any(|(_, running)| {
             let state = running.handles.topology.now().member(NodeId(node)).map(|member| member.state);
@@ -119,11 +123,12 @@ impl Workload {
                 return Ok(());
             }
         }
-        self.fleet.watch().violated("members", format!("node {node} does not get rid of its partitions"));
-        Err(Problem::new(Code::OutcomeUnknown, "it has not left"))
+        self.fleet.watch().violated("members", format!("node {node} did not hand off its partitions in time"));
+        Err(Problem::new(Code::OutcomeUnknown, "the node has not left the cluster"))
     }
 
-    /// Declares a node lost that may still run. It must hear that as soon as it reaches the others.
+    /// Declares a node lost although it may still be running. The node must learn of this as soon
+    /// as it reaches the other nodes.
     async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node.0, MemberOperation::Forget, rng).await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
@@ -131,7 +136,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Checks that a node that has left keeps no log, snapshot or segment of any group.
+    /// Checks that a removed node no longer stores a log, snapshot or segment of any group.
     async fn check_empty(&self, node: NodeId) {
         let disk = self.fleet.disk(node);
         let groups = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions());
@@ -141,18 +146,18 @@ impl Workload {
             if !left.is_empty() {
                 self.fleet
                     .watch()
-                    .violated("members", format!("node {node} has left, and keeps {left:?} in {directory}"));
+                    .violated("members", format!("node {node} has left, but still stores {left:?} in {directory}"));
             }
         }
     }
 
-    /// Starts a node that has left once more, on an empty disk. It must hear that it has left.
+    /// Restarts a removed node with an empty disk, and checks that it learns of its removal.
     async fn check_return(&self, node: NodeId) {
         self.fleet.recommission(node);
         self.await_removal(node).await;
     }
 
-    /// Waits until a running node hears that it has left, and takes its machine away.
+    /// Waits until a running node learns of its removal, and then decommissions its machine.
     async fn await_removal(&self, node: NodeId) {
         let begun = self.now();
         let is_notified =
@@ -161,12 +166,12 @@ impl Workload {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
         }
         if !is_notified() {
-            self.fleet.watch().violated("members", format!("node {node} has left, runs and hears nothing"));
+            self.fleet.watch().violated("members", format!("running node {node} did not learn of its removal"));
         }
         self.fleet.decommission(node);
     }
 
-    /// Moves a replica of a group by hand.
+    /// Manually moves a replica of `group` to node `to`.
     async fn move_group(&self, group: GroupId, to: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let moved = self.administer(rng, move |service| async move {
             let body = MoveRequest { to, from: None, dry_run: false };

@@ -1,5 +1,5 @@
-//! Carries out administrators' orders at their times: holds and releases, limits, rules and
-//! policies.
+//! Executes the administrative operations of a plan at their scheduled times. These include holds,
+//! releases, and changes to limits, quarantine rules and policies.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::plan::{AdminOp, AdminOpKind};
 use crate::trace::Field;
 
 impl Workload {
-    /// Carries out an order at its time.
+    /// Waits until the scheduled time of an administrative operation and executes it.
     pub async fn order(self, number: usize, order: AdminOp) {
         let mut rng = rng::fork(self.seed, &format!("order {number}"));
         self.fleet.clock().reach(Duration::from_millis(order.at_ms)).await;
@@ -109,7 +109,7 @@ impl Workload {
         .await
     }
 
-    /// Activates a bundle for a tenant, or for the cluster.
+    /// Activates a policy bundle for `tenant`, or for the whole cluster if `tenant` is `None`.
     pub(super) async fn put_policy(
         &self,
         rng: &mut ChaCha12Rng,
@@ -124,8 +124,10 @@ impl Workload {
         .await
     }
 
-    /// Places a hold, and releases it later unless it ends by itself. `agent` is empty for
-    /// the tenant, and `session` or `region` with a name for such a part.
+    /// Places a hold and releases it after `for_ms`, unless it expires automatically.
+    ///
+    /// `agent` describes the scope of the hold. It is an agent's name, `session <name>`,
+    /// `region <name>`, or an empty string for the whole tenant.
     async fn hold(self, spec: HoldSpec, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let begun = self.now();
         let lift = spec.clone();
@@ -133,7 +135,7 @@ impl Workload {
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldTargetNotFound) {
             sometimes!(true, "a hold that matched nobody was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
-                self.history.contradicted(format!("a hold on {agent:?} was refused, and {request} falls under it"));
+                self.history.contradicted(format!("a hold on {agent:?} was refused, although {request} matches it"));
             }
             placed = self.place(HoldSpec { allow_unmatched: true, ..spec.clone() }, rng).await;
         }
@@ -144,8 +146,8 @@ impl Workload {
             return;
         }
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        // The last of several people releases. The first one asks twice, which must count only
-        // once.
+        // If the release needs two approvers, the last request lifts the hold. The first approver
+        // asks twice, which must count as one approval.
         let people: &[&str] = if spec.is_guarded() { &["ann", "ann", "ben"] } else { &[""] };
         for (at, approver) in people.iter().enumerate() {
             if at + 1 == people.len() {
@@ -158,7 +160,8 @@ impl Workload {
             });
             let lifted = lifted.await;
             self.note_hold("release", &agent, &lifted);
-            // Another person may have lifted the hold, or an earlier attempt whose answer was lost.
+            // The hold may already have been lifted by another approver, or by an earlier attempt
+            // whose response was lost.
             let is_free = lifted.as_ref().is_err_and(|problem| problem.code == Code::NotHeld);
             self.history.ordered(lifted.is_ok() || is_free);
             if at + 1 < people.len() {
@@ -185,8 +188,9 @@ impl Workload {
     }
 }
 
-/// Starts a canary of the stricter policy for this percentage of agents, or ends it. Does nothing
-/// if the state is already right: a second rollback would change more than the canary.
+/// Starts a canary of the stricter policy for `percent` percent of agents, or ends the canary if
+/// `percent` is 0. Rolls back only if a canary is active, because a second rollback would also
+/// revert the active policy.
 async fn set_canary(
     service: nethical_cluster::service::ClusterService,
     stricter: String,
@@ -216,14 +220,16 @@ fn hold(scope: HoldScope) -> HoldSpec {
     HoldSpec { reason: "the drill of this run".to_owned(), ..HoldSpec::new(scope) }
 }
 
-/// Returns the cluster's rule, which counts what policy blocks; 0 violations end it.
+/// Returns a cluster-wide quarantine rule that triggers after `count` policy blocks within
+/// `within_s` seconds. If `count` is 0, the result has no rules, which disables automatic
+/// quarantine.
 fn rules(count: u8, within_s: u64, ttl_s: u64) -> QuarantineSpec {
     let when = QuarantineWhen::Violations { count, severity: 500, within_s };
     let rule = QuarantineRule { when, effect: HoldEffect::Block, ttl_s };
     QuarantineSpec { tenant: String::new(), rules: if count == 0 { Vec::new() } else { vec![rule] } }
 }
 
-/// Like [`in_force`], for a hold.
+/// Like [`in_force`], for the response to placing a hold.
 fn is_held(view: HoldView) -> Result<HoldView, Problem> {
     in_force(view.ack.clone()).map(|()| view)
 }

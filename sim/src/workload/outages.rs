@@ -1,7 +1,8 @@
-//! Checks that agents go on while a zone, a region or some nodes are lost, if the topology says
-//! that their homes survive it.
+//! Checks that agents keep receiving decisions during the loss of a zone, a region or some nodes,
+//! provided that the topology says their homes survive that loss.
 //!
-//! Only an outage that comes alone to a cluster at rest is judged: the promise covers no more.
+//! The guarantee covers only an outage that hits a converged cluster while no other fault is
+//! active, so other outages are not checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,13 +21,13 @@ use crate::plan::fault::{Entry, Fault};
 
 /// Time before an outage in which no other fault may be active, in milliseconds.
 const QUIET_MS: u64 = 2_000;
-/// Pause between two requests of an agent.
+/// Pause between two requests from the same agent.
 const PAUSE: Duration = Duration::from_millis(400);
-/// Client number of these requests in traces.
+/// Client number under which the requests during an outage appear in traces.
 const CLIENT: u32 = 2_000;
 
-/// Returns the outages of a fleet with homes that come alone, and last longer than an agent may be
-/// stopped.
+/// Returns the outages that the `survival` check evaluates. An outage qualifies if the fleet has
+/// homes, no other fault overlaps it, and it lasts longer than the longest permitted stall.
 pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
     plan.faults.iter().filter(|entry| {
         let is_outage = matches!(entry.fault, Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. });
@@ -39,14 +40,16 @@ pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
 }
 
 impl Workload {
-    /// Asks for one agent of each tenant in each surviving home, for as long as an outage lasts.
+    /// Sends requests throughout an outage, for one agent of each tenant in each home that should
+    /// survive it. Reports a violation if a request stalls for too long.
     pub async fn watch_outage(self, entry: Entry) {
         self.fleet.clock().reach(Duration::from_millis(entry.at_ms.saturating_sub(1))).await;
         let Some(topology) = self.fleet.newest_topology().filter(|topology| self.is_at_rest(topology)) else { return };
         let lost: Vec<NodeId> = entry.fault.nodes(self.fleet.spec()).into_iter().map(NodeId).collect();
         let mut agents = BTreeMap::new();
         for (tenant, count) in self.agents() {
-            // The tenant's own home has the parents of its shared limits.
+            // The tenant's default home must survive too, because it contains the parent partitions
+            // of the tenant's shared limits.
             if survives(&topology, self.work.homes.tenant(tenant).default_home_name(), &lost) {
                 let named = (0..count).map(agent_name);
                 agents.extend(named.map(|agent| ((tenant, self.fleet.homes().of_agent(tenant, &agent)), agent)));
@@ -58,7 +61,8 @@ impl Workload {
         sometimes!(!agents.is_empty(), "an outage was survived");
     }
 
-    /// True if all members run and are ready, and nothing moves or is about to.
+    /// Returns `true` if all members are running and ready, and no topology change is in progress
+    /// or due.
     fn is_at_rest(&self, topology: &Topology) -> bool {
         let members: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
         let is_ready = |node: &NodeId| {
@@ -86,8 +90,12 @@ impl Workload {
     }
 }
 
-/// True if the topology says that a home survives the loss of these nodes, of which at least one is
-/// a member. It tells that for one more node than those that are silent.
+/// Returns `true` if the topology says that `home` survives the loss of the nodes in `lost`.
+/// Returns `false` if none of them is a member.
+///
+/// `Topology::survival` reports the effect of losing one node in addition to the nodes that are
+/// presumed dead. This function therefore marks all lost nodes as presumed dead, and looks up the
+/// result for one of them.
 fn survives(topology: &Topology, home: &str, lost: &[NodeId]) -> bool {
     let mut during = topology.clone();
     during.members.iter_mut().for_each(|member| member.presumed_dead |= lost.contains(&member.node));

@@ -1,5 +1,5 @@
-//! Reads the oldest entries of the audit trail repeatedly while faults occur, and compares them
-//! with the clients' record.
+//! Repeatedly reads the oldest entries of the audit trail during faults, and compares them with the
+//! responses that clients received.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use nethical_protocol::api::*;
 use crate::administrator::Execute;
 use crate::world::sightings::Owner;
 
-/// Pause between two pages.
+/// Pause between two page requests.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Number of entries of a page.
+/// Number of entries per page.
 const PAGE: usize = 30;
-/// Number of pages before it starts again.
+/// Number of pages after which the reader restarts from the first entry.
 const PAGES: u32 = 8;
 
 impl Workload {
-    /// Reads the oldest entries repeatedly for `for_ms`, each page through any node.
+    /// Reads the oldest entries repeatedly for `for_ms`. Each page is requested from a random node.
     pub async fn read_repeatedly(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let until = self.fleet.clock().now() + Duration::from_millis(for_ms);
         let mut cursor = None;
@@ -49,15 +49,15 @@ impl Workload {
         }
     }
 
-    /// Checks that a body's request belongs to this entry: its client received this decision and no
-    /// other.
+    /// Checks that each entry contains its own body. The client that sent the request in the body
+    /// must have received this entry's decision id.
     fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {
             let Some(request) = entry.decision.as_ref().map(|decision| &decision.request_id) else { continue };
             let response = operations.get(request).and_then(|operation| operation.response.as_ref());
             if let Some(response) = response.filter(|response| response.id != entry.decision_id) {
-                let what = format!("{} is shown with what was said in {}", entry.decision_id, response.id);
+                let what = format!("entry {} was returned with the body of entry {}", entry.decision_id, response.id);
                 self.fleet.watch().violated("search", what);
             }
         }

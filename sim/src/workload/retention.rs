@@ -1,5 +1,5 @@
-//! Sets retention times and legal holds, and verifies them: expired bodies stay expired, and held
-//! records are not erased.
+//! Sets retention periods and legal holds, and verifies them. Expired bodies must stay expired, and
+//! records under a legal hold must not be erased.
 
 use std::time::Duration;
 
@@ -16,15 +16,16 @@ use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 
-/// Interval between two looks at expired bodies.
+/// Interval between two polls for expired bodies.
 const POLL_INTERVAL: Duration = Duration::from_millis(1_500);
-/// Number of looks after each change.
+/// Number of polls after each change of the retention periods.
 const POLLS: usize = 12;
-/// Number of entries in one look.
+/// Number of entries that each poll reads.
 const ENTRIES_CHECKED: usize = 200;
 
 impl Workload {
-    /// Sets the retention times of the spread tenant's bodies, and watches them for some time.
+    /// Sets the retention periods of the multi-partition tenant's audit record bodies, and then
+    /// polls for a while to check that expired bodies stay expired.
     pub async fn keep(self, routine_s: u64, notable_s: u64, rng: &mut ChaCha12Rng) {
         let routine = Some(Age::seconds(routine_s));
         let notable = Some(Age::seconds(notable_s));
@@ -48,13 +49,13 @@ impl Workload {
         }
     }
 
-    /// Sets a legal hold on an agent, and lifts it later.
+    /// Sets a legal hold on an agent and lifts it after `for_ms`.
     pub async fn legal_hold(self, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let number = self.history.legally_held(agent.clone(), self.now());
         let spec = LegalHoldRequest {
             tenant: SPREAD.to_owned(),
             agent: Some(agent.clone()),
-            // The number makes each hold a separate one.
+            // A unique reason makes this a separate hold instead of a repetition of an earlier one.
             reason: format!("file {number}"),
             ..LegalHoldRequest::default()
         };
@@ -84,8 +85,9 @@ impl Workload {
         self.fleet.event(None, kind, &[("what", Field::Text(&format!("{agent} {words}")))]);
     }
 
-    /// Reads entries from any node. Bodies that were expired must not be shown, unless their agent
-    /// has got a hold too late.
+    /// Reads entries from a random node, and checks that it returns no body that was previously
+    /// reported as expired. Agents that ever had a legal hold are exempt, because the hold may have
+    /// been set after the expiry.
     async fn check_expired(&self, rng: &mut ChaCha12Rng) {
         let node = self.any_node(rng);
         let Some(running) = self.fleet.node(node) else { return };
@@ -101,7 +103,7 @@ impl Workload {
             match entry.body_state.as_deref() {
                 Some("expired") => self.history.expired(id),
                 None if entry.body.is_some() && before.contains(&id) && !self.history.was_ever_held(id) => {
-                    let what = format!("node {node} shows {id}, which had expired before");
+                    let what = format!("node {node} returns the body of {id}, which had already expired");
                     self.fleet.watch().violated("retention", what);
                 }
                 _ => {}
@@ -110,10 +112,10 @@ impl Workload {
     }
 }
 
-/// Fails if some group has not received the hold yet.
+/// Fails if a partition has not received the legal hold yet.
 fn require_propagated(view: LegalHoldView) -> Result<LegalHoldView, Problem> {
     match view.awaiting.as_slice() {
         [] => Ok(view),
-        groups => Err(Problem::new(Code::NotReady, format!("partitions {groups:?} are awaited"))),
+        groups => Err(Problem::new(Code::NotReady, format!("waiting for partitions {groups:?}"))),
     }
 }

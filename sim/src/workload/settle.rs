@@ -1,5 +1,6 @@
-//! Simulates the end of reservations. Some clients report their usage, some release, some report
-//! again or differently, and some never report. `check/reservation.rs` evaluates the results.
+//! Simulates clients that settle reservations. A client may report its usage, release the
+//! reservation, repeat or contradict its report, or never report at all. `check/reservation.rs`
+//! verifies the results.
 
 use std::time::Duration;
 
@@ -15,18 +16,19 @@ use nethical_protocol::error::{Code, Problem};
 use super::{Workload, is_retryable};
 use crate::trace::Field;
 
-/// The unit of reservations.
+/// The unit in which clients make reservations.
 pub const TOKENS: &str = "tokens";
-/// Time after which a client gives up.
+/// Time after which a client stops retrying a settlement.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Draws a reservation of tokens.
+/// Returns a token reservation with a random amount and time to live.
 pub fn reserve(rng: &mut ChaCha12Rng) -> Cost {
     Cost { unit: TOKENS.to_owned(), amount: rng.random_range(1..20), ttl_s: rng.random_range(1..9) }
 }
 
 impl Workload {
-    /// Works for some time, and then settles the reservation, or does not.
+    /// Waits for a random time to simulate running the action, and then usually settles its
+    /// reservation. One reservation in five is left to expire.
     pub async fn work_and_settle(&self, decision: &Decision, rng: &mut ChaCha12Rng) {
         let Some(reserved) = self.history.tokens(&decision.request_id) else { return };
         self.fleet.clock().sleep(Duration::from_millis(rng.random_range(20..500))).await;
@@ -47,8 +49,8 @@ impl Workload {
         }
     }
 
-    /// Reports an outcome to one node after another, until one gives a final answer or the client
-    /// gives up.
+    /// Reports the outcome of an action. Retries on other nodes until one gives a final response or
+    /// the client times out.
     async fn report_outcome(&self, decision: &Decision, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
         let request_id = &decision.request_id;
         let decision = decision.decision_id;

@@ -1,5 +1,6 @@
-//! The limits that agents of all partitions share, each leased in its own way (ARCHITECTURE.md 7),
-//! and the further limits of the single tenant.
+//! Builds the limits that agents in all partitions share, and the optional limits of the
+//! single-partition tenant. Each kind of shared limit is leased to the partitions in a different
+//! way.
 
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec, Overrun};
 use nethical_protocol::decision::LimitMode;
@@ -9,7 +10,7 @@ use super::settle::TOKENS;
 use crate::plan::tenants::{COINS, CREDITS, SINGLE, SPREAD};
 use crate::plan::{HouseSpec, WorkSpec};
 
-/// Returns all limits that the work asks for.
+/// Returns the shared limits that the workload specifies.
 pub fn limits(work: &WorkSpec) -> Vec<LimitSpec> {
     let budget = |(cap, window_s)| shared("fleet", "requests", LimitKind::Budget { cap, window_s });
     let rate = |(amount, burst)| shared("tide", "requests", LimitKind::Rate { amount, period_s: 1, burst });
@@ -37,7 +38,7 @@ pub fn limits(work: &WorkSpec) -> Vec<LimitSpec> {
     all.into_iter().flatten().collect()
 }
 
-/// Returns the limits of the single tenant besides its budget.
+/// Returns the optional limits of the single-partition tenant, which excludes its main budget.
 pub fn house(house: &HouseSpec) -> Vec<LimitSpec> {
     let day = |cap| LimitKind::Budget { cap, window_s: 86_400 };
     let coins = |cap| limit("coins", SINGLE, COINS, day(cap), KeyPart::Tenant);

@@ -1,4 +1,5 @@
-//! The store of the backup, and what operators do to machines after a disaster.
+//! Simulates the backup's object store, and the steps that operators take on the machines after a
+//! disaster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -19,24 +20,25 @@ use crate::engine::rng;
 use crate::plan::Plan;
 use crate::trace::Trace;
 
-/// Fault id of the disaster.
+/// Fault id under which the disaster powers off machines.
 const DISASTER: u32 = u32::MAX - 3;
-/// The node in whose region the store is.
+/// The object store is in the same region as this node.
 const STORE_BESIDE: NodeId = NodeId(1);
-/// Name of the store in the nodes' settings.
+/// URL of the object store in the nodes' settings.
 const URL: &str = "s3://backup.simulated";
 
-/// The backup of a run.
+/// The simulated backup of a run.
 pub(super) struct SimBackup {
     store: SimStore,
-    /// The nodes' settings. `None` if the plan has no backup.
+    /// The backup settings for the nodes, or `None` if the plan has no backup.
     location: Option<BackupLocation>,
-    /// Id and nodes of the restored cluster, once there is one.
+    /// Id and nodes of the restored cluster. It is unset until the restore.
     restored: OnceLock<([u8; 32], Vec<RingNode>)>,
 }
 
 impl SimBackup {
-    /// Creates an empty store. It counts as each home's own, whatever the home's residency.
+    /// Creates an empty object store. It is also configured as the dedicated store of every home,
+    /// regardless of the home's residency.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace) -> Self {
         let homes = plan.fleet.initial_homes().into_iter().map(|home| home.name);
         let homes = homes.chain(plan.work.created_homes().map(|home| home.name.clone()));
@@ -58,7 +60,8 @@ impl SimBackup {
         self.restored.get().cloned()
     }
 
-    /// Returns the stores as one incarnation of a node reaches them.
+    /// Returns the backup store handles for one incarnation of a node, or `None` if the plan has no
+    /// backup.
     pub fn attach(&self, node: NodeId, scope: &Scope) -> Option<BackupStores> {
         let location = self.location.as_ref()?;
         let main = self.store.attach(node, scope.clone());
@@ -68,13 +71,13 @@ impl SimBackup {
 }
 
 impl Fleet {
-    /// Returns the store of the backup.
+    /// Returns the object store that contains the backup.
     pub fn backup(&self) -> &SimStore {
         &self.inner.backup.store
     }
 
-    /// Prepares a command that works on the backup and on `disk`, with a node's keyring. Returns
-    /// `None` if the plan has no backup.
+    /// Returns the environment for an offline command that works on the backup and on `disk`, using
+    /// the keyring of `node`. Returns `None` if the plan has no backup.
     pub fn offline(&self, node: NodeId, disk: MemoryDisk, scope: &Scope) -> Option<Offline> {
         let backup = &self.inner.backup;
         let keyring = self.keyring(node);
@@ -86,7 +89,7 @@ impl Fleet {
         Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })
     }
 
-    /// Powers all members off at once.
+    /// Powers off all members at the same time.
     pub fn power_off_all(&self) {
         self.nodes().into_iter().for_each(|node| self.power_off(node, DISASTER, CrashKind::Power));
     }
@@ -101,7 +104,7 @@ impl Fleet {
         self.nodes().into_iter().map(|node| (node, self.disk(node).image())).collect()
     }
 
-    /// Puts copies into machines without power.
+    /// Replaces the machines' disks with `copies`. The machines must be powered off.
     pub fn put_disks(&self, copies: BTreeMap<NodeId, DiskImage>) {
         self.watch().forget_all();
         for (node, image) in copies {
@@ -114,8 +117,8 @@ impl Fleet {
         }
     }
 
-    /// Sets up the machines of `nodes` as `nethical init --restore` does, and starts them. All others
-    /// are taken away. No machine may be running.
+    /// Configures the machines in `nodes` as `nethical init --restore` does, and starts them. All
+    /// other machines are decommissioned. All machines must be stopped before this call.
     pub fn start_restored(&self, cluster_id: [u8; 32], nodes: &[RingNode]) {
         self.inner.backup.restored.get_or_init(|| (cluster_id, nodes.to_vec()));
         for member in self.spec().members() {

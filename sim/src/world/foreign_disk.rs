@@ -1,5 +1,5 @@
-//! Swaps a machine's disk for that of the same node in a rehearsal, as an operator might by
-//! mistake. That cluster has the same name and keys, and another id.
+//! Simulates an operator who mistakenly attaches the disk of the corresponding node from a test
+//! cluster. That cluster has the same name and keys, but a different cluster id.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use crate::world::Fleet;
 
 impl Fleet {
-    /// Puts another cluster's disk into a machine without power.
+    /// Replaces a machine's disk with a disk from another cluster. The machine must be powered off.
     pub fn put_foreign_disk(&self, node: NodeId) {
         let foreign =
             foreign_disk(node, self.keyring(node)).now_or_never().expect("a disk without latency answers at once");
@@ -24,7 +24,7 @@ impl Fleet {
         });
     }
 
-    /// Puts a machine's own disk back, as it was.
+    /// Puts back a machine's original disk, unchanged.
     pub fn put_own_disk(&self, node: NodeId) {
         self.with(node, |machine| {
             if let Some(own) = machine.own_disk.take() {
@@ -34,7 +34,8 @@ impl Fleet {
     }
 }
 
-/// Makes the disk of a node that was bootstrapped in another cluster from these keys.
+/// Creates the disk of a node that was bootstrapped with `keyring` in a cluster with a different
+/// id.
 async fn foreign_disk(node: NodeId, keyring: Keyring) -> MemoryDisk {
     let memory = MemoryDisk::new();
     let disk: Arc<dyn Disk> = Arc::new(memory.clone());

@@ -1,5 +1,5 @@
-//! A machine's keyring file. It is separate from the node's data, so that the loss of the data disk
-//! does not affect it, and it is replaced atomically.
+//! Simulates a machine's keyring file. The file is replaced atomically. It is stored separately
+//! from the node's data, so it survives the loss of the data disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +16,21 @@ use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::world::CLUSTER;
 
-/// Duration of rewriting the file.
+/// Time that it takes to rewrite the file.
 const REPLACED_IN: Duration = Duration::from_millis(8);
 
-/// The file. Clones share it.
+/// A simulated keyring file. Clones share the same contents.
 #[derive(Clone)]
 pub struct SimKeyring {
     held: Arc<Mutex<Keyring>>,
-    /// All cosigning seeds that the file ever had.
+    /// All cosigning seeds that were ever written to the file.
     cosigning_seeds: Arc<Mutex<Vec<[u8; 32]>>>,
     clock: SimClock,
 }
 
 impl SimKeyring {
-    /// Creates the keyring that `nethical init` gives to all nodes. It depends on the seed.
+    /// Creates the keyring that `nethical init` would give to all nodes. Its keys are derived from
+    /// `seed`.
     pub fn new(seed: u64, clock: SimClock) -> Self {
         let held = Keyring {
             cluster: CLUSTER.to_owned(),
@@ -41,12 +42,12 @@ impl SimKeyring {
         Self { held: Arc::new(Mutex::new(held)), cosigning_seeds: Arc::default(), clock }
     }
 
-    /// Returns the keyring in the file.
+    /// Returns the current contents of the file.
     pub fn read(&self) -> Keyring {
         self.held.lock().clone()
     }
 
-    /// Returns all cosigning seeds that the file ever had.
+    /// Returns all cosigning seeds that were ever written to the file.
     pub fn cosigning_seeds(&self) -> Vec<[u8; 32]> {
         self.cosigning_seeds.lock().clone()
     }
