@@ -1,11 +1,12 @@
-//! Counts what a decision costs, and what an idle cluster costs, so that speed cannot be lost
-//! unnoticed. Counts hold on a busy machine, where times do not.
+//! Detects performance regressions by counting the resources that a decision and an idle cluster
+//! use. Unlike timings, these counts are stable on a busy machine.
 //!
-//! Three nodes run on simulated time with the real QUIC transport, from routing to reply. System
-//! calls are counted at the seams of the simulator: datagrams, syncs and wake-ups. Allocations
-//! include those of the simulated network and disks. The listeners are not part of this test.
+//! Three nodes run on simulated time with the real QUIC transport. The test covers the path from
+//! routing to the reply, and excludes the listeners. It estimates system calls by counting
+//! datagrams, syncs and wake-ups in the simulator. The allocation counts include the simulated
+//! network and disks.
 //!
-//! The allocator counts for the whole process, so this program has a single test. To see its
+//! The allocator counts for the whole process, so this binary contains only one test. To see the
 //! counts, run `cargo test --workspace --test cost -- --nocapture`.
 
 use std::alloc::System;
@@ -31,33 +32,36 @@ use nethical_sim::world::{Fleet, RunningNode};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// What is counted, for all nodes together. A wake-up is a moment at which any node has work.
+/// Names of the counted resources. Each count is the total for all nodes. A wake-up is a moment at
+/// which any node has work to do.
 const COUNTED: [&str; 6] = ["allocations", "allocated bytes", "datagrams", "syncs", "written bytes", "wake-ups"];
 
-/// The most that each case may cost, in the order of [`COUNTED`]. Lower a ceiling when its count
-/// falls. Raise one only with a reason in the commit's message.
+/// Maximum counts for each case, in the order of [`COUNTED`]. Lower a ceiling when its count drops.
+/// If you raise a ceiling, explain why in the commit message.
 const CEILINGS: [(Case, [f64; 6]); 3] = [
     (Case::Decisions { batch: 1, calls: 1_000 }, [350.0, 97_000.0, 4.5, 3.2, 4_800.0, 2.2]),
     (Case::Decisions { batch: 64, calls: 50 }, [112.0, 43_000.0, 1.15, 0.06, 3_800.0, 0.04]),
     (Case::Idle { seconds: 30 }, [2_900.0, 660_000.0, 122.0, 0.2, 120.0, 120.0]),
 ];
 
-/// Number of agents that take turns.
+/// Number of agents. Actions are assigned to them round-robin.
 const AGENTS: usize = 64;
-/// Time in which leaders find their nodes, and background tasks finish what came before a case.
+/// Pause before each case, in which leadership stabilizes and background tasks finish earlier work.
 const SETTLING: Duration = Duration::from_secs(15);
-/// Time in which leaders add earlier decisions to the hourly sums, which is no work of an idle node.
+/// Additional pause before the idle case, in which leaders add earlier decisions to the hourly
+/// aggregates. That work must not count as idle cost.
 const SUMMING: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 enum Case {
-    /// Calls to the leader, each after the answer to the last. Counts are for one decision.
+    /// Sequential calls to the leader, with `batch` actions each. Counts are per decision.
     Decisions { batch: usize, calls: usize },
-    /// No calls. Counts are for one second.
+    /// No calls. Counts are per second.
     Idle { seconds: u64 },
 }
 
-/// Returns three nodes side by side, with the timers of production and a limit that denies nothing.
+/// Returns a plan with three nodes, no network latency, production timers, and a rate limit that is
+/// never reached.
 fn plan() -> Plan {
     let builder = PlanBuilder::three(1).fleet(|fleet| {
         fleet.partitions = 1;
@@ -71,7 +75,7 @@ fn plan() -> Plan {
     Plan { net: Net::Quic, ..builder.done() }
 }
 
-/// Returns the totals since the start, in the order of [`COUNTED`].
+/// Returns the cumulative counts since the start, in the order of [`COUNTED`].
 fn totals(fleet: &Fleet) -> [u64; 6] {
     let memory = ALLOCATOR.stats();
     let disks = fleet.nodes().into_iter().map(|node| fleet.disk(node).counts());
@@ -81,7 +85,7 @@ fn totals(fleet: &Fleet) -> [u64; 6] {
     [allocations, memory.bytes_allocated as u64, fleet.datagrams(), syncs, written, wake_ups]
 }
 
-/// Returns the actions of some calls.
+/// Returns `calls` batches of `batch` actions each.
 fn calls_of(workload: &Workload, batch: usize, calls: usize, rng: &mut ChaCha12Rng) -> Vec<Vec<Action>> {
     let mut actions = (0..AGENTS)
         .cycle()
@@ -89,7 +93,7 @@ fn calls_of(workload: &Workload, batch: usize, calls: usize, rng: &mut ChaCha12R
     (0..calls).map(|_| actions.by_ref().take(batch).collect()).collect()
 }
 
-/// Makes one call after the other. Returns the last decision.
+/// Sends the batches sequentially and returns the last decision.
 async fn decide(node: &RunningNode, calls: Vec<Vec<Action>>) -> Decision {
     let service = node.service.clone();
     let client = node.scope.spawn(async move {
@@ -97,7 +101,7 @@ async fn decide(node: &RunningNode, calls: Vec<Vec<Action>>) -> Decision {
         for actions in calls {
             for answer in service.decide(actions, Duration::from_secs(3)).await {
                 let decision = answer.result.expect("a calm cluster decides");
-                assert_ne!(decision.verdict, Verdict::Block, "denials take shorter ways: {decision:?}");
+                assert_ne!(decision.verdict, Verdict::Block, "blocked actions take a cheaper path: {decision:?}");
                 last = Some(decision);
             }
         }
@@ -106,7 +110,7 @@ async fn decide(node: &RunningNode, calls: Vec<Vec<Action>>) -> Decision {
     client.await.expect("the client ends")
 }
 
-/// Runs a case. Returns its counts for one decision or one second.
+/// Runs a case and returns its counts per decision or per second.
 async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64; 6] {
     let fleet = &workload.fleet;
     fleet.clock().sleep(SETTLING).await;
@@ -118,7 +122,7 @@ async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64
             (before, seconds as f64)
         }
         Case::Decisions { batch, calls } => {
-            // The first call starts the actors, and shows which group decides.
+            // The first call starts the agents' actors and reveals which partition serves them.
             let (_, any) = fleet.running_nodes().remove(0);
             let group = decide(&any, calls_of(workload, AGENTS, 1, rng)).await.decision_id.log.group;
             let leader = any.handles.replicas.known_leader(group).and_then(|node| fleet.node(node));

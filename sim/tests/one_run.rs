@@ -1,5 +1,5 @@
-//! Tests runs inside the test's own process, without seeded runtimes and probes: safety depends on
-//! neither.
+//! Runs simulations inside the test process, without seeded runtimes or probes. The safety
+//! guarantees must not depend on either.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use nethical_sim::plan::{Net, Plan};
 use nethical_sim::run::{Report, run};
 use nethical_sim::trace::Trace;
 
-/// Returns the plan of a small fleet without faults.
+/// Returns a fault-free plan for a small fleet.
 fn calm(seed: u64) -> Plan {
     let shape = Shape { nodes: Some(3), partitions: Some(2), clients: Some(6), ..Shape::default() };
     draw_within(seed, 40, &shape).with_faults(Vec::new())
@@ -21,7 +21,7 @@ fn what(report: &Report) -> Vec<&str> {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: needs the optimised simulator"]
-async fn slow_a_run_finds_no_violation_whatever_the_runtime_rolls() {
+async fn slow_a_run_on_an_unseeded_runtime_finds_no_violation() {
     let at_ms = 20_000;
     let nodes = vec![1, 2, 3];
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
@@ -32,7 +32,7 @@ async fn slow_a_run_finds_no_violation_whatever_the_runtime_rolls() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: needs the optimised simulator"]
-async fn slow_nor_does_one_over_the_clusters_own_transport() {
+async fn slow_a_run_over_quic_finds_no_violation() {
     let at_ms = 20_000;
     let nodes = vec![1, 2, 3];
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
@@ -43,11 +43,11 @@ async fn slow_nor_does_one_over_the_clusters_own_transport() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: needs the optimised simulator"]
-async fn slow_disks_that_lie_about_their_syncs_are_found_out() {
+async fn slow_disks_that_lie_about_syncs_cause_a_violation() {
     let lie = Fault::LyingDisk { nodes: vec![1, 2, 3] };
     let plan = calm(1_000);
     assert!(plan.healed_at() <= Duration::ZERO);
     let plan = plan.with_faults(vec![Entry { id: 1, at_ms: 18_000, for_ms: 1_500, fault: lie }]);
     let report = run(&plan, Trace::new(false), None).await;
-    assert!(!report.violations.is_empty(), "acknowledged decisions were lost and nothing has seen it");
+    assert!(!report.violations.is_empty(), "acknowledged decisions were lost and no check detected it");
 }

@@ -1,7 +1,8 @@
-//! The simulator's test suite: seeds determine runs, a swarm of seeds finds no violation, scenarios
-//! end as expected, fixed bugs stay fixed, and planted bugs are found.
+//! The simulator's test suite. It verifies that runs are deterministic, random plans cause no
+//! violation, scenarios end as expected, fixed bugs stay fixed, and injected bugs are detected.
 //!
-//! Tests that simulate a run are ignored, because they need the optimised simulator. `.ci/run` builds it.
+//! Tests that simulate a run are marked `#[ignore]` because they need an optimised build of the
+//! simulator. `.ci/run` creates that build.
 
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
@@ -14,7 +15,8 @@ fn workspace() -> &'static Path {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    // `.ci/run` names a copy, because other Cargo commands replace the binary while these tests run.
+    // `.ci/run` sets this variable to a copy of the binary, because other Cargo commands replace
+    // the original while these tests run.
     let simulator = std::env::var_os("NETHICAL_SIM_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_nethical-sim").into());
     Command::new(simulator).current_dir(workspace()).args(arguments).output().expect("the simulator runs")
 }
@@ -35,27 +37,28 @@ fn slow_five_seeds_have_the_same_digest_in_two_processes() {
     assert!(succeeds(&["verify-determinism", "--from", "1", "--seeds", "5"]).contains("5 of 5 seeds"));
 }
 
-/// From seed 1,000 on, plans also have backups, disasters and webhooks.
+/// Starts at seed 1,000, because only plans from that seed on can have backups, disasters and
+/// webhooks.
 #[test]
 #[ignore = "slow: simulates ten seeds"]
-fn slow_ten_fixed_seeds_find_nothing() {
+fn slow_ten_fixed_seeds_find_no_violation() {
     succeeds(&["fuzz", "--from", "1000", "--seeds", "10", "--seconds", "40"]);
 }
 
-/// The seeds differ each time. A failure is printed with its replay command. `just sim fuzz` draws
-/// more of them.
+/// Uses different seeds on every run. A failure is printed with the command that replays it. Use
+/// `just sim fuzz` to try more seeds.
 #[test]
 #[ignore = "slow: simulates ten new seeds"]
-fn slow_ten_random_seeds_find_nothing() {
+fn slow_ten_random_seeds_find_no_violation() {
     succeeds(&["fuzz", "--seeds", "10", "--seconds", "40"]);
 }
 
 #[test]
 #[ignore = "slow: simulates sixteen runs"]
-fn slow_runs_with_a_runtime_for_each_node_find_nothing_and_are_as_repeatable() {
+fn slow_runs_with_a_runtime_per_node_find_no_violation_and_are_deterministic() {
     succeeds(&["fuzz", "--runtime", "per-node", "--from", "1", "--seeds", "10", "--seconds", "40"]);
-    // Seed 1 leaves tokio at another task id. Without precautions, this would change the order in
-    // which seed 2 ends a node's tasks.
+    // Running seed 1 advances Tokio's task id counter. This must not change the order in which a
+    // node's tasks are cancelled in the following run of seed 2.
     let said =
         succeeds(&["verify-determinism", "--runtime", "per-node", "--from", "1", "--seeds", "3", "--seconds", "40"]);
     assert!(said.contains("3 of 3 seeds"), "{said}");
@@ -69,7 +72,7 @@ fn slow_every_scenario_ends_as_expected() {
 
 #[test]
 #[ignore = "slow: replays every regression plan"]
-fn slow_kept_plans_stay_repaired() {
+fn slow_all_regression_plans_pass() {
     let entries = std::fs::read_dir(workspace().join("sim/regressions")).expect("the directory is there");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let plans = Mutex::new(paths.filter(|path| path.extension().is_some_and(|end| end == "json")));
@@ -88,21 +91,22 @@ fn slow_kept_plans_stay_repaired() {
 
 #[test]
 #[ignore = "slow: simulates seeds for four planted bugs"]
-fn slow_some_planted_bugs_are_found_at_once() {
+fn slow_some_injected_bugs_are_detected_within_a_few_seeds() {
     for bug in ["no-dedupe", "over-grant-by-one", "acknowledge-before-sync", "quarantine-lost-at-failover"] {
         succeeds(&["mutants", "--bug", bug, "--seeds", "12", "--seconds", "40"]);
     }
 }
 
-/// The conditions of these bugs seldom coincide in a seed's own plan, but do in a scenario.
-/// Without its bug, each of them ends as expected ([`slow_every_scenario_ends_as_expected`]).
+/// Random plans rarely create the conditions that trigger these injected bugs, so each bug is
+/// paired with a scenario that does. [`slow_every_scenario_ends_as_expected`] verifies that the
+/// scenarios pass without the bugs.
 #[test]
 #[ignore = "slow: simulates a scenario for each bug"]
-fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
+fn slow_scenarios_detect_injected_bugs_that_random_plans_rarely_trigger() {
     for (bug, scenario, words) in [
         ("repair-believes-peers", "a-peer-repairs-with-other-bytes", "repaired-is-what-was-sealed"),
         ("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ".warm is damaged"),
-        ("tier-ages-ignored", "tenants-keep-bodies-at-home", "does not want it to"),
+        ("tier-ages-ignored", "tenants-keep-bodies-at-home", "against its tenant's settings"),
         ("erased-words-kept", "erased-words-leave-indexes", "has words of"),
         ("vote-without-audit-trail", "a-group-is-moved-by-hand", "new-voter"),
         ("vote-without-log", "a-group-is-moved-by-hand", "new-voter"),
@@ -122,13 +126,13 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
         ("repair-forgets-the-end", "rot-on-every-node", "log time goes back"),
         ("names-not-settled", "kill-before-a-name-is-synced", "Cannot re-apply logs"),
-        ("era-not-raised", "all-disks-are-lost", "does not read: it is of partition 2 era 1"),
+        ("era-not-raised", "all-disks-are-lost", "it belongs to partition 2 era 1"),
         ("approvals-survive-restore", "all-disks-are-lost", "is still open"),
         ("ring-key-stays-in-backup", "the-backup-is-away", "has a destroyed key-encryption key"),
-        ("old-disks-unnoticed", "disks-from-the-past", "disks from the past have decided"),
-        ("only-copy-forgotten", "old-segments-leave-the-disks", "the backup lacks the segment"),
+        ("old-disks-unnoticed", "disks-from-the-past", "rolled-back disks made decision"),
+        ("only-copy-forgotten", "old-segments-leave-the-disks", "the backup is missing the segment"),
     ] {
-        // Some of these bugs need a race, which not every seed of their scenario wins.
+        // Some of these bugs depend on a race that occurs only with some seeds.
         let is_found = |seed: u64| {
             let planted = run(&["run", "--scenario", scenario, "--seed", &seed.to_string(), "--planted", bug]);
             !planted.status.success() && said(&planted).contains(words)
@@ -137,16 +141,16 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
     }
 }
 
-/// The end-to-end tests verify that a node does not contain these words.
+/// The end-to-end tests verify that the production binary does not contain this marker string.
 #[test]
-fn the_simulator_is_marked_as_what_it_is() {
+fn the_simulator_binary_contains_its_marker_string() {
     let bytes = std::fs::read(env!("CARGO_BIN_EXE_nethical-sim")).expect("the binary reads");
     let mark = b"this binary answers getrandom itself";
     assert!(bytes.windows(mark.len()).any(|part| part == mark));
 }
 
 #[test]
-fn what_cannot_be_run_is_refused_in_words() {
+fn invalid_plans_and_arguments_are_rejected_with_a_reason() {
     let refused = |arguments: &[&str], words: &str| {
         let output = run(arguments);
         assert!(!output.status.success(), "{arguments:?} was accepted");

@@ -1,5 +1,5 @@
-//! The state of all directed links: latency, and the effects of faults. Both simulated transports
-//! ask for it before each message.
+//! Tracks the latency and the active faults of every directed link between nodes. Both simulated
+//! transports look up the link's condition before they send a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,41 +13,42 @@ use nethical_protocol::ids::NodeId;
 use crate::engine::clock::SimClock;
 use crate::plan::FleetSpec;
 
-/// The condition of a link for a message.
+/// The condition of a directed link at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Link {
-    /// True if nothing passes.
+    /// Whether the link drops all messages.
     pub is_cut: bool,
-    /// Lost messages of a thousand.
+    /// Fraction of messages that are dropped, in thousandths.
     pub loss_permille: u32,
-    /// Duplicated messages of a thousand.
+    /// Fraction of messages that are duplicated, in thousandths.
     pub duplicate_permille: u32,
     /// Maximum random delay of a message, in milliseconds.
     pub jitter_ms: u64,
     /// One-way latency, in milliseconds.
     pub latency_ms: u64,
-    /// Bandwidth, if it is limited.
+    /// Bandwidth in bytes per second, or `None` if it is unlimited.
     pub bytes_per_s: Option<u64>,
 }
 
 /// The effect of a fault on links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Cuts the link; with a period, only in every other one.
+    /// Cuts the link. If a period is given, the link alternates between being cut for one period
+    /// and working for one period.
     Cut(Option<Duration>),
-    /// Loses this many messages of a thousand.
+    /// Drops this fraction of messages, in thousandths.
     Loss(u32),
-    /// Duplicates this many messages of a thousand.
+    /// Duplicates this fraction of messages, in thousandths.
     Duplicate(u32),
     /// Adds a random delay of up to this many milliseconds.
     Jitter(u64),
     /// Adds a delay of this many milliseconds.
     Delay(u64),
-    /// Limits the bandwidth to this many bytes a second.
+    /// Limits the bandwidth to this many bytes per second.
     Bandwidth(u64),
 }
 
-/// An active effect on some links, with its start.
+/// An active effect, with the links that it applies to and its start time.
 struct Active {
     from: BTreeSet<NodeId>,
     to: BTreeSet<NodeId>,
@@ -55,7 +56,7 @@ struct Active {
     since: Duration,
 }
 
-/// All links. Clones share them.
+/// The links between all nodes. Clones share the same state.
 #[derive(Clone)]
 pub struct Links {
     clock: SimClock,
@@ -69,19 +70,21 @@ impl Links {
         Self { clock, latency_ms: Arc::new(latency_ms), active: Arc::default() }
     }
 
-    /// Starts a fault's effect. An empty list of nodes means all.
+    /// Applies `effect` to the links from the nodes in `from` to the nodes in `to`. An empty list
+    /// means all nodes.
     pub fn begin(&self, fault: u32, from: &[u64], to: &[u64], effect: Effect) {
         let set = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let active = Active { from: set(from), to: set(to), effect, since: self.clock.now() };
         self.active.lock().insert(fault, active);
     }
 
-    /// Ends a fault's effect.
+    /// Removes the effect of the fault with the id `fault`.
     pub fn end(&self, fault: u32) {
         self.active.lock().remove(&fault);
     }
 
-    /// Returns the present condition of a link. Delays add up; of other effects, the worst counts.
+    /// Returns the current condition of a link. If several faults apply, their delays add up, and
+    /// for each other effect the most severe value is used.
     pub fn condition(&self, from: NodeId, to: NodeId) -> Link {
         let latency_ms = self.latency_ms.get(&(from, to)).copied().unwrap_or(1);
         let mut link = Link { latency_ms, ..Link::default() };
@@ -119,7 +122,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn faults_add_up_and_end_one_by_one() {
+    async fn overlapping_faults_combine_and_end_independently() {
         let clock = SimClock::begin();
         let one = NodeId(1);
         let two = NodeId(2);
@@ -132,7 +135,7 @@ mod tests {
         links.end(1);
         assert!(links.condition(one, two).is_cut);
         clock.sleep(Duration::from_millis(150)).await;
-        assert!(!links.condition(one, two).is_cut, "the second period of a flapping link is whole");
+        assert!(!links.condition(one, two).is_cut, "a flapping link works in its second period");
         links.end(3);
         assert_eq!(links.condition(one, two).latency_ms, 40);
     }

@@ -1,9 +1,10 @@
-//! The cluster's object store, which all nodes share and no machine's death affects. It can be
-//! unreachable, slow or unreliable, and lose or change objects. If a node dies during a put, the
-//! put succeeds or not at random.
+//! A simulated object store that all nodes share and that machine failures do not affect. Faults
+//! can make it unreachable, slow or unreliable, and can delete or corrupt objects. If a node
+//! crashes during a put, a random choice decides whether the put takes effect.
 //!
-//! Random numbers come from the store's own generator and from that of the fault. The store answers
-//! with the objects as it holds them; the cluster must detect damaged ones.
+//! Random numbers come from the store's own generator, or from the generator of the fault that
+//! damages an object. The store does not verify the objects that it returns, so the cluster must
+//! detect corruption itself.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,30 +26,30 @@ use crate::trace::{Field, Trace};
 
 /// Minimum and maximum duration of a call, in milliseconds. Object stores are slower than disks.
 const LATENCY_MS: (u64, u64) = (8, 60);
-/// Time limit of a node's call, as in production.
+/// Timeout of a call to the store. It is the same as in production.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The kinds of temporary faults of the store.
+/// A temporary fault of the object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreFault {
-    /// Unreachable for these nodes; for all if empty.
+    /// The store is unreachable from these nodes, or from all nodes if the list is empty.
     Away(Vec<u64>),
     /// Calls take this much longer.
     Slow(Duration),
-    /// This many changes of a thousand are applied but not acknowledged.
+    /// This fraction of changes, in thousandths, is applied but not acknowledged.
     Doubtful(u32),
 }
 
-/// The kinds of damage to an object.
+/// Permanent damage to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectDamage {
-    /// The object is lost.
+    /// The object is deleted.
     Lost,
     /// One byte of the object is changed.
     Changed,
 }
 
-/// The store. Clones share it.
+/// A simulated object store. Clones share the same state.
 #[derive(Clone)]
 pub struct SimStore {
     inner: Arc<Inner>,
@@ -66,15 +67,15 @@ struct State {
     rng: ChaCha12Rng,
 }
 
-/// The random numbers of a call. They are drawn in advance, so that the end of another call cannot
-/// change them.
+/// The random values for one call. They are generated when the call starts, so that they do not
+/// depend on when other calls finish.
 #[derive(Clone, Copy)]
 struct CallRandomness {
-    /// Duration of the way there, and of the way back.
+    /// One-way latency, which applies to both the request and the response.
     half: Duration,
-    /// True if the call arrives although its node dies.
+    /// Whether the request still reaches the store if the calling node crashes.
     arrives: bool,
-    /// Number below a thousand that decides whether an unreliable store acknowledges the call.
+    /// A number below 1,000 that determines whether an unreliable store acknowledges the call.
     doubt: u32,
 }
 
@@ -85,23 +86,23 @@ impl SimStore {
         Self { inner: Arc::new(Inner { clock, trace, state: Mutex::new(state) }) }
     }
 
-    /// Returns the store's interface for one incarnation of a node.
+    /// Returns a handle to the store for one incarnation of a node.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<dyn ObjectStorage> {
         Arc::new(Attached { store: self.clone(), node, scope })
     }
 
-    /// Starts a fault.
+    /// Starts a fault and registers it under the id `fault`.
     pub fn begin_fault(&self, fault: u32, store_fault: StoreFault) {
         self.inner.state.lock().ailments.insert(fault, store_fault);
     }
 
-    /// Ends a fault.
+    /// Ends the fault with the id `fault`.
     pub fn recover(&self, fault: u32) {
         self.inner.state.lock().ailments.remove(&fault);
     }
 
-    /// Damages one of the objects whose names contain `part`. Returns its name, or `None` if there
-    /// is no suitable object.
+    /// Damages a random object whose name contains `part`. Returns the object's name, or `None` if
+    /// there is no suitable object.
     pub fn damage(&self, part: &str, damage: ObjectDamage, rng: &mut ChaCha12Rng) -> Option<String> {
         let mut state = self.inner.state.lock();
         let may = |(name, bytes): (&String, &Bytes)| {
@@ -125,7 +126,7 @@ impl SimStore {
         Some(name)
     }
 
-    /// Returns all objects by name, for checks.
+    /// Returns all objects by name, so that checks can inspect them.
     pub fn all(&self) -> BTreeMap<String, Bytes> {
         self.inner.state.lock().objects.clone()
     }
@@ -158,7 +159,7 @@ impl SimStore {
         self.inner.state.lock().ailments.values().any(doubts)
     }
 
-    /// Applies a change now.
+    /// Applies a change immediately and records it in the trace.
     fn apply(&self, node: NodeId, change: &Change) {
         let (kind, name) = match change {
             Change::Put(name, bytes) => {
@@ -179,8 +180,8 @@ enum Change {
     Remove(String),
 }
 
-/// A change on its way. If it is dropped before its arrival, its random numbers decide whether it
-/// still arrives.
+/// A change that has not reached the store yet. If it is dropped early, for example because the
+/// node crashed, `arrives` determines whether it is still applied.
 struct InFlightChange {
     store: SimStore,
     node: NodeId,
@@ -204,7 +205,7 @@ impl Drop for InFlightChange {
     }
 }
 
-/// The store as one incarnation of a node reaches it.
+/// The handle through which one incarnation of a node accesses the store.
 struct Attached {
     store: SimStore,
     node: NodeId,
@@ -212,11 +213,12 @@ struct Attached {
 }
 
 fn away() -> ObjectError {
-    ObjectError::Unavailable("nobody answers".to_owned())
+    ObjectError::Unavailable("no response".to_owned())
 }
 
 impl Attached {
-    /// Reads the objects at the time at which the request arrives.
+    /// Simulates a read call. `read_objects` runs at the time at which the request reaches the
+    /// store.
     fn read_objects<T: Send + 'static>(
         &self,
         read_objects: impl FnOnce(&BTreeMap<String, Bytes>) -> Result<T, ObjectError> + Send + 'static,
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_keeps_what_it_is_given_for_all_nodes_and_lists_it_in_order() {
+    async fn objects_are_visible_to_all_nodes_and_listed_in_order() {
         let (store, one) = store(1);
         let other = store.attach(NodeId(2), Scope::new([1; 32]));
         for name in ["b/2", "b/10", "bb/1", "a"] {
@@ -336,11 +338,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_node_does_not_live_to_hear_of_happens_or_not_and_alike_each_time() {
+    async fn the_seed_determines_whether_an_interrupted_put_takes_effect() {
         let outcomes = |seed| {
             let (store, objects) = store(seed);
             for number in 0..40 {
-                // Poll the put once, so that it is on its way, and drop it.
+                // Poll the put once so that it is in flight, and then drop it.
                 assert!(objects.put(&format!("{number}"), Bytes::new()).now_or_never().is_none());
             }
             store.all().into_keys().collect::<Vec<_>>()
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_away_from_whom_a_fault_says_until_the_fault_is_over() {
+    async fn the_store_is_unreachable_from_the_affected_nodes_until_the_fault_ends() {
         let (store, one) = store(2);
         let other = store.attach(NodeId(2), Scope::new([1; 32]));
         store.begin_fault(5, StoreFault::Away(vec![1]));
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_store_takes_its_time_and_timeout_ends() {
+    async fn a_slow_store_delays_calls_up_to_the_timeout() {
         let (store, objects) = store(3);
         let slow = |seconds| store.begin_fault(1, StoreFault::Slow(Duration::from_secs(seconds)));
         slow(5);
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_doubtful_store_does_what_it_does_not_acknowledge() {
+    async fn an_unreliable_store_applies_changes_without_acknowledging_them() {
         let (store, objects) = store(4);
         store.begin_fault(1, StoreFault::Doubtful(1_000));
         assert_eq!(objects.put("a", Bytes::from_static(b"x")).await, Err(away()));
@@ -390,7 +392,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn objects_are_harmed_one_at_a_time_and_of_the_kind_that_is_meant() {
+    async fn damage_affects_exactly_one_matching_object() {
         let (store, objects) = store(5);
         for name in ["seg/1", "seg/2", "empty"] {
             let bytes = Bytes::from_static(if name == "empty" { b"" } else { b"0123456789" });
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_handle_of_a_dead_node_reaches_nothing() {
+    async fn the_handle_of_a_dead_node_cannot_reach_the_store() {
         let (store, _) = store(6);
         let scope = Scope::new([2; 32]);
         let objects = store.attach(NodeId(3), scope.clone());

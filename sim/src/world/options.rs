@@ -1,4 +1,4 @@
-//! Options with which the nodes of a plan start.
+//! Builds the startup options of the simulated nodes.
 
 use nethical_cluster::runtime::options::Options;
 use nethical_policy::default_bundle_text;
@@ -35,12 +35,13 @@ impl Fleet {
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,
-            // Plans shorten these.
+            // Plans that test tiering override these ages with knobs.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
             archive_after_s: 400 * 24 * 60 * 60,
             copy_bytes_per_s: 1024 * 1024,
-            // The witness knows only the first era.
+            // A restored cluster has no witness, because the witness is configured only for the log
+            // of the first era.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
             clock_jump_max_s: 2 * 24 * 60 * 60,
             backup: self.inner.backup.location(),

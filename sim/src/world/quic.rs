@@ -1,7 +1,8 @@
-//! Runs the cluster's own QUIC transport on simulated datagrams, with seeded handshakes.
+//! Runs the production QUIC transport on the simulated UDP network, with deterministic handshakes.
 //!
-//! quinn, rustls and ring are those of production. Both sides present certificates, which expire by
-//! the machines' simulated clocks. Only the socket and the source of random numbers are replaced.
+//! It uses quinn, rustls and `ring` as production does, and replaces only the socket and the source
+//! of random numbers. Both sides present certificates, whose expiry is checked against the
+//! machines' simulated clocks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,22 +30,22 @@ use crate::world::udp::{UdpNetwork, address_of};
 
 mod provider;
 
-/// Validity of certificates before the start of the run, and after it.
+/// Certificates are valid for this long before and after the start of the run.
 const VALID: Duration = Duration::from_secs(365 * 86_400);
-/// Prefix of an Ed25519 seed of 32 bytes in PKCS #8.
+/// The PKCS #8 header that precedes a 32-byte Ed25519 seed.
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Id of the simulated cluster's keys.
+/// Keyring id of the simulated cluster.
 const KEYRING_ID: [u8; 32] = [1; 32];
 
-/// A node's certificate and its key.
+/// A node's certificate and private key.
 struct Identity {
     certificate: CertificateDer<'static>,
     key: PrivatePkcs8KeyDer<'static>,
 }
 
-/// Creates the QUIC network of all nodes of a plan.
+/// Creates the QUIC network for all nodes in a plan.
 pub fn network(plan: &Plan, clock: &SimClock, trace: &Trace, links: &Links) -> QuicNetwork {
     let links = links.clone();
     let conditions = Arc::new(move |from, to| links.condition(from, to));
@@ -52,7 +53,7 @@ pub fn network(plan: &Plan, clock: &SimClock, trace: &Trace, links: &Links) -> Q
     QuicNetwork::new(plan.seed, plan.nodes(), udp).expect("every seed makes keys and certificates")
 }
 
-/// The QUIC transports of a run's nodes.
+/// Creates and connects the QUIC transports of the nodes in a run.
 pub struct QuicNetwork {
     udp: UdpNetwork,
     ca: CertificateDer<'static>,
@@ -60,7 +61,8 @@ pub struct QuicNetwork {
 }
 
 impl QuicNetwork {
-    /// Creates an authority and a certificate for each node from the seed.
+    /// Creates a certificate authority and a certificate for each node. All keys are derived from
+    /// `seed`.
     pub fn new(seed: u64, nodes: impl IntoIterator<Item = NodeId>, udp: UdpNetwork) -> Result<Self, rcgen::Error> {
         let (key, _) = key_pair(seed, "certificate authority")?;
         let params = authority();
@@ -74,12 +76,13 @@ impl QuicNetwork {
         Ok(Self { udp, ca, nodes })
     }
 
-    /// Returns the number of datagrams so far.
+    /// Returns the number of datagrams sent so far.
     pub fn datagrams(&self) -> u64 {
         self.udp.sent()
     }
 
-    /// Creates the transport of a starting node. Its earlier transports are dead.
+    /// Creates the transport for a node that is starting. The node's earlier transports stop
+    /// working.
     pub fn attach(
         &self,
         node: NodeId,
@@ -87,7 +90,7 @@ impl QuicNetwork {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<QuicPeerTransport>, QuicError> {
         let Some(own) = self.nodes.get(&node) else {
-            return Err(QuicError::Certificates(format!("there is none for node {node}")));
+            return Err(QuicError::Certificates(format!("no certificate was created for node {node}")));
         };
         let socket = self.udp.attach(node, scope.clone());
         let options = QuicOptions {
@@ -103,24 +106,26 @@ impl QuicNetwork {
         QuicPeerTransport::bind(scope, clock, options)
     }
 
-    /// Removes a node: nothing listens at its address, and its transport is dead.
+    /// Disconnects a node. Its transport stops working, and nothing listens at its address.
     pub fn detach(&self, node: NodeId) {
         self.udp.detach(node);
     }
 
-    /// Ends all transmissions.
+    /// Shuts down the network and drops all in-flight datagrams.
     pub fn end(&self) {
         self.udp.end();
     }
 }
 
-/// Refuses every name: the simulated network knows nodes by their addresses.
+/// A resolver that fails for every host name, because simulated nodes are reached only by IP
+/// address.
 fn no_names(name: &str) -> BoxFuture<'static, Resolution> {
     let error = io::Error::new(io::ErrorKind::NotFound, format!("{name} is not an address"));
     futures::future::ready(Err(error)).boxed()
 }
 
-/// Returns the key pair of a purpose, for rcgen and for rustls.
+/// Derives a key pair from `seed` and `purpose`. Returns it in the formats of both rcgen and
+/// rustls.
 fn key_pair(seed: u64, purpose: &str) -> Result<(KeyPair, PrivatePkcs8KeyDer<'static>), rcgen::Error> {
     let key = PrivatePkcs8KeyDer::from([&PKCS8_ED25519[..], &rng::seed_of(seed, purpose)].concat());
     Ok((KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?, key))
@@ -135,8 +140,8 @@ fn authority() -> CertificateParams {
     params
 }
 
-/// Returns a certificate's parameters as the transport requires them: the node's name, and both
-/// usages.
+/// Returns the parameters of a node's certificate. The transport requires the node's name, and key
+/// usages for both server and client authentication.
 fn leaf(node: NodeId) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(vec![format!("node-{node}.nethical")])?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -1,5 +1,5 @@
-//! The receiver of all channels. It keeps what it gets, is down for a while, and loses
-//! some of its answers.
+//! Simulates the endpoint that receives all webhook notifications. It records the events that
+//! arrive, is down for part of the run, and loses some of its responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,29 +14,29 @@ use nethical_env::courier::{DeliveryError, NotificationSender, OutboundMessage};
 
 /// Time that a delivery takes.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
-/// The receiver is down in these seconds after the start.
+/// The period during which the receiver is down, in seconds since the start of the run.
 const DOWN_S: std::ops::Range<u64> = 12..20;
-/// Every so many answers, one is lost.
+/// One in this many responses is lost.
 const LOST_EVERY: u64 = 17;
 
-/// The events that have arrived. Cheap to clone.
+/// A simulated webhook receiver that records the events that arrive. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Receiver(Arc<Mutex<Arrived>>);
 
 #[derive(Default)]
 struct Arrived {
     requests: u64,
-    /// Bodies by `webhook-id`.
+    /// Request bodies, keyed by their `webhook-id` header.
     events: BTreeMap<String, String>,
 }
 
 impl Receiver {
-    /// The bodies of all webhooks, by their ids.
+    /// Returns the bodies of all received webhooks, keyed by their ids.
     pub fn events(&self) -> BTreeMap<String, String> {
         self.0.lock().events.clone()
     }
 
-    /// A courier that delivers here.
+    /// Returns a notification sender that delivers to this receiver.
     pub fn courier(&self, clock: Arc<dyn Clock>) -> Arc<dyn NotificationSender> {
         Arc::new(SimNotificationSender { receiver: self.clone(), clock })
     }

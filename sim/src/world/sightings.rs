@@ -1,8 +1,9 @@
-//! Notes on which nodes the records of homes and partitions were seen, for the check `residency`.
+//! Records on which nodes the data of each home and partition was observed, for the `residency`
+//! check.
 //!
-//! It stands between each node and its transport, and so depends on nothing that
-//! the cluster reports. A message shows a home by the mark in a request id, and a Raft message
-//! shows its partition. Runs without a residency are not watched.
+//! The observer wraps each node's transport, so it does not depend on anything that the cluster
+//! reports. It identifies a message's home by the marker in a request id, and the partition of a
+//! Raft message by its group id. Transports are not wrapped in runs without a residency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,26 +21,26 @@ use nethical_raft::codec::group_of;
 use crate::engine::clock::SimClock;
 use crate::plan::homes::Homes;
 
-/// The owner of what was seen.
+/// The home or Raft group to which observed data belongs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// A home, by name.
+    /// A home, identified by its name.
     Home(String),
-    /// A group.
+    /// A Raft group.
     Group(GroupId),
 }
 
-/// The first time that something of an owner was seen on a node. Residencies only ever widen, so
-/// later times prove nothing more.
+/// The first observation of an owner's data on a node. Residencies only widen, so if the first
+/// observation is allowed, all later ones are allowed too.
 #[derive(Debug, Clone)]
 pub struct ResidencyObservation {
-    /// True time.
+    /// Time of the observation, on the simulator's clock without skew.
     pub at: Duration,
-    /// What was seen, in words.
+    /// Human-readable description of the observed data.
     pub what: String,
 }
 
-/// All sightings of a run. Clones share them.
+/// All residency observations of a run. Clones share the same state.
 #[derive(Clone)]
 pub struct ResidencyObservations {
     clock: SimClock,
@@ -48,17 +49,18 @@ pub struct ResidencyObservations {
 }
 
 impl ResidencyObservations {
-    /// Begins without sightings.
+    /// Creates an empty set of observations.
     pub fn new(clock: SimClock, homes: Arc<Homes>) -> Self {
         Self { clock, homes, first: Arc::default() }
     }
 
-    /// Returns the sightings so far.
+    /// Returns the first observation so far for each owner and node.
     pub fn all(&self) -> BTreeMap<(Owner, NodeId), ResidencyObservation> {
         self.first.lock().clone()
     }
 
-    /// Notes that something is on a node now.
+    /// Records that data of `owner` is on `node` now. `what` is called only for the first such
+    /// observation.
     pub fn note(&self, owner: Owner, node: NodeId, what: impl FnOnce() -> String) {
         self.first
             .lock()
@@ -66,14 +68,14 @@ impl ResidencyObservations {
             .or_insert_with(|| ResidencyObservation { at: self.clock.real(), what: what() });
     }
 
-    /// Notes a file on a node's disk.
+    /// Records a file on a node's disk, if the file belongs to a Raft group.
     pub fn note_file(&self, node: NodeId, path: &str) {
         if let Some(group) = group_of_file(path) {
             self.note(Owner::Group(group), node, || format!("the file {path}"));
         }
     }
 
-    /// Notes a call or its answer on both of its nodes.
+    /// Records the data in a request or response as observed on both the sender and the receiver.
     fn note_message(&self, (from, to): (NodeId, NodeId), kind: u16, body: &[u8], group: Option<u32>) {
         let homes = self.homes.marked(body).map(|home| Owner::Home(home.to_owned()));
         for owner in homes.chain(group.map(|group| Owner::Group(GroupId(group)))) {
@@ -83,7 +85,8 @@ impl ResidencyObservations {
         }
     }
 
-    /// Returns a node's environment with a transport that is watched.
+    /// Wraps the transport in `env` so that its messages are observed. Returns `env` unchanged if
+    /// no home has a residency.
     pub fn watching(&self, node: NodeId, env: Env) -> Env {
         if !self.homes.have_residency() {
             return env;
@@ -93,7 +96,8 @@ impl ResidencyObservations {
     }
 }
 
-/// Returns the group of a snapshot (`snap/7.snap`) or of an audit segment (`audit/00007-1/…`).
+/// Returns the group that owns a snapshot file (`snap/7.snap`) or an audit segment
+/// (`audit/00007-1/…`).
 fn group_of_file(path: &str) -> Option<GroupId> {
     let number = match path.split('/').collect::<Vec<_>>()[..] {
         ["snap", name] => name.split_once('.')?.0,
@@ -103,7 +107,7 @@ fn group_of_file(path: &str) -> Option<GroupId> {
     number.parse().ok().map(GroupId)
 }
 
-/// A node's transport.
+/// A wrapper around a node's transport that observes its calls and their responses.
 struct Watched {
     inner: Arc<dyn Transport>,
     sightings: ResidencyObservations,
@@ -111,7 +115,7 @@ struct Watched {
 }
 
 impl Transport for Watched {
-    /// A call counts when it is made, whether it arrives or not.
+    /// Records the request when it is sent, even if it never arrives.
     fn call(
         &self,
         to: NodeId,
@@ -151,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_names_of_files_tell_their_group() {
+    fn the_group_of_a_file_is_parsed_from_its_path() {
         let log = LogId { group: GroupId(7), era: 1 };
         for path in [format!("{}/0.seg", dir_of(log)), "snap/7.snap".to_owned()] {
             assert_eq!(group_of_file(&path), Some(log.group), "{path}");

@@ -1,10 +1,14 @@
-//! The simulated network with whole calls: an in-memory [`Transport`] for each node.
+//! A simulated network that delivers complete messages instead of datagrams. It provides an
+//! in-memory [`Transport`] for each node.
 //!
-//! Each lane from one node to another is an ordered queue. The present state of the
-//! [`Link`] decides whether a message is late, lost or duplicated; a cut
-//! drops messages on their way. Handles belong to one incarnation of a node, and die with it. A
-//! caller gets `NotSent` only if there is no connection and none can be made. On a connection that
-//! has only been silent for a moment, the call is sent and may be `Lost`.
+//! Each lane from one node to another is an ordered queue. The current state of the [`Link`]
+//! determines whether a message is delayed, dropped or duplicated. Cutting a link also drops the
+//! messages that are in flight. A transport belongs to one incarnation of a node and stops working
+//! when that incarnation ends.
+//!
+//! A caller gets `NotSent` only if there is no connection and none can be established. If a
+//! connection broke so recently that it has not timed out yet, the call is sent and may fail with
+//! `Lost`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,23 +29,24 @@ use crate::engine::clock::SimClock;
 use crate::trace::{Field, Trace};
 use crate::world::links::{Link, Links};
 
-/// Maximum number of messages on their way in one lane.
+/// Maximum number of messages in flight in one lane.
 const LANE_QUEUE_MAX: usize = 4_096;
-/// Silence of the other end after which a connection is given up.
+/// A connection is closed if the peer has not responded for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Jitter of a healthy link, in percent of its latency.
+/// Maximum jitter of a healthy link, as a percentage of its latency.
 const JITTER_PERCENT: u64 = 15;
-/// Duration of a failed attempt to connect. An immediate error would let callers busy-loop.
+/// Time that a failed connection attempt takes. An immediate error would let callers busy-loop.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// All links between all nodes. Clones share them.
+/// The simulated network between all nodes. Clones share the same state.
 #[derive(Clone)]
 pub struct Network {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// Scope of messages on their way, which outlive their sender's node.
+    /// Scope for the tasks that deliver messages. It is separate from the nodes' scopes, because an
+    /// in-flight message outlives a crash of its sender.
     scope: Scope,
     clock: SimClock,
     trace: Trace,
@@ -53,24 +58,25 @@ struct State {
     rng: ChaCha12Rng,
     ends: BTreeMap<NodeId, Endpoint>,
     lanes: BTreeMap<(NodeId, NodeId, Lane), Carrier>,
-    /// Time of a connection's last answer.
+    /// Time at which each connection last received a response.
     heard: BTreeMap<(NodeId, NodeId), Duration>,
     /// Time until which a link with limited bandwidth is busy.
     busy: BTreeMap<(NodeId, NodeId), Duration>,
 }
 
-/// One node's end of the network.
+/// The state of one node's network endpoint.
 #[derive(Default)]
 struct Endpoint {
     incarnation: u64,
     scope: Option<Scope>,
     service: Option<Arc<dyn Service>>,
-    /// Nodes with which this one talks; `None` for all, until the node names them.
+    /// The nodes that this node communicates with. It is `None`, which allows all nodes, until the
+    /// node sets its member list.
     members: Option<BTreeSet<NodeId>>,
     cluster_id: Option<[u8; 32]>,
 }
 
-/// One lane in one direction.
+/// The queue of one lane in one direction.
 struct Carrier {
     queue: mpsc::Sender<Packet>,
     last_arrival: Duration,
@@ -79,7 +85,7 @@ struct Carrier {
 struct Packet {
     arrives: Duration,
     sender: u64,
-    /// The cluster to which the sender was bound.
+    /// Id of the cluster that the sender belonged to when it sent the message.
     cluster_id: Option<[u8; 32]>,
     receiver: u64,
     kind: u16,
@@ -89,7 +95,7 @@ struct Packet {
     is_doubled: bool,
 }
 
-/// Sender, receiver and lane.
+/// The sender, receiver and lane of a message.
 #[derive(Clone, Copy)]
 struct Path {
     from: NodeId,
@@ -104,7 +110,8 @@ impl Network {
         Self { inner: Arc::new(Inner { scope: Scope::new([0; 32]), clock, trace, links, state }) }
     }
 
-    /// Creates the transport of a starting node. Its earlier transports are dead.
+    /// Creates the transport for a node that is starting. The node's earlier transports stop
+    /// working.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<SimTransport> {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
@@ -114,20 +121,21 @@ impl Network {
         Arc::new(SimTransport { network: self.clone(), node, incarnation })
     }
 
-    /// Removes a node: nothing listens there, and its transport is dead.
+    /// Disconnects a node. Its transport stops working, and it no longer receives calls.
     pub fn detach(&self, node: NodeId) {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
         *end = Endpoint { incarnation: end.incarnation + 1, ..Endpoint::default() };
     }
 
-    /// Ends all transmissions.
+    /// Shuts down the network and drops all in-flight messages.
     pub fn end(&self) {
         self.inner.scope.kill();
         *self.inner.state.lock() = State::of(crate::engine::rng::fork(0, "ended"));
     }
 
-    /// Sends a message. The error names the obstacle.
+    /// Sends a message and returns a receiver for the response. The error says why the message
+    /// could not be sent.
     fn post(
         &self,
         transport: &SimTransport,
@@ -147,7 +155,7 @@ impl Network {
             return Err("no such peer");
         }
         if !state.knows(to, path.from) {
-            return Err("this node is not a member there");
+            return Err("the peer does not list this node as a member");
         }
         let receiver = state.ends.get(&to).filter(|end| end.service.is_some()).map(|end| end.incarnation);
         let (reply, answer) = oneshot::channel();
@@ -156,7 +164,7 @@ impl Network {
             return match silent_for {
                 // The sender cannot tell yet that the connection is broken.
                 Some(silent_for) if silent_for < IDLE_TIMEOUT => Ok(answer),
-                _ => Err("nobody answers there"),
+                _ => Err("the peer is unreachable"),
             };
         };
         let latency = state.latency(path, &link, body.len(), now);
@@ -191,7 +199,7 @@ impl Network {
         })
     }
 
-    /// Delivers the messages of one lane in order, until the network ends.
+    /// Delivers the messages of one lane in order, until the network shuts down.
     async fn carry(self, path: Path, mut packets: mpsc::Receiver<Packet>) {
         while let Some(packet) = packets.recv().await {
             self.inner.clock.reach(packet.arrives).await;
@@ -206,7 +214,7 @@ impl Network {
 
     #[allow(
         clippy::async_yields_async,
-        reason = "handling begins here, in order, and goes on as a task of the receiver"
+        reason = "handlers start here to preserve message order, and continue as tasks of the receiver"
     )]
     async fn deliver(&self, path: Path, packet: Packet) {
         let Packet { sender, cluster_id, receiver, kind, body, reply, is_lost, .. } = packet;
@@ -233,7 +241,8 @@ impl Network {
         });
     }
 
-    /// Returns the receiver of a message, if it can still be delivered.
+    /// Returns the scope and service of the receiving node, or `None` if the message can no longer
+    /// be delivered.
     fn receiver(&self, path: Path, incarnation: u64) -> Option<(Scope, Arc<dyn Service>)> {
         if self.inner.links.condition(path.from, path.to).is_cut {
             return None;
@@ -246,7 +255,8 @@ impl Network {
         Some((end.scope.clone()?, end.service.clone()?))
     }
 
-    /// Sends an answer back. Answers in one lane may overtake each other, as over QUIC.
+    /// Sends a response back to the caller. As with QUIC, responses in the same lane may arrive out
+    /// of order.
     fn answer(
         &self,
         path: Path,
@@ -325,7 +335,8 @@ impl State {
         self.ends.get(&node).is_some_and(|end| end.incarnation == incarnation && end.scope.is_some())
     }
 
-    /// Returns false if `node` has named its members and the other node is none.
+    /// Returns `true` if `other` is in the member list of `node`, or if `node` has not set a member
+    /// list yet.
     fn knows(&self, node: NodeId, other: NodeId) -> bool {
         let members = self.ends.get(&node).and_then(|end| end.members.as_ref());
         members.is_none_or(|members| members.contains(&other))
@@ -339,7 +350,8 @@ impl State {
         permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
 
-    /// Returns a message's travel time in whole milliseconds, the resolution of tokio's timers.
+    /// Returns a message's transit time in whole milliseconds, which is the resolution of Tokio's
+    /// timers.
     fn latency(&mut self, path: Path, link: &Link, bytes: usize, now: Duration) -> Duration {
         let usual = (link.latency_ms * JITTER_PERCENT).div_ceil(100);
         let jitter = self.rng.random_range(0..=usual + link.jitter_ms);
@@ -354,7 +366,7 @@ impl State {
     }
 }
 
-/// One incarnation of a node on the network.
+/// The transport of one incarnation of a node.
 pub struct SimTransport {
     network: Network,
     node: NodeId,
@@ -414,7 +426,7 @@ impl Transport for SimTransport {
                 Some(Err(_)) => clock.sleep(timeout.saturating_sub(clock.now().saturating_sub(begun))).await,
                 None => {}
             }
-            Err(TransportError::Lost { to, why: "no answer came in time".to_owned() })
+            Err(TransportError::Lost { to, why: "timed out waiting for a response".to_owned() })
         }
         .boxed()
     }
@@ -429,7 +441,7 @@ impl Transport for SimTransport {
         }
     }
 
-    /// Ignores the addresses: this network delivers by node id.
+    /// Stores only the node ids, because this network does not use addresses.
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         let mut state = self.network.inner.state.lock();
         if !state.is_alive(self.node, self.incarnation) {

@@ -1,11 +1,13 @@
-//! The simulated UDP network, with sockets for quinn.
+//! A simulated UDP network that provides sockets for quinn.
 //!
-//! A datagram takes the link's latency plus a small random delay, and datagrams stay in order.
-//! Faults lose, duplicate and reorder them, and limit bandwidth; a cut drops those on their way. A
-//! node keeps its address after a death, so datagrams on their way reach its next incarnation if it
-//! already listens. The socket of a dead incarnation receives nothing, and what it sends is lost.
+//! Without faults, datagrams arrive in order, after the link's latency plus a small random delay.
+//! Faults drop, duplicate and reorder datagrams, and limit bandwidth. Cutting a link also drops the
+//! datagrams that are in flight.
 //!
-//! The trace holds times and sizes, never contents.
+//! A node keeps its address across restarts, so in-flight datagrams reach its next incarnation if
+//! that is already listening. The socket of a dead incarnation can neither send nor receive.
+//!
+//! The trace records the times and sizes of datagrams, but not their contents.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,25 +32,27 @@ use crate::engine::clock::SimClock;
 use crate::trace::{Field, Trace};
 use crate::world::links::Link;
 
-/// Maximum size of a datagram: an Ethernet frame without its IP and UDP headers.
+/// Maximum size of a datagram. It equals the Ethernet MTU minus the IP and UDP headers.
 const DATAGRAM_BYTES_MAX: usize = 1_472;
-/// Maximum number of datagrams on their way to one node. Further ones are lost.
+/// Maximum number of datagrams in flight to one node. Additional datagrams are dropped.
 const INBOX_MAX: usize = 16_384;
-/// Maximum backlog of a link with limited bandwidth, as time. Further datagrams are lost.
+/// Maximum queueing delay on a link with limited bandwidth. Datagrams that would wait longer are
+/// dropped.
 const BACKLOG_MAX: Duration = Duration::from_millis(250);
-/// Maximum random delay, in percent of a link's latency. It does not reorder datagrams.
+/// Maximum random delay, as a percentage of a link's latency. This delay does not reorder
+/// datagrams.
 const JITTER_PERCENT: u64 = 15;
-/// Maximum number of datagrams that quinn may send at once.
+/// Maximum number of datagrams that quinn may pass in one send call.
 const SEGMENTS_MAX: usize = 10;
-/// Port of every node.
+/// The UDP port on which every node listens.
 const PORT: u16 = 4_433;
-/// Network prefix of the addresses. The rest is the node's id.
+/// IPv6 prefix of all node addresses. The low bits of an address are the node id.
 const PREFIX: u128 = 0xfd00 << 112;
 
-/// Returns the present condition of the link between two nodes.
+/// A callback that returns the current condition of the link from one node to another.
 pub type Conditions = Arc<dyn Fn(NodeId, NodeId) -> Link + Send + Sync>;
 
-/// Returns the address of a node, the same for all its incarnations.
+/// Returns the address of a node. It does not change when the node restarts.
 pub fn address_of(node: NodeId) -> SocketAddr {
     SocketAddr::V6(SocketAddrV6::new(Ipv6Addr::from_bits(PREFIX | u128::from(node.0)), PORT, 0, 0))
 }
@@ -60,7 +64,7 @@ fn node_of(address: SocketAddr) -> Option<NodeId> {
     }
 }
 
-/// All links between all nodes. Clones share them.
+/// The simulated UDP network between all nodes. Clones share the same state.
 #[derive(Clone)]
 pub struct UdpNetwork {
     inner: Arc<Inner>,
@@ -75,24 +79,24 @@ struct Inner {
 
 struct State {
     rng: ChaCha12Rng,
-    /// Number of datagrams sent so far. Of several that arrive at the same time, the one sent first
-    /// is received first.
+    /// Number of datagrams sent so far. It also serves as a sequence number, so that datagrams with
+    /// the same arrival time are received in the order in which they were sent.
     sent: u64,
     hosts: BTreeMap<NodeId, Host>,
     paths: BTreeMap<(NodeId, NodeId), Path>,
 }
 
-/// The listener at one address, and the datagrams on their way to it.
+/// The receiver at one address, and the datagrams in flight to it.
 #[derive(Default)]
 struct Host {
     incarnation: u64,
     listens: bool,
-    /// Datagrams by time of arrival and order of sending.
+    /// Datagrams keyed by arrival time and sequence number.
     inbox: BTreeMap<(Duration, u64), Datagram>,
     reader: Option<Waker>,
 }
 
-/// One direction between two nodes.
+/// The state of the link from one node to another, in one direction.
 #[derive(Default)]
 struct Path {
     last_arrival: Duration,
@@ -106,13 +110,13 @@ struct Datagram {
 }
 
 impl UdpNetwork {
-    /// Creates a network whose links always have the state that `conditions` returns.
+    /// Creates a network that calls `conditions` to get the current state of a link.
     pub fn new(clock: SimClock, trace: Trace, rng: ChaCha12Rng, conditions: Conditions) -> Self {
         let state = Mutex::new(State { rng, sent: 0, hosts: BTreeMap::new(), paths: BTreeMap::new() });
         Self { inner: Arc::new(Inner { clock, trace, conditions, state }) }
     }
 
-    /// Creates the socket of a starting node. Its earlier sockets are dead.
+    /// Creates the socket for a node that is starting. The node's earlier sockets stop working.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<SimSocket> {
         self.drop_arrived(node);
         let mut state = self.inner.state.lock();
@@ -124,7 +128,7 @@ impl UdpNetwork {
         Arc::new(SimSocket { network: self.clone(), node, incarnation: host.incarnation, scope, timer })
     }
 
-    /// Removes a node: nothing listens at its address, and its socket is dead.
+    /// Disconnects a node. Its socket stops working, and nothing listens at its address.
     pub fn detach(&self, node: NodeId) {
         let mut state = self.inner.state.lock();
         let host = state.hosts.entry(node).or_default();
@@ -133,7 +137,8 @@ impl UdpNetwork {
         host.reader = None;
     }
 
-    /// Returns the number of datagrams so far, without those that were lost when they were sent.
+    /// Returns the number of datagrams sent so far, excluding those that were dropped at the
+    /// sender.
     pub fn sent(&self) -> u64 {
         self.inner.state.lock().sent
     }
@@ -145,7 +150,7 @@ impl UdpNetwork {
         state.paths.clear();
     }
 
-    /// Drops datagrams that arrived while nothing was listening.
+    /// Drops the datagrams that arrived while the node was not listening.
     fn drop_arrived(&self, node: NodeId) {
         let mut lost = Vec::new();
         if let Some(host) = self.inner.state.lock().hosts.get_mut(&node) {
@@ -183,8 +188,8 @@ impl UdpNetwork {
         }
     }
 
-    /// Fills the buffers with the datagrams that have arrived. If there are none, returns when to
-    /// try again.
+    /// Fills the buffers with the datagrams that have arrived. If none has arrived, the result says
+    /// when to try again.
     fn receive(
         &self,
         socket: &SimSocket,
@@ -230,11 +235,11 @@ impl UdpNetwork {
 enum Received {
     /// This many datagrams were received.
     Datagrams(usize),
-    /// None was received. The next known one arrives at this time.
+    /// No datagram has arrived. The next in-flight datagram arrives at this time.
     Until(Duration),
-    /// None was received, and none is on its way.
+    /// No datagram has arrived, and none is in flight.
     Nothing,
-    /// The socket is dead.
+    /// The socket belongs to a dead incarnation and will never receive anything.
     Never,
 }
 
@@ -246,7 +251,8 @@ impl Host {
 }
 
 impl State {
-    /// Returns the arrival times of a datagram and its duplicate, or the reason for its loss.
+    /// Returns the arrival times of a datagram and of its duplicate, if any. If the datagram is
+    /// dropped, the error is the name of the trace event.
     fn arrivals(
         &mut self,
         now: Duration,
@@ -280,7 +286,8 @@ impl State {
         Ok([Some(arrives + self.jitter(link)), double])
     }
 
-    /// Draws a random number only if necessary: most links lose nothing.
+    /// Returns `true` with a probability of `permille` thousandths. Uses no random number if the
+    /// probability is zero, as it is on most links.
     fn happens(&mut self, permille: u32) -> bool {
         permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
@@ -291,13 +298,13 @@ impl State {
     }
 }
 
-/// The socket of one incarnation.
+/// The UDP socket of one incarnation of a node.
 pub struct SimSocket {
     network: UdpNetwork,
     node: NodeId,
     incarnation: u64,
     scope: Scope,
-    /// Wakes the reader at the next arrival.
+    /// Timer that wakes the reader when the next datagram arrives.
     timer: Mutex<Pin<Box<Sleep>>>,
 }
 
@@ -363,7 +370,7 @@ impl AsyncUdpSocket for SimSocket {
     }
 }
 
-/// A sender never waits: datagrams beyond the bandwidth are lost.
+/// A poller that never blocks the sender. Datagrams that exceed the bandwidth are dropped instead.
 #[derive(Debug)]
 struct AlwaysWritable;
 

@@ -1,5 +1,6 @@
-//! A witness outside of the fleet. It keeps its signed checkpoints forever, is slow, loses requests
-//! and answers, and is away for seconds at a time. It has its own random numbers.
+//! Simulates an external witness. It never loses the checkpoints that it has cosigned, but it is
+//! slow, loses requests and responses, and is unavailable for seconds at a time. It has its own
+//! random number generator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +25,16 @@ use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::world::CLUSTER;
 
-/// Requests of a thousand that never arrive, and answers of a thousand that are lost.
+/// Fraction of requests that are lost, in thousandths. The same fraction of responses is lost.
 const LOST_PERMILLE: u32 = 80;
-/// The witness is away in one of this many periods, and the length of a period in seconds.
+/// The witness is unavailable in one out of every `OUTAGE_ONE_IN` periods. Each period lasts
+/// `STRETCH_S` seconds.
 const OUTAGE_ONE_IN: u64 = 5;
 const STRETCH_S: u64 = 4;
-/// Maximum travel time of a request or an answer, in milliseconds.
+/// Maximum round-trip time of a call to the witness, in milliseconds.
 const LATE_MS_MAX: u64 = 900;
 
-/// The witness. Clones share it.
+/// A simulated witness. Clones share the same state.
 #[derive(Clone)]
 pub struct SimWitness {
     inner: Arc<Inner>,
@@ -45,7 +47,7 @@ struct Inner {
 }
 
 struct State {
-    /// Keys of the log that it watches.
+    /// Trusted public keys of the log that the witness monitors.
     keys: Vec<VerifierKey>,
     rng: ChaCha12Rng,
     seen: CosignedTree,
@@ -53,7 +55,8 @@ struct State {
 }
 
 impl SimWitness {
-    /// Creates a witness without signatures, for the run with this seed.
+    /// Creates a witness that has not cosigned anything yet. Its key and random numbers are derived
+    /// from `seed`.
     pub fn new(seed: u64, clock: SimClock) -> Self {
         let cosigner = Cosigner::from_seed("witness.simulated/1", &rng::seed_of(seed, "witness")).expect("a good name");
         let state = State {
@@ -70,23 +73,23 @@ impl SimWitness {
         Witness { url: "http://witness.simulated".to_owned(), key: self.inner.cosigner.verifier_key() }
     }
 
-    /// Adds trusted keys.
+    /// Adds `keys` to the log keys that the witness trusts.
     pub fn learn(&self, keys: Vec<VerifierKey>) {
         let mut state = self.inner.state.lock();
         let new = keys.into_iter().filter(|key| !state.keys.contains(key)).collect::<Vec<_>>();
         state.keys.extend(new);
     }
 
-    /// Waits until a node knows the cluster's first key, and trusts it, as operators would set the
-    /// witness up.
+    /// Waits until a node has the cluster's first signing key, and then trusts that key. This
+    /// simulates an operator who configures the witness.
     pub async fn learn_first_key(self, rules: Arc<Rules>) {
-        // The sender lives as long as `rules`.
+        // The wait cannot fail, because the watch channel's sender lives as long as `rules`.
         let _ = rules.revision().wait_for(|_| !rules.view().signing().keys().is_empty()).await;
         let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
         self.learn(rules.view().signing().generations().keys(&origin));
     }
 
-    /// Returns size and root of every signed tree, in order.
+    /// Returns the size and root hash of every tree that the witness has cosigned, oldest first.
     pub fn signed(&self) -> Vec<(u64, Hash)> {
         self.inner.state.lock().signed.clone()
     }
@@ -116,7 +119,7 @@ impl SimWitness {
 
 impl HttpClient for SimWitness {
     fn get(&self, url: &str, _: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
-        std::future::ready(Err(format!("nothing can be read at {url}"))).boxed()
+        std::future::ready(Err(format!("the simulated witness does not support GET {url}"))).boxed()
     }
 
     fn post(&self, _: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
@@ -127,12 +130,12 @@ impl HttpClient for SimWitness {
             witness.inner.clock.sleep(half).await;
             if question_lost || witness.is_unavailable() {
                 witness.inner.clock.sleep(deadline.saturating_sub(half)).await;
-                return Err("nobody answers".to_owned());
+                return Err("the witness is unreachable".to_owned());
             }
             let judged = witness.judge(&body);
             witness.inner.clock.sleep(half).await;
             if answer_lost {
-                return Err("the answer is lost".to_owned());
+                return Err("the response was lost".to_owned());
             }
             let (status, text) = match judged {
                 Ok(line) => (200, line),

@@ -1,8 +1,10 @@
-//! ring's cryptography with seeded random numbers, so that handshakes follow from the seed.
+//! A rustls crypto provider that uses `ring` with seeded random numbers, so that TLS handshakes are
+//! deterministic.
 //!
-//! Two sources are replaced, and no check: the random numbers of rustls, and the private keys of
-//! key exchanges, which ring would otherwise draw from the operating system. Only a simulator may
-//! use this.
+//! It replaces two sources of randomness: the random bytes that rustls requests, and the private
+//! keys for key exchanges, which `ring` would otherwise get from the operating system. All
+//! verification is unchanged. The keys are predictable, so this provider must never be used outside
+//! the simulator.
 
 use std::sync::Arc;
 
@@ -15,14 +17,14 @@ use rustls::{Error, NamedGroup, PeerMisbehaved};
 
 use nethical_env::Scope;
 
-/// Returns ring's provider with seeded random numbers.
+/// Returns the `ring` provider with seeded random numbers.
 pub(super) fn seeded() -> Arc<CryptoProvider> {
     let ring = rustls::crypto::ring::default_provider();
     Arc::new(CryptoProvider { kx_groups: vec![&ScopedX25519], secure_random: &ScopedRng, ..ring })
 }
 
-/// Draws bytes from the generator of the running task's scope. Fails outside of any scope, where no
-/// handshake may happen.
+/// Returns random bytes from the generator of the current task's scope. Fails outside a scope,
+/// because every handshake must run inside one.
 fn drawn<const LENGTH: usize>() -> Result<[u8; LENGTH], GetRandomFailed> {
     let mut bytes = [0; LENGTH];
     ScopedRng.fill(&mut bytes)?;
@@ -58,7 +60,7 @@ impl SupportedKxGroup for ScopedX25519 {
     }
 }
 
-#[allow(deprecated, reason = "ring takes given bytes for a private key through this type of its own tests alone")]
+#[allow(deprecated, reason = "this test-only type is the only way to give ring a fixed private key")]
 fn private_key(bytes: &[u8; 32]) -> Result<EphemeralPrivateKey, GetRandomFailed> {
     let fixed = ring::test::rand::FixedSliceRandom { bytes };
     EphemeralPrivateKey::generate(&X25519, &fixed).map_err(|_| GetRandomFailed)

@@ -1,4 +1,4 @@
-//! Tests the production transport between two nodes on simulated datagrams.
+//! Tests the production QUIC transport between two nodes on the simulated UDP network.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -24,7 +24,7 @@ impl Service for Echo {
     }
 }
 
-/// Two nodes. B echoes.
+/// Two connected nodes. Node B echoes each message.
 struct Pair {
     network: QuicNetwork,
     clock: SimClock,
@@ -62,7 +62,7 @@ impl Pair {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_seed_gives_one_conversation() {
+async fn the_same_seed_produces_the_same_trace() {
     let mut digests = Vec::new();
     for seed in [1, 1, 2] {
         let pair = pair(seed);
@@ -79,7 +79,7 @@ async fn one_seed_gives_one_conversation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_is_noticed_and_a_repaired_link_is_found_again() {
+async fn a_cut_link_is_detected_and_reconnects_after_repair() {
     let pair = pair(3);
     assert!(pair.call(b"before").await.is_ok());
     pair.link.lock().is_cut = true;
@@ -95,7 +95,7 @@ async fn a_cut_is_noticed_and_a_repaired_link_is_found_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_restarts_tells_its_peers_at_once() {
+async fn peers_reconnect_quickly_to_a_restarted_node() {
     let pair = pair(4);
     assert!(pair.call(b"before").await.is_ok());
     pair.network.detach(B);
@@ -108,7 +108,7 @@ async fn a_node_that_restarts_tells_its_peers_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificates_lapse_by_the_machines_wall() {
+async fn certificates_expire_by_the_machines_wall_clock() {
     let pair = pair(5);
     assert!(pair.call(b"in time").await.is_ok());
     let late = pair.clock.machine(2 * VALID.as_millis() as i64);

@@ -1,4 +1,4 @@
-//! Tests order, latency, cuts and deaths on the simulated network.
+//! Tests ordering, latency, cut links and node crashes on the simulated network.
 
 use super::*;
 use crate::world::links::Effect;
@@ -7,7 +7,7 @@ const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const LATENCY_MS: u64 = 40;
 
-/// Echoes each message, and records it.
+/// Settings and received messages of a service that echoes each message.
 #[derive(Clone, Default)]
 struct Echo {
     got: Arc<Mutex<Vec<Bytes>>>,
@@ -37,7 +37,7 @@ struct Pair {
     echo: Echo,
 }
 
-/// Creates two nodes. B echoes after `work`.
+/// Creates two nodes. Node B echoes each message after a delay of `work`.
 fn pair(work: Duration) -> Pair {
     let clock = SimClock::begin();
     let latency_ms = BTreeMap::from([((A, B), LATENCY_MS), ((B, A), LATENCY_MS)]);
@@ -56,7 +56,7 @@ impl Pair {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lane_keeps_its_order_and_takes_its_time() {
+async fn a_lane_delivers_in_order_after_the_link_latency() {
     let pair = pair(Duration::ZERO);
     let calls: Vec<_> = ["a", "b", "c", "d"].map(|body| pair.call(body)).into();
     let answers = futures::future::join_all(calls).await;
@@ -67,7 +67,7 @@ async fn a_lane_keeps_its_order_and_takes_its_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_link_sends_nothing_and_a_repaired_one_does() {
+async fn calls_fail_on_a_cut_link_and_succeed_after_it_is_repaired() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
     assert!(matches!(pair.call("a").await, Err(TransportError::NotSent { .. })));
@@ -77,7 +77,7 @@ async fn a_cut_link_sends_nothing_and_a_repaired_one_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_whose_way_back_is_cut_has_happened_and_is_lost() {
+async fn a_call_whose_return_link_is_cut_is_executed_but_reported_lost() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[2], &[1], Effect::Cut(None));
     assert!(matches!(pair.call("a").await, Err(TransportError::Lost { .. })));
@@ -85,7 +85,7 @@ async fn a_call_whose_way_back_is_cut_has_happened_and_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_under_way_when_the_link_is_cut_is_gone() {
+async fn cutting_a_link_drops_in_flight_messages() {
     let pair = pair(Duration::ZERO);
     let call = pair.call("a");
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
@@ -94,12 +94,12 @@ async fn what_is_under_way_when_the_link_is_cut_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_answers_nobody_and_its_transport_is_dead() {
+async fn a_dead_node_neither_responds_nor_sends() {
     let pair = pair(Duration::from_secs(1));
     let call = pair.call("a");
     pair.clock.sleep(Duration::from_millis(500)).await;
     pair.network.detach(B);
-    assert!(matches!(call.await, Err(TransportError::Lost { .. })), "it was sent and the node died over it");
+    assert!(matches!(call.await, Err(TransportError::Lost { .. })), "the node crashed while handling the call");
     assert!(matches!(pair.call("b").await, Err(TransportError::NotSent { .. })), "nobody listens");
     pair.network.detach(A);
     let again = pair.network.attach(A, Scope::new([3; 32]));
@@ -111,20 +111,20 @@ async fn a_dead_node_answers_nobody_and_its_transport_is_dead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_that_was_heard_from_just_now_loses_calls_and_a_silent_one_refuses_them() {
+async fn calls_on_a_cut_link_are_lost_until_the_idle_timeout_and_then_not_sent() {
     let pair = pair(Duration::ZERO);
     assert!(pair.call("a").await.is_ok());
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
     assert!(
         matches!(pair.call("b").await, Err(TransportError::Lost { .. })),
-        "the connection stands as far as A can tell"
+        "A has not noticed yet that the connection is broken"
     );
-    assert!(matches!(pair.call("c").await, Err(TransportError::NotSent { .. })), "it was given up meanwhile");
+    assert!(matches!(pair.call("c").await, Err(TransportError::NotSent { .. })), "the connection has timed out");
     assert_eq!(*pair.echo.got.lock(), ["a"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lossy_link_loses_and_a_doubling_one_delivers_twice() {
+async fn link_faults_drop_and_duplicate_messages() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Loss(1_000));
     assert!(matches!(pair.call("a").await, Err(TransportError::Lost { .. })));
@@ -135,7 +135,7 @@ async fn a_lossy_link_loses_and_a_doubling_one_delivers_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_narrow_link_takes_its_time_for_every_byte() {
+async fn a_low_bandwidth_link_delays_messages_by_their_size() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Bandwidth(10));
     let begun = pair.clock.now();
@@ -144,7 +144,7 @@ async fn a_narrow_link_takes_its_time_for_every_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_no_member_is_neither_called_nor_heard() {
+async fn calls_to_and_from_non_members_fail() {
     let pair = pair(Duration::ZERO);
     let b = pair.network.attach(B, Scope::new([4; 32]));
     b.serve(Arc::new(EchoService(pair.echo.clone(), pair.clock.clone())));

@@ -1,4 +1,4 @@
-//! Tests latency, order, faults, bounds and deaths on the simulated UDP network.
+//! Tests latency, ordering, faults, queue limits and node crashes on the simulated UDP network.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const NOTHING: [u8; 0] = [];
 /// Longest time that a datagram can take without a fault.
 const ALL_ARRIVED: Duration = Duration::from_millis(500);
 
-/// Two nodes with a link that a test can change. A sends and B listens.
+/// Two nodes connected by a link that the test can modify. Node A sends and node B receives.
 struct Pair {
     network: UdpNetwork,
     clock: SimClock,
@@ -53,7 +53,8 @@ impl Pair {
         self.a.try_send(&transmit).expect("a simulated socket never fails");
     }
 
-    /// Returns the datagrams that B receives until a silence, with their times.
+    /// Receives datagrams on B until none arrives for [`ALL_ARRIVED`]. Returns them with their
+    /// arrival times.
     async fn heard(&self) -> Vec<(Duration, Vec<u8>)> {
         let mut heard = Vec::new();
         while let Some(datagrams) = timeout(&self.clock, ALL_ARRIVED, receive(&self.b)).await {
@@ -67,8 +68,8 @@ impl Pair {
         self.heard().await.iter().map(|(_, datagram)| datagram[0]).collect()
     }
 
-    /// Sends a hundred datagrams, one a millisecond, while B listens. Checks that each arrives in
-    /// time. Returns their numbers in the order of arrival.
+    /// Sends 100 numbered datagrams, one per millisecond, and checks that each reaches B within the
+    /// expected latency. Returns their numbers in the order of arrival.
     async fn check_times(&self, jitter_ms: u64) -> Vec<u8> {
         let begun = self.clock.now();
         let sending = async {
@@ -107,7 +108,7 @@ async fn receive(socket: &SimSocket) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn addresses_lead_back_to_their_nodes() {
+fn addresses_map_back_to_their_node_ids() {
     for node in [A, B, NodeId(u64::MAX)] {
         assert_eq!(node_of(address_of(node)), Some(node));
     }
@@ -118,7 +119,7 @@ fn addresses_lead_back_to_their_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn datagrams_take_the_latency_and_stay_in_order() {
+async fn datagrams_arrive_in_order_after_the_link_latency() {
     let pair = pair();
     pair.send_segments(&[0, 0, 1, 1, 2], Some(2));
     let heard = pair.heard().await;
@@ -129,7 +130,7 @@ async fn datagrams_take_the_latency_and_stay_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_datagram_that_overtakes_is_heard_when_it_arrives() {
+async fn a_reordered_datagram_is_received_as_soon_as_it_arrives() {
     let pair = pair();
     *pair.link.lock() = Link { duplicate_permille: 500, jitter_ms: 20, latency_ms: LATENCY_MS, ..Link::default() };
     let heard = pair.check_times(20).await;
@@ -137,7 +138,7 @@ async fn a_datagram_that_overtakes_is_heard_when_it_arrives() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn faults_lose_double_and_reorder() {
+async fn faults_drop_duplicate_and_reorder_datagrams() {
     let pair = pair();
     let numbers: Vec<u8> = (0..200).collect();
     let pass = async |link: Link| {
@@ -159,7 +160,7 @@ async fn faults_lose_double_and_reorder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_link_loses_what_is_sent_and_what_is_under_way() {
+async fn a_cut_link_drops_new_and_in_flight_datagrams() {
     let pair = pair();
     pair.send(&[1]);
     pair.link.lock().is_cut = true;
@@ -172,13 +173,13 @@ async fn a_cut_link_loses_what_is_sent_and_what_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_narrow_link_takes_its_time_and_drops_what_it_cannot_queue() {
+async fn a_low_bandwidth_link_delays_datagrams_and_drops_the_excess() {
     let pair = pair();
     let begun = pair.clock.now();
     pair.link.lock().bytes_per_s = Some(100_000);
     (0..100).for_each(|number| pair.send(&[number; 1_000]));
     let heard = pair.heard().await;
-    assert_eq!(heard.len(), 26, "a quarter of a second waits, and one datagram is under way");
+    assert_eq!(heard.len(), 26, "250 ms of datagrams are queued, and one is being transmitted");
     let took = heard.last().map(|(at, _)| *at - begun).expect("some arrived");
     assert!((300..320).contains(&took.as_millis()), "{took:?}");
     pair.send(&vec![0; DATAGRAM_BYTES_MAX + 1]);
@@ -195,17 +196,17 @@ async fn the_queue_of_a_node_is_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_socket_dies_with_its_incarnation_and_the_address_lives_on() {
+async fn a_restart_invalidates_the_socket_but_keeps_the_address() {
     let mut pair = pair();
     pair.send(&[1]);
     pair.network.detach(B);
     pair.b_scope.kill();
-    assert_eq!(pair.heard_bytes().await, NOTHING, "a dead socket hears nothing");
+    assert_eq!(pair.heard_bytes().await, NOTHING, "a dead socket receives nothing");
     pair.send(&[2]);
     let dead = pair.b.clone();
     let scope = Scope::new([3; 32]);
     pair.b = pair.network.attach(B, scope.clone());
-    assert_eq!(pair.heard_bytes().await, [2], "what arrived before is lost, what was under way is heard");
+    assert_eq!(pair.heard_bytes().await, [2], "only datagrams still in flight reach the new socket");
     let hello = Transmit { destination: address_of(B), ecn: None, contents: &[3], segment_size: None, src_ip: None };
     dead.try_send(&hello).expect("a simulated socket never fails");
     assert_eq!(pair.heard_bytes().await, NOTHING, "a dead socket sends nothing");
